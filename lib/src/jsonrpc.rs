@@ -124,6 +124,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StructAsMap<D> {
     }
 }
 
+/// Skips the value of a member. Serde calls this only for a member that is there.
 fn is_present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     IgnoredAny::deserialize(deserializer).map(|_| true)
 }
@@ -215,11 +216,14 @@ pub(crate) fn reply(object: &[u8]) -> serde_json::Result<ReplyObject<'_>> {
 /// Reads the replies in an array. `None` if it is not one.
 pub(crate) fn replies(array: &str) -> Option<Vec<ReplyObject<'_>>> {
     measured::elements(array, usize::MAX, |text| {
-        measured::reply(text).or_else(|| {
-            let mut parsed = serde_json::Deserializer::from_str(text).into_iter();
-            let reply = parsed.next()?.ok()?;
-            Some((reply, text.get(parsed.byte_offset()..)?))
-        })
+        if let Some(reply_and_rest) = measured::reply(text) {
+            return Some(reply_and_rest);
+        }
+        // Errors, and replies without a length, need a parser. It reads one value and says where that ends.
+        let mut values = serde_json::Deserializer::from_str(text).into_iter();
+        let reply = values.next()?.ok()?;
+        let rest = text.get(values.byte_offset()..)?;
+        Some((reply, rest))
     })
 }
 
@@ -281,8 +285,12 @@ impl RequestId {
     /// The id of a request; `None` for a notification.
     pub(crate) fn from_request(request: &Request<'_>) -> Option<Self> {
         let id = request.id?;
-        let measured = request.length.then(|| id.parse().ok()).flatten();
-        Some(measured.map_or_else(|| Self::Text(id.into()), Self::Measured))
+        if request.length
+            && let Ok(number) = id.parse()
+        {
+            return Some(Self::Measured(number));
+        }
+        Some(Self::Text(id.into()))
     }
 
     /// The id of a reply to something that is not a request.
@@ -290,6 +298,7 @@ impl RequestId {
         Self::Text("null".into())
     }
 
+    /// Appends the beginning of a reply, up to and including this id.
     fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(measured::HEAD.as_bytes());
         match self {

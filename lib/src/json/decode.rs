@@ -19,7 +19,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_schema::{MethodDescriptor, Parameters};
 
-use self::strict::{Exact, Fast, Screening, Seen, Strict};
+use self::strict::{Exact, Fast, FindingUnknown, Seen, Strict};
 use self::unknown::Search;
 pub use self::unknown::UnknownFields;
 use crate::error::{RpcError, RpcResult};
@@ -51,11 +51,11 @@ fn message<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
 #[cold]
 pub fn usual_form<'a>(method: &MethodDescriptor, parameter: Option<&str>, json: &'a str) -> Option<&'a str> {
     if matches!(method.parameters, Parameters::Fields([])) {
-        return (json.trim_ascii() == "null").then_some("{}");
+        return if json.trim_ascii() == "null" { Some("{}") } else { None };
     }
     let parameter = parameter?;
     let (name, value) = only_field(json, "an object with one field").ok()?;
-    (name == parameter && !value.starts_with('{')).then_some(value)
+    if name == parameter && !value.starts_with('{') { Some(value) } else { None }
 }
 
 /// The name and the text of an object's only field.
@@ -96,26 +96,42 @@ pub(crate) fn refuse_unknown<A: DeserializeOwned>(
     json: &str,
     policy: UnknownFields,
 ) -> RpcResult<()> {
-    let (seen, json) = (Seen::default(), message(method, json));
+    let seen = Seen::default();
+    let json = message(method, json);
     seen.search.replace(Search { policy, method: Some(method), ..Search::default() });
     let mut deserializer = serde_json::Deserializer::from_str(&json);
-    let decoded = A::deserialize(Strict::<_, Screening>::new(&mut deserializer, &seen));
-    // After another mistake, the rest of an object has not been read, and only seems to be left out.
-    let is_whole = decoded.err().is_none_or(|error| error.to_string().starts_with("missing field"));
-    seen.search.take().refusal.filter(|_| is_whole).map_or(Ok(()), |refusal| Err(misfit(method, &refusal)))
+    let decoded = A::deserialize(Strict::<_, FindingUnknown>::new(&mut deserializer, &seen));
+    if let Err(error) = decoded
+        && !error.to_string().starts_with("missing field")
+    {
+        // Any other mistake stops the decoder in the middle of an object. The fields after it only seem to be left out,
+        // so the search may have mistaken an unknown field for a typo of one of them.
+        return Ok(());
+    }
+    match seen.search.take().refusal {
+        Some(refusal) => Err(misfit(method, &refusal)),
+        None => Ok(()),
+    }
 }
 
 /// Refuses arguments that break a rule of their schema.
 pub(crate) fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResult<()> {
     let arguments = serde_json::from_str(&message(method, json)).map_err(|error| misfit(method, &error))?;
-    rules::rules(method).violation(&arguments).map_or(Ok(()), |violation| Err(misfit(method, &violation)))
+    match rules::rules(method).violation(&arguments) {
+        Some(violation) => Err(misfit(method, &violation)),
+        None => Ok(()),
+    }
 }
 
+/// The error for arguments that are wrong as a whole, or whose mistake `why` locates itself.
 fn misfit(method: &MethodDescriptor, why: &dyn std::fmt::Display) -> RpcError {
     RpcError::invalid_argument(format!("the arguments do not fit `{}`: {}", method.name, brief(why)))
 }
 
-/// The arguments of a command in a log. A value alone was sent while the method had only its first parameter.
+/// The arguments of a command in a log, as a whole message.
+///
+/// The log may hold `"Ada"` from a release in which the method had a single parameter. If the method has gained
+/// parameters since, that value still belongs to the first one: `{"name":"Ada"}`.
 #[inline]
 pub(crate) fn logged<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
     match method.parameters {
@@ -131,7 +147,12 @@ pub(crate) fn logged<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, st
 #[inline]
 pub(crate) fn in_place<'de, A: Deserialize<'de>>(json: &'de str) -> Option<(A, bool)> {
     let seen = Seen::default();
-    decode_fast(json, &seen).ok().filter(|_| !seen.buffered_list()).map(|arguments| (arguments, seen.skipped()))
+    let arguments = decode_fast(json, &seen).ok()?;
+    if seen.buffered_list() {
+        // The list may stand in place of an object. Finding that out needs a type that can be encoded again.
+        return None;
+    }
+    Some((arguments, seen.skipped()))
 }
 
 /// The object whose only field is `value`; `None` if that is not JSON.
@@ -141,6 +162,7 @@ fn as_field(name: &str, value: &str) -> Option<String> {
     Some(format!("{{{}:{value}}}", Value::from(name)))
 }
 
+/// Decodes a whole message. Also returns whether it may have unknown fields, which only the fast path can rule out.
 #[inline]
 fn decode_message<A>(method: &'static MethodDescriptor, json: &str) -> RpcResult<(A, bool)>
 where
@@ -158,11 +180,15 @@ where
 pub(crate) fn reply<R: DeserializeOwned>(json: &[u8]) -> Result<R, String> {
     // One check of the whole text is faster than one for each string in it.
     let text = std::str::from_utf8(json).map_err(|error| error.to_string())?;
-    serde_json::from_str(text).or_else(|error| match decode_exact(text, &Seen::default()) {
+    let error = match serde_json::from_str(text) {
+        Ok(reply) => return Ok(reply),
+        Err(error) => error,
+    };
+    match decode_exact(text, &Seen::default()) {
         Ok(reply) => Ok(reply),
-        Err(Some(Mismatch { path: Some(path), .. })) => Err(format!("{}: {}", place(&path), brief(error))),
+        Err(Refusal::Mismatch(Mismatch { path: Some(path), .. })) => Err(format!("{}: {}", place(&path), brief(error))),
         Err(_) => Err(brief(error)),
-    })
+    }
 }
 
 /// Reads the text of an optional member. Unlike serde, it does not take null for a missing one.
@@ -170,6 +196,7 @@ pub(crate) fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Res
     <&RawValue>::deserialize(deserializer).map(|value| Some(value.get()))
 }
 
+/// The first attempt, which takes only plain digits for integers and does not track the path to a mistake.
 #[inline]
 fn decode_fast<'de, A: Deserialize<'de>>(json: &'de str, seen: &Seen) -> serde_json::Result<A> {
     let mut deserializer = serde_json::Deserializer::from_str(json);
@@ -178,33 +205,49 @@ fn decode_fast<'de, A: Deserialize<'de>>(json: &'de str, seen: &Seen) -> serde_j
     Ok(value)
 }
 
-/// Why a text does not match a type, and the path to the place.
+/// Why the second attempt refuses a text.
+enum Refusal {
+    NotJson,
+    Mismatch(Mismatch),
+}
+
+/// Why valid JSON does not match a type.
 struct Mismatch {
+    /// The path to the mistake; `None` if it is in the message as a whole.
     path: Option<String>,
     error: serde_json::Error,
 }
 
-/// Decodes a text with integers read by their value. If the text is not even JSON, the error is `None`.
+/// The second attempt, which reads integers by their value.
 #[cold]
-fn decode_exact<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Option<Mismatch>> {
+fn decode_exact<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Refusal> {
     if serde_json::from_str::<IgnoredAny>(json).is_err() {
-        return Err(None);
+        return Err(Refusal::NotJson);
     }
-    let exact = |json: &str| -> Result<A, Mismatch> {
-        let mut deserializer = serde_json::Deserializer::from_str(json);
-        serde_path_to_error::deserialize(Strict::<_, Exact>::new(&mut deserializer, seen)).map_err(|error| {
-            let path = Some(error.path().to_string()).filter(|path| path != ".");
-            Mismatch { path, error: error.into_inner() }
-        })
+    let mismatch = match decode_with_path(json, seen) {
+        Ok(value) => return Ok(value),
+        Err(mismatch) => mismatch,
     };
-    exact(json).or_else(|mismatch| {
-        // Serde buffers the content of some enums and of flattened structs. The buffer holds `1.0` as a float, so for
-        // these types the integers are rewritten in the text.
-        integers::in_plain_form(json).and_then(|plain| exact(&plain).ok()).ok_or(Some(mismatch))
+    // Serde buffers the content of some enums and of flattened structs. The buffer holds `1.0` as a float, so for these
+    // types the integers are rewritten in the text.
+    if let Some(plain) = integers::in_plain_form(json)
+        && let Ok(value) = decode_with_path(&plain, seen)
+    {
+        return Ok(value);
+    }
+    Err(Refusal::Mismatch(mismatch))
+}
+
+fn decode_with_path<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Mismatch> {
+    let mut deserializer = serde_json::Deserializer::from_str(json);
+    serde_path_to_error::deserialize(Strict::<_, Exact>::new(&mut deserializer, seen)).map_err(|error| {
+        // The empty path is displayed as a dot.
+        let path = Some(error.path().to_string()).filter(|path| path != ".");
+        Mismatch { path, error: error.into_inner() }
     })
 }
 
-/// Decodes a refused text again, or describes what is wrong with it.
+/// Decodes a text that the first attempt has refused with `error`, or describes what is wrong with it.
 #[cold]
 fn decode_again<A>(method: &'static MethodDescriptor, json: &str, error: &serde_json::Error) -> RpcResult<A>
 where
@@ -214,18 +257,17 @@ where
     match decode_exact::<A>(json, &seen) {
         Ok(arguments) if seen.buffered_list() => reject_misplaced_lists(method, json, arguments),
         Ok(arguments) => Ok(arguments),
-        Err(None) => Err(RpcError::invalid_argument(format!(
+        Err(Refusal::NotJson) => Err(RpcError::invalid_argument(format!(
             "malformed JSON in the arguments of `{}`: {}",
             method.name,
             brief(error)
         ))),
-        Err(Some(mismatch)) => Err(RpcError::invalid_argument(match mismatch.path {
-            // Both may quote names and values from the arguments, and those can be of any length.
-            Some(path) => {
-                format!("{} does not fit `{}`: {}", place(&path), method.name, brief(mismatch.error))
-            }
-            None => format!("the arguments do not fit `{}`: {}", method.name, brief(mismatch.error)),
-        })),
+        Err(Refusal::Mismatch(Mismatch { path: None, error })) => Err(misfit(method, &error)),
+        // The path and the error may quote names and values from the arguments, and those can be of any length.
+        Err(Refusal::Mismatch(Mismatch { path: Some(path), error })) => {
+            let message = format!("{} does not fit `{}`: {}", place(&path), method.name, brief(error));
+            Err(RpcError::invalid_argument(message))
+        }
     }
 }
 
@@ -242,6 +284,7 @@ fn reject_misplaced_lists<A: Serialize>(method: &'static MethodDescriptor, json:
     }
 }
 
+/// A path as an error message names it.
 fn place(path: &str) -> String {
     if path.is_empty() { "the message".to_owned() } else { format!("`{}`", brief(path)) }
 }

@@ -32,10 +32,10 @@ impl std::fmt::Display for Unencodable {
 #[inline]
 pub(crate) fn untyped<T: Serialize + ?Sized>(message: &T) -> Result<String, Unencodable> {
     let (json, may_have_lost) = writer::write(message, String::new()).map_err(Unencodable::Failed)?;
-    match may_have_lost.then(|| loss::find(message)).flatten() {
-        None => Ok(json),
-        Some(loss) => Err(Unencodable::Lost(loss)),
+    if may_have_lost && let Some(loss) = loss::find(message) {
+        return Err(Unencodable::Lost(loss));
     }
+    Ok(json)
 }
 
 /// Encodes a message that its receiver decodes as the same type.
@@ -47,18 +47,21 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned>(message: &T) -> Result<Stri
     typed_into(message, String::new())
 }
 
-/// The same, with an empty buffer for the text.
+/// Like [`typed`], and writes the text into `buffer`, which must be empty.
 #[inline]
 pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: String) -> Result<String, Unencodable> {
     let (json, may_have_lost) = writer::write(message, buffer).map_err(Unencodable::Failed)?;
-    match may_have_lost.then(|| loss::find(message)).flatten() {
-        Some(loss) if !comes_back(message, &json) => Err(Unencodable::Lost(loss)),
-        Some(_) | None => Ok(json),
+    if may_have_lost
+        && let Some(loss) = loss::find(message)
+        && !survives_round_trip(message, &json)
+    {
+        return Err(Unencodable::Lost(loss));
     }
+    Ok(json)
 }
 
 /// Whether decoding restores the values that seem to be lost.
 #[cold]
-fn comes_back<T: Serialize + DeserializeOwned>(message: &T, json: &str) -> bool {
+fn survives_round_trip<T: Serialize + DeserializeOwned>(message: &T, json: &str) -> bool {
     serde_json::from_str::<T>(json).is_ok_and(|decoded| loss::tally(&decoded) == loss::tally(message))
 }

@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use serde::ser::{Error as _, Serialize, SerializeStruct, Serializer};
 use serde_json::value::RawValue;
 
-/// The name of the struct, and of its field, as which a [`RawValue`] passes its text to serde_json.
+/// A [`RawValue`] passes its text to serde_json as a struct with one field. Both have this name.
 pub(super) const RAW_VALUE: &str = "$serde_json::private::RawValue";
 
-/// Whether the version of serde_json in this program uses that name, which it does not promise.
+/// Whether the linked version of serde_json uses the name [`RAW_VALUE`], which is not part of its API.
 pub(super) fn is_understood() -> bool {
     static IS_UNDERSTOOD: LazyLock<bool> =
         LazyLock::new(|| serde_json::to_string(&Unchecked("0")).is_ok_and(|json| json == "0"));
@@ -28,6 +28,7 @@ impl Serialize for Verbatim<'_> {
     }
 }
 
+/// Serializes as a [`RawValue`] does, without the parsing that it takes to make one.
 struct Unchecked<'a>(&'a str);
 
 impl Serialize for Unchecked<'_> {

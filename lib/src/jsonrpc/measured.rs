@@ -24,10 +24,11 @@ pub(super) const LENGTH: &str = ",\"length\":";
 pub(super) const PARAMS: &str = ",\"params\":";
 pub(super) const RESULT: &str = ",\"result\":";
 
-/// A text that is read from its beginning.
+/// A cursor: the part of a text that has not been read yet. Its methods return `None` if it continues differently.
 struct Text<'a>(&'a str);
 
 impl<'a> Text<'a> {
+    /// Skips `expected`. If the text continues differently, nothing is consumed.
     fn literal(&mut self, expected: &str) -> Option<()> {
         self.0 = self.0.strip_prefix(expected)?;
         Some(())
@@ -39,10 +40,19 @@ impl<'a> Text<'a> {
         Some(taken)
     }
 
-    /// A number as JSON writes it.
+    /// Takes the bytes that `is_part` accepts. Another byte must follow, since the text may be incomplete.
+    fn take_while(&mut self, is_part: impl Fn(u8) -> bool) -> Option<&'a str> {
+        let length = self.0.bytes().position(|byte| !is_part(byte))?;
+        self.take(length)
+    }
+
+    /// The digits of a whole number. JSON allows no leading zeros.
     fn digits(&mut self) -> Option<&'a str> {
-        let digits = self.take(self.0.bytes().position(|byte| !byte.is_ascii_digit())?)?;
-        (digits == "0" || matches!(digits.as_bytes(), [b'1'..=b'9', ..])).then_some(digits)
+        let digits = self.take_while(|byte| byte.is_ascii_digit())?;
+        match digits.as_bytes() {
+            [b'0'] | [b'1'..=b'9', ..] => Some(digits),
+            _ => None,
+        }
     }
 
     fn number<T: std::str::FromStr>(&mut self) -> Option<T> {
@@ -69,23 +79,25 @@ pub(super) fn request(text: &str) -> Option<(Request<'_>, &str)> {
     };
     text.literal(METHOD)?;
     text.literal("\"")?;
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    let method = text.take(text.0.bytes().position(|byte| !is_plain(byte))?)?;
+    let method = text.take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'))?;
     text.literal("\"")?;
     let params = text.measured(PARAMS)?;
     text.literal("}")?;
+    // Anything but an object needs a parser to tell what it means.
+    if !params.starts_with('{') {
+        return None;
+    }
     let request = Request {
         jsonrpc: Cow::Borrowed("2.0"),
         method: Cow::Borrowed(method),
-        // Anything but an object needs a parser to tell what it means.
-        params: Some(params).filter(|params| params.starts_with('{')),
+        params: Some(params),
         message: false,
         id: Some(id),
         timeout_ms,
         traceparent: None,
         length: true,
     };
-    request.params.is_some().then_some((request, text.0))
+    Some((request, text.0))
 }
 
 /// Reads a successful reply in the same way.
@@ -100,18 +112,23 @@ pub(super) fn reply(text: &str) -> Option<(ReplyObject<'_>, &str)> {
 
 /// The length of the successful reply at the start of `bytes`, even if its end has not arrived yet.
 pub(super) fn reply_length(bytes: &[u8]) -> Option<usize> {
+    // The id and the length each have at most the digits of `u64::MAX`.
     const DIGITS_MAX: usize = 20;
-    let longest = HEAD.len() + LENGTH.len() + RESULT.len() + 2 * DIGITS_MAX;
-    let begin = &bytes[..bytes.len().min(longest)];
-    // A character of the result may be cut.
-    let begin = std::str::from_utf8(begin).or_else(|error| std::str::from_utf8(&begin[..error.valid_up_to()])).ok()?;
-    let mut text = Text(begin);
+    let prefix_bytes_max = HEAD.len() + LENGTH.len() + RESULT.len() + 2 * DIGITS_MAX;
+    let prefix = &bytes[..bytes.len().min(prefix_bytes_max)];
+    let prefix = match std::str::from_utf8(prefix) {
+        Ok(prefix) => prefix,
+        // The prefix may end in the middle of a character of the result.
+        Err(error) => std::str::from_utf8(&prefix[..error.valid_up_to()]).ok()?,
+    };
+    let mut text = Text(prefix);
     text.literal(HEAD)?;
     text.digits()?;
     text.literal(LENGTH)?;
     let length: usize = text.number()?;
     text.literal(RESULT)?;
-    (begin.len() - text.0.len()).checked_add(length)?.checked_add("}".len())
+    let bytes_before_result = prefix.len() - text.0.len();
+    bytes_before_result.checked_add(length)?.checked_add("}".len())
 }
 
 /// Reads the elements of an array with `read`; `None` if it does not recognize one of them, or there are more than

@@ -13,9 +13,12 @@ use super::measured;
 #[derive(Debug, Default)]
 pub(crate) struct Splitter {
     buffer: BytesMut,
+    /// How many bytes of the buffer the search for braces has passed. The fields below describe that position.
     scanned: usize,
+    /// How many objects are open.
     depth: usize,
     in_string: bool,
+    /// Whether the previous byte was a backslash that escapes the next one.
     escaped: bool,
 }
 
@@ -40,23 +43,27 @@ impl Splitter {
         if self.depth == 0 {
             let is_between = |byte: &u8| matches!(byte, b'[' | b',');
             let begin = self.buffer.iter().position(|byte| !is_between(byte)).unwrap_or(0);
-            let length = measured::reply_length(&self.buffer[begin..]);
-            if length.is_some_and(|length| self.buffer.len() - begin < length) {
-                return None;
-            }
-            // A proxy may have changed the JSON, and with it the length.
-            if let Some(length) = length.filter(|length| self.buffer[begin + length - 1] == b'}') {
-                self.buffer.advance(begin);
-                self.scanned = 0;
-                return Some(self.buffer.split_to(length).freeze());
+            if let Some(length) = measured::reply_length(&self.buffer[begin..]) {
+                if self.buffer.len() - begin < length {
+                    return None;
+                }
+                // A proxy may have changed the JSON, and with it the length.
+                if self.buffer[begin + length - 1] == b'}' {
+                    self.buffer.advance(begin);
+                    self.scanned = 0;
+                    return Some(self.buffer.split_to(length).freeze());
+                }
             }
         }
-        // Where the object begins, unless it began in what was scanned earlier.
+        self.scan_for_object()
+    }
+
+    /// Finds the next complete object by counting braces. It continues where the previous call ran out of bytes.
+    fn scan_for_object(&mut self) -> Option<Bytes> {
+        // An object that an earlier call has left open begins at the start of the buffer.
         let mut begin = 0;
-        let mut at = self.scanned;
-        let end = loop {
-            let Some(byte) = self.buffer.get(at) else { break None };
-            at += 1;
+        for at in self.scanned..self.buffer.len() {
+            let byte = self.buffer[at];
             if self.in_string {
                 match byte {
                     _ if self.escaped => self.escaped = false,
@@ -70,26 +77,27 @@ impl Splitter {
                 b'"' => self.in_string = true,
                 b'{' => {
                     if self.depth == 0 {
-                        begin = at - 1;
+                        begin = at;
                     }
                     self.depth += 1;
                 }
                 b'}' if self.depth > 0 => {
                     self.depth -= 1;
                     if self.depth == 0 {
-                        break Some(at);
+                        self.buffer.advance(begin);
+                        self.scanned = 0;
+                        return Some(self.buffer.split_to(at + 1 - begin).freeze());
                     }
                 }
                 _ => {}
             }
-        };
-        if self.depth > 0 || end.is_some() {
+        }
+        if self.depth > 0 {
+            // Only the open object is kept.
             self.buffer.advance(begin);
         }
         self.scanned = self.buffer.len();
-        let object = self.buffer.split_to(end? - begin).freeze();
-        self.scanned = 0;
-        Some(object)
+        None
     }
 }
 

@@ -62,13 +62,15 @@ fn visit_number<'de, V: Visitor<'de>, E: Error>(text: &str, visitor: V) -> Resul
 
 /// The integer that a JSON number stands for. It works on the digits, because floats would round large numbers.
 fn parse(text: &str) -> Result<Integer, NotAnInteger> {
-    let (is_negative, text) = text.strip_prefix('-').map_or((false, text), |text| (true, text));
+    let is_negative = text.starts_with('-');
+    let text = text.strip_prefix('-').unwrap_or(text);
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let fraction = fraction.trim_end_matches('0');
-    let digits = || whole.bytes().chain(fraction.bytes()).skip_while(|digit| *digit == b'0');
-    let count = digits().count();
-    if count == 0 {
+    let all_digits = whole.bytes().chain(fraction.bytes());
+    let digits = all_digits.clone().skip_while(|digit| *digit == b'0');
+    let digit_count = digits.clone().count();
+    if digit_count == 0 {
         return Ok(Integer::Positive(0));
     }
     // An exponent beyond 64 bits moves the point past any number of digits that fits into memory.
@@ -77,23 +79,24 @@ fn parse(text: &str) -> Result<Integer, NotAnInteger> {
         Err(_) if exponent.starts_with('-') => return Err(NotAnInteger::HasFraction),
         Err(_) => return Err(NotAnInteger::TooLarge),
     };
-    let length = |digits: usize| i64::try_from(digits).unwrap_or(i64::MAX);
-    // The number of zeros after the digits. If it is negative, that many digits are behind the point.
-    let zeros = exponent.saturating_sub(length(fraction.len()));
-    let trailing = whole.bytes().chain(fraction.bytes()).rev().take_while(|digit| *digit == b'0').count();
-    if zeros < 0 && length(trailing).saturating_add(zeros) < 0 {
+    let signed = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+    // The number is its digits times 10 to the power of `scale`: 1.5e3 is 15 with the scale 2, and 120e-1 is 120 with
+    // the scale -1. A negative scale drops digits from the end, and an integer has only zeros there.
+    let scale = exponent.saturating_sub(signed(fraction.len()));
+    let trailing_zeros = all_digits.rev().take_while(|digit| *digit == b'0').count();
+    if scale < 0 && signed(trailing_zeros).saturating_add(scale) < 0 {
         return Err(NotAnInteger::HasFraction);
     }
-    let kept = length(count).saturating_add(zeros);
-    if kept > length(DIGITS_MAX) {
+    let integer_digits = signed(digit_count).saturating_add(scale);
+    if integer_digits > signed(DIGITS_MAX) {
         return Err(NotAnInteger::TooLarge);
     }
-    let kept = usize::try_from(kept).unwrap_or(0);
-    let number = digits()
-        .chain(std::iter::repeat(b'0'))
-        .take(kept)
-        .try_fold(0_u128, |number, digit| number.checked_mul(10)?.checked_add(u128::from(digit - b'0')));
-    let number = number.ok_or(NotAnInteger::TooLarge)?;
+    let integer_digits = usize::try_from(integer_digits).unwrap_or(0);
+    let mut number = 0_u128;
+    for digit in digits.chain(std::iter::repeat(b'0')).take(integer_digits) {
+        number = number.checked_mul(10).ok_or(NotAnInteger::TooLarge)?;
+        number = number.checked_add(u128::from(digit - b'0')).ok_or(NotAnInteger::TooLarge)?;
+    }
     if !is_negative {
         return Ok(Integer::Positive(number));
     }
@@ -103,17 +106,12 @@ fn parse(text: &str) -> Result<Integer, NotAnInteger> {
 /// The same JSON with every integer of up to 64 bits written as plain digits. `None` if there is nothing to rewrite.
 pub(super) fn in_plain_form(json: &str) -> Option<String> {
     let mut plain = String::new();
+    // The bytes of `json` before this offset are in `plain`. Nothing is copied until a number needs rewriting.
     let mut copied = 0;
     let mut bytes = json.bytes().enumerate().peekable();
     while let Some((begin, byte)) = bytes.next() {
         match byte {
-            b'"' => loop {
-                match bytes.next() {
-                    Some((_, b'\\')) => _ = bytes.next(),
-                    Some((_, b'"')) | None => break,
-                    Some(_) => {}
-                }
-            },
+            b'"' => skip_string(&mut bytes),
             b'-' | b'0'..=b'9' => {
                 let is_of_number = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'.' | b'e' | b'E' | b'+' | b'-');
                 let mut end = begin + 1;
@@ -126,7 +124,9 @@ pub(super) fn in_plain_form(json: &str) -> Option<String> {
                     Ok(Integer::Negative(value)) => i64::try_from(value).ok().map(|value| value.to_string()),
                     Err(_) => None,
                 };
-                if let Some(digits) = digits.filter(|digits| digits != number) {
+                if let Some(digits) = digits
+                    && digits != number
+                {
                     plain.push_str(&json[copied..begin]);
                     plain.push_str(&digits);
                     copied = end;
@@ -135,7 +135,25 @@ pub(super) fn in_plain_form(json: &str) -> Option<String> {
             _ => {}
         }
     }
-    (copied > 0).then(|| plain + &json[copied..])
+    if copied == 0 {
+        return None;
+    }
+    plain.push_str(&json[copied..]);
+    Some(plain)
+}
+
+/// Skips the rest of a string whose opening quote has been read.
+fn skip_string(bytes: &mut impl Iterator<Item = (usize, u8)>) {
+    while let Some((_, byte)) = bytes.next() {
+        match byte {
+            b'"' => return,
+            b'\\' => {
+                // The escaped byte may be a quote.
+                bytes.next();
+            }
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]

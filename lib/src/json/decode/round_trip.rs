@@ -12,27 +12,38 @@ pub(super) fn misplaced_list<T: Serialize>(json: &str, value: &T) -> Option<Stri
     let sent: Value = serde_json::from_str(json).ok()?;
     let understood = serde_json::to_value(value).ok()?;
     let mut path = String::new();
-    find(&sent, &understood, &mut path).then_some(path)
+    if find(&sent, &understood, &mut path) { Some(path) } else { None }
 }
 
+/// Whether a list in `sent` is an object in `understood`. If so, the steps to it have been appended to `path`.
 fn find(sent: &Value, understood: &Value, path: &mut String) -> bool {
     match (sent, understood) {
         // A type that accepts one value or a list of them writes a list of one as the value alone.
         (Value::Array(list), Value::Object(_)) => !matches!(list.as_slice(), [one] if one == understood),
         (Value::Array(sent), Value::Array(understood)) if sent.len() == understood.len() => {
-            let mut pairs = sent.iter().zip(understood).enumerate();
-            pairs.any(|(at, (sent, understood))| within(sent, understood, path, &format!("[{at}]")))
+            for (index, (sent, understood)) in sent.iter().zip(understood).enumerate() {
+                if find_below(sent, understood, path, &format!("[{index}]")) {
+                    return true;
+                }
+            }
+            false
         }
-        (Value::Object(sent), Value::Object(understood)) => sent.iter().any(|(name, sent)| {
-            let dot = if path.is_empty() { "" } else { "." };
-            let step = format!("{dot}{name}");
-            understood.get(name).is_some_and(|understood| within(sent, understood, path, &step))
-        }),
+        (Value::Object(sent), Value::Object(understood)) => {
+            for (name, sent) in sent {
+                let Some(understood) = understood.get(name) else { continue };
+                let dot = if path.is_empty() { "" } else { "." };
+                if find_below(sent, understood, path, &format!("{dot}{name}")) {
+                    return true;
+                }
+            }
+            false
+        }
         _ => false,
     }
 }
 
-fn within(sent: &Value, understood: &Value, path: &mut String, step: &str) -> bool {
+/// Like [`find`], for values that are one `step` below `path`.
+fn find_below(sent: &Value, understood: &Value, path: &mut String, step: &str) -> bool {
     let length = path.len();
     path.push_str(step);
     let found = find(sent, understood, path);

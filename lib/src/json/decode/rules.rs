@@ -11,10 +11,10 @@ use crate::sync::RwLock;
 pub(super) fn rules(method: &'static MethodDescriptor) -> Arc<ArgumentRules> {
     static ALL: LazyLock<RwLock<BTreeMap<usize, Arc<ArgumentRules>>>> = LazyLock::new(RwLock::default);
     let address = std::ptr::from_ref(method).addr();
-    let known = ALL.read().get(&address).cloned();
-    known.unwrap_or_else(|| {
-        let rules = Arc::new(ArgumentRules::new(method));
-        ALL.write().insert(address, Arc::clone(&rules));
-        rules
-    })
+    if let Some(rules) = ALL.read().get(&address) {
+        return Arc::clone(rules);
+    }
+    let rules = Arc::new(ArgumentRules::new(method));
+    ALL.write().insert(address, Arc::clone(&rules));
+    rules
 }

@@ -17,12 +17,12 @@ use serde_json::Value;
 use super::integers;
 use super::unknown::{Screened, Search};
 
-/// How integers are read.
-pub(super) trait Integers {
+/// Which pass over a message this is. It is a type, so that the fast pass has no code of the others.
+pub(super) trait Pass {
     /// Whether `1.0` is the integer 1.
-    const BY_VALUE: bool;
-    /// Whether unknown fields are searched.
-    const SCREENS: bool = false;
+    const INTEGERS_BY_VALUE: bool;
+    /// Whether the pass looks for unknown fields.
+    const FINDS_UNKNOWN: bool = false;
 }
 
 /// Only plain digits are integers, which is how nearly everybody writes them.
@@ -31,20 +31,20 @@ pub(super) struct Fast;
 /// Any number without a fraction is an integer, as in JSON Schema.
 pub(super) struct Exact;
 
-/// Like [`Exact`], and searches unknown fields.
-pub(super) struct Screening;
+/// Like [`Exact`], and looks for unknown fields.
+pub(super) struct FindingUnknown;
 
-impl Integers for Screening {
-    const BY_VALUE: bool = true;
-    const SCREENS: bool = true;
+impl Pass for FindingUnknown {
+    const INTEGERS_BY_VALUE: bool = true;
+    const FINDS_UNKNOWN: bool = true;
 }
 
-impl Integers for Fast {
-    const BY_VALUE: bool = false;
+impl Pass for Fast {
+    const INTEGERS_BY_VALUE: bool = false;
 }
 
-impl Integers for Exact {
-    const BY_VALUE: bool = true;
+impl Pass for Exact {
+    const INTEGERS_BY_VALUE: bool = true;
 }
 
 /// What the wrapper has noticed.
@@ -68,19 +68,19 @@ impl Seen {
 }
 
 /// The wrapper around a deserializer, a visitor or an accessor.
-pub(super) struct Strict<'s, D, I> {
+pub(super) struct Strict<'s, D, P> {
     inner: D,
     seen: &'s Seen,
-    integers: PhantomData<I>,
+    pass: PhantomData<P>,
 }
 
-impl<'s, D, I> Strict<'s, D, I> {
+impl<'s, D, P> Strict<'s, D, P> {
     pub(super) fn new(inner: D, seen: &'s Seen) -> Self {
-        Self { inner, seen, integers: PhantomData }
+        Self { inner, seen, pass: PhantomData }
     }
 
     #[inline]
-    fn wrap<T>(&self, other: T) -> Strict<'s, T, I> {
+    fn wrap<T>(&self, other: T) -> Strict<'s, T, P> {
         Strict::new(other, self.seen)
     }
 }
@@ -99,7 +99,7 @@ macro_rules! forward_integers {
     ($($method:ident)*) => {
         $(#[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            if I::BY_VALUE {
+            if P::INTEGERS_BY_VALUE {
                 return integers::deserialize(self.inner, visitor);
             }
             let visitor = self.wrap(visitor);
@@ -108,7 +108,7 @@ macro_rules! forward_integers {
     };
 }
 
-impl<'de, D: Deserializer<'de>, I: Integers> Deserializer<'de> for Strict<'_, D, I> {
+impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> {
     type Error = D::Error;
 
     forward! {
@@ -176,7 +176,7 @@ impl<'de, D: Deserializer<'de>, I: Integers> Deserializer<'de> for Strict<'_, D,
         known: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        if I::SCREENS {
+        if P::FINDS_UNKNOWN {
             let search = &self.seen.search;
             return self.deserialize_map(Screened { visitor, known, search });
         }
@@ -205,7 +205,7 @@ macro_rules! visit_plain {
     };
 }
 
-impl<'de, V: Visitor<'de>, I: Integers> Visitor<'de> for Strict<'_, V, I> {
+impl<'de, V: Visitor<'de>, P: Pass> Visitor<'de> for Strict<'_, V, P> {
     type Value = V::Value;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -261,9 +261,9 @@ impl<'de, V: Visitor<'de>, I: Integers> Visitor<'de> for Strict<'_, V, I> {
 }
 
 /// A visitor that accepts any value and buffers it, as that of an untagged enum does to decide later what the value is.
-struct Buffering<'s, V, I>(Strict<'s, V, I>);
+struct Buffering<'s, V, P>(Strict<'s, V, P>);
 
-impl<'de, V: Visitor<'de>, I: Integers> Visitor<'de> for Buffering<'_, V, I> {
+impl<'de, V: Visitor<'de>, P: Pass> Visitor<'de> for Buffering<'_, V, P> {
     type Value = V::Value;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -291,7 +291,7 @@ impl<'de, V: Visitor<'de>, I: Integers> Visitor<'de> for Buffering<'_, V, I> {
     }
 }
 
-impl<'de, T: DeserializeSeed<'de>, I: Integers> DeserializeSeed<'de> for Strict<'_, T, I> {
+impl<'de, T: DeserializeSeed<'de>, P: Pass> DeserializeSeed<'de> for Strict<'_, T, P> {
     type Value = T::Value;
 
     #[inline]
@@ -301,7 +301,7 @@ impl<'de, T: DeserializeSeed<'de>, I: Integers> DeserializeSeed<'de> for Strict<
     }
 }
 
-impl<'de, A: SeqAccess<'de>, I: Integers> SeqAccess<'de> for Strict<'_, A, I> {
+impl<'de, A: SeqAccess<'de>, P: Pass> SeqAccess<'de> for Strict<'_, A, P> {
     type Error = A::Error;
 
     #[inline]
@@ -316,7 +316,7 @@ impl<'de, A: SeqAccess<'de>, I: Integers> SeqAccess<'de> for Strict<'_, A, I> {
     }
 }
 
-impl<'de, A: MapAccess<'de>, I: Integers> MapAccess<'de> for Strict<'_, A, I> {
+impl<'de, A: MapAccess<'de>, P: Pass> MapAccess<'de> for Strict<'_, A, P> {
     type Error = A::Error;
 
     /// Keys are strings even if they hold integers, so they need no wrapper.
@@ -337,9 +337,9 @@ impl<'de, A: MapAccess<'de>, I: Integers> MapAccess<'de> for Strict<'_, A, I> {
     }
 }
 
-impl<'de, 's, A: EnumAccess<'de>, I: Integers> EnumAccess<'de> for Strict<'s, A, I> {
+impl<'de, 's, A: EnumAccess<'de>, P: Pass> EnumAccess<'de> for Strict<'s, A, P> {
     type Error = A::Error;
-    type Variant = Strict<'s, A::Variant, I>;
+    type Variant = Strict<'s, A::Variant, P>;
 
     #[inline]
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self::Variant), A::Error> {
@@ -349,7 +349,7 @@ impl<'de, 's, A: EnumAccess<'de>, I: Integers> EnumAccess<'de> for Strict<'s, A,
     }
 }
 
-impl<'de, A: VariantAccess<'de>, I: Integers> VariantAccess<'de> for Strict<'_, A, I> {
+impl<'de, A: VariantAccess<'de>, P: Pass> VariantAccess<'de> for Strict<'_, A, P> {
     type Error = A::Error;
 
     #[inline]
@@ -378,19 +378,22 @@ impl<'de, A: VariantAccess<'de>, I: Integers> VariantAccess<'de> for Strict<'_, 
     /// [`Strict::deserialize_struct`].
     #[inline]
     fn struct_variant<V: Visitor<'de>>(self, known: &'static [&'static str], visitor: V) -> Result<V::Value, A::Error> {
-        let fields = self.wrap(Fields(visitor, known));
+        let fields = self.wrap(Fields { visitor, known });
         self.inner.newtype_variant_seed(fields)
     }
 }
 
 /// Passes the fields of a struct variant to its visitor.
-struct Fields<V>(V, &'static [&'static str]);
+struct Fields<V> {
+    visitor: V,
+    known: &'static [&'static str],
+}
 
 impl<'de, V: Visitor<'de>> DeserializeSeed<'de> for Fields<V> {
     type Value = V::Value;
 
     #[inline]
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<V::Value, D::Error> {
-        deserializer.deserialize_struct("", self.1, self.0)
+        deserializer.deserialize_struct("", self.known, self.visitor)
     }
 }

@@ -11,7 +11,7 @@ use traitwire_schema::{MethodDescriptor, nearest, resembles};
 use super::rules::rules;
 use crate::log::Excerpt;
 
-/// How many unknown fields of a message are compared with the known ones.
+/// How many unknown fields of a message are compared with the known ones. This bounds the work for one request.
 const COMPARED_MAX: usize = 4_096;
 
 /// What a server does about fields that it does not know: the option `unknown_fields` of a service.
@@ -32,13 +32,15 @@ pub enum UnknownFields {
 pub(super) struct Search {
     pub(super) policy: UnknownFields,
     pub(super) method: Option<&'static MethodDescriptor>,
+    /// How many unknown fields have been kept for comparison, up to [`COMPARED_MAX`].
     pub(super) compared: usize,
     /// How many objects are open around the current place.
     pub(super) depth: usize,
+    /// Why the message is refused. The first object that ends with a reason provides it.
     pub(super) refusal: Option<String>,
 }
 
-/// The visitor of a struct with the fields `known`.
+/// Wraps the visitor of a struct with the fields `known`, and records in `search` why its object is refused.
 pub(super) struct Screened<'s, V> {
     pub(super) visitor: V,
     pub(super) known: &'static [&'static str],
@@ -60,8 +62,9 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
         let mut search = search.borrow_mut();
         search.depth -= 1;
         if search.refusal.is_none() {
-            let method = search.method.filter(|_| search.depth == 0);
-            let items_have = |list: &str, name: &str| method.is_some_and(|it| rules(it).items_have(list, name));
+            // The rules of a method describe only the lists in its outermost object.
+            let method = if search.depth == 0 { search.method } else { None };
+            let items_have = |list: &str, name: &str| method.is_some_and(|method| rules(method).items_have(list, name));
             search.refusal = object.refusal(search.policy, items_have);
         }
         visited
@@ -71,6 +74,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
 /// The names in one object.
 pub(crate) struct FieldNames<'a> {
     known: &'a [&'a str],
+    /// The known fields that the object has not had so far.
     left_out: Vec<&'a str>,
     unknown: Vec<String>,
 }
@@ -90,26 +94,35 @@ impl<'a> FieldNames<'a> {
         }
     }
 
-    /// Why the object is refused, if it is. `items_have` says whether a field is a list whose items have a name.
+    /// Why the object is refused, if it is. `items_have(list, name)` says whether the field `list` is a list whose
+    /// items have a field `name`.
     pub(crate) fn refusal(&self, policy: UnknownFields, items_have: impl Fn(&str, &str) -> bool) -> Option<String> {
-        let first = self.unknown.first()?;
-        let left_out = || self.left_out.iter().copied();
-        let mistake = self.unknown.iter().find_map(|name| {
-            let shown = Excerpt(name);
-            let mut similar = left_out().filter(|known| resembles(name, known));
-            if let Some(meant) = nearest(name, similar.clone()).or_else(|| similar.next()) {
-                return Some(format!("`{shown}` is an unknown field; did you mean `{meant}`?"));
+        let first_unknown = self.unknown.first()?;
+        for name in &self.unknown {
+            if let Some(mistake) = self.likely_mistake(name, &items_have) {
+                return Some(mistake);
             }
-            let list = left_out().find(|list| items_have(list, name))?;
-            Some(format!("`{shown}` is an unknown field here; it belongs into an item of `{list}`"))
-        });
+        }
+        // An object without a single known field is probably a mistake too.
         let has_only_unknown = !self.known.is_empty() && self.left_out.len() == self.known.len();
-        mistake.or_else(|| {
-            let known: Vec<_> = self.known.iter().map(|name| format!("`{name}`")).collect();
-            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            (has_only_unknown || policy == UnknownFields::Deny)
-                .then(|| format!("`{}` is an unknown field; known fields are {known}", Excerpt(first)))
-        })
+        if !has_only_unknown && policy != UnknownFields::Deny {
+            return None;
+        }
+        let known: Vec<_> = self.known.iter().map(|name| format!("`{name}`")).collect();
+        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        Some(format!("`{}` is an unknown field; known fields are {known}", Excerpt(first_unknown)))
+    }
+
+    /// Describes the unknown field `name` if it looks like a typo of a field that was left out, or belongs into the
+    /// items of a list that was left out.
+    fn likely_mistake(&self, name: &str, items_have: impl Fn(&str, &str) -> bool) -> Option<String> {
+        let shown = Excerpt(name);
+        let mut similar = self.left_out.iter().copied().filter(|known| resembles(name, known));
+        if let Some(meant) = nearest(name, similar.clone()).or_else(|| similar.next()) {
+            return Some(format!("`{shown}` is an unknown field; did you mean `{meant}`?"));
+        }
+        let list = self.left_out.iter().find(|list| items_have(list, name))?;
+        Some(format!("`{shown}` is an unknown field here; it belongs into an item of `{list}`"))
     }
 }
 

@@ -39,6 +39,7 @@ impl serde::ser::Error for Loss {
 }
 
 impl Loss {
+    /// The same loss, seen from the value that is one `step` further out.
     #[cold]
     fn within(mut self, step: String) -> Self {
         self.steps.push(step);
@@ -55,8 +56,8 @@ pub(super) fn find<T: Serialize + ?Sized>(message: &T) -> Option<Loss> {
 /// that differ only in what JSON keeps have the same hash.
 pub(super) fn tally<T: Serialize + ?Sized>(message: &T) -> u64 {
     let tally = Cell::new(0);
-    // While it counts, the walk finds no errors.
-    let _none = message.serialize(Walk { place: Place::Plain, tally: Some(&tally) });
+    // A walk with a tally reports no loss.
+    let _ = message.serialize(Walk { place: Place::Plain, tally: Some(&tally) });
     tally.get()
 }
 
@@ -70,6 +71,19 @@ enum Place {
     RawInSome,
 }
 
+/// What a [`tally`] hashes. The numbers begin at 1, because a 0 would leave the initial hash unchanged.
+#[derive(Clone, Copy)]
+enum Event {
+    None = 1,
+    Some = 2,
+    /// Any null other than `None`.
+    Unit = 3,
+    NotANumber = 4,
+    Infinity = 5,
+    NegativeInfinity = 6,
+}
+
+/// The serializer that visits one value.
 #[derive(Clone, Copy)]
 struct Walk<'a> {
     place: Place,
@@ -86,18 +100,20 @@ impl<'a> Walk<'a> {
         Ok(Fields { walk: self.at(place), count: 0, key: String::new() })
     }
 
-    /// Adds an event to the hash: 1 for `None`, 2 for `Some`, 3 for a unit, and more for numbers that are not finite.
-    fn count(self, event: u64) {
+    /// Adds an event to the hash. The multiplication makes the hash depend on the order of the events.
+    fn count(self, event: Event) {
         if let Some(tally) = self.tally {
-            tally.set(tally.get().wrapping_mul(31).wrapping_add(event));
+            tally.set(tally.get().wrapping_mul(31).wrapping_add(event as u64));
         }
     }
 
+    /// Ends the walk with a loss, unless it only computes a tally.
     fn lost(self, what: &'static str) -> Result<(), Loss> {
         if self.tally.is_some() { Ok(()) } else { Err(Loss { what, steps: Vec::new() }) }
     }
 
-    fn null(self, event: u64) -> Result<(), Loss> {
+    /// Visits a value that is written as null.
+    fn null(self, event: Event) -> Result<(), Loss> {
         self.count(event);
         match self.place {
             Place::Plain => Ok(()),
@@ -111,7 +127,14 @@ impl<'a> Walk<'a> {
         if float.is_finite() {
             return Ok(());
         }
-        self.count(if float.is_nan() { 4 } else { 5 + u64::from(float < 0.0) });
+        let event = if float.is_nan() {
+            Event::NotANumber
+        } else if float < 0.0 {
+            Event::NegativeInfinity
+        } else {
+            Event::Infinity
+        };
+        self.count(event);
         self.lost("JSON has no number for NaN and infinity")
     }
 }
@@ -150,24 +173,24 @@ impl<'a> Serializer for Walk<'a> {
     }
 
     fn serialize_str(self, text: &str) -> Result<(), Loss> {
-        if self.place == Place::RawInSome && text.trim() == "null" { self.null(3) } else { Ok(()) }
+        if self.place == Place::RawInSome && text.trim() == "null" { self.null(Event::Unit) } else { Ok(()) }
     }
 
     fn serialize_none(self) -> Result<(), Loss> {
-        self.null(1)
+        self.null(Event::None)
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Loss> {
-        self.count(2);
+        self.count(Event::Some);
         value.serialize(self.at(Place::Some))
     }
 
     fn serialize_unit(self) -> Result<(), Loss> {
-        self.null(3)
+        self.null(Event::Unit)
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Result<(), Loss> {
-        self.null(3)
+        self.null(Event::Unit)
     }
 
     fn serialize_unit_variant(self, _: &'static str, _: u32, _: &'static str) -> Result<(), Loss> {

@@ -14,10 +14,10 @@ use serde_json::{Error, Result};
 
 use crate::json::verbatim;
 
-/// How the names of the structs begin as which serde_json's own types pass their text.
+/// serde_json's own types, such as `RawValue`, pass their text as a struct whose name has this prefix.
 const VERBATIM_PREFIX: &str = "$serde_json::private::";
 
-/// Enough for most messages.
+/// The initial capacity of the buffer, which is enough for most messages.
 const FIRST_BYTES: usize = 256;
 
 /// Room for what follows a string, so that the end of a long one does not double the buffer.
@@ -32,10 +32,12 @@ pub(super) fn write<T: Serialize + ?Sized>(message: &T, buffer: String) -> Resul
     if verbatim::is_understood() {
         message.serialize(&mut writer)?;
     } else {
+        // This writer would not recognize raw JSON. serde_json does, but it does not notice lost values.
         writer.may_have_lost = true;
         writer.by_serde(message)?;
     }
-    Ok((String::from_utf8(writer.out).map_err(serde::ser::Error::custom)?, writer.may_have_lost))
+    let json = String::from_utf8(writer.out).map_err(serde::ser::Error::custom)?;
+    Ok((json, writer.may_have_lost))
 }
 
 struct Writer {
@@ -56,11 +58,13 @@ impl Writer {
         serde_json::to_writer(&mut self.out, value)
     }
 
-    // Always, so that the names of fields are checked when the program is compiled.
+    // Always inlined, so that the compiler checks the names of fields, which are constants.
     #[inline(always)]
     fn string(&mut self, text: &str) -> Result<()> {
         // Without an early return, the compiler checks many bytes at once.
-        if text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\')) {
+        let needs_escapes =
+            text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\'));
+        if needs_escapes {
             return self.by_serde(text);
         }
         self.out.reserve(text.len() + SPARE_BYTES);
@@ -79,12 +83,15 @@ impl Writer {
     /// Begins the object around the content of a variant.
     fn variant(&mut self, name: &str) -> Result<&mut Self> {
         self.write("{")?;
-        self.name(name).map(|()| self)
+        self.name(name)?;
+        Ok(self)
     }
 
+    /// Begins a list or an object, which `end` will close.
     #[inline]
     fn parts(&mut self, begin: &str, end: &'static str) -> Result<Parts<'_>> {
-        self.write(begin).map(|()| Parts { writer: self, end, is_first: true })
+        self.write(begin)?;
+        Ok(Parts { writer: self, end, is_first: true })
     }
 }
 
@@ -125,7 +132,8 @@ impl<'a> Serializer for &'a mut Writer {
     }
 
     fn serialize_str(self, text: &str) -> Result<()> {
-        if std::mem::take(&mut self.is_verbatim) {
+        if self.is_verbatim {
+            self.is_verbatim = false;
             self.out.reserve(text.len() + SPARE_BYTES);
             return self.write(text);
         }
@@ -209,11 +217,13 @@ struct Parts<'a> {
 }
 
 impl Parts<'_> {
+    /// Writes the comma before an element, unless it is the first one.
     #[inline]
     fn next(&mut self) -> &mut Writer {
-        if !std::mem::take(&mut self.is_first) {
+        if !self.is_first {
             self.writer.out.push(b',');
         }
+        self.is_first = false;
         self.writer
     }
 }
@@ -270,7 +280,10 @@ impl SerializeMap for Parts<'_> {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
-        serde_json::Serializer::with_formatter(&mut self.next().out, KeyOnly).serialize_map(None)?.serialize_key(key)
+        // serde_json has rules of its own for keys, such as quotes around numbers, and applies them only within a map.
+        let mut serializer = serde_json::Serializer::with_formatter(&mut self.next().out, KeyOnly);
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_key(key)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
