@@ -74,24 +74,31 @@ pub fn decode_binary_values(value: &HeaderValue) -> Option<Vec<Vec<u8>>> {
 /// Receives the metadata that a gRPC server sends with its reply. Pass a clone to
 /// [`CallOptions::extension`](crate::CallOptions::extension), and read it after the call.
 #[derive(Clone, Debug, Default)]
-pub struct ReplyMetadata(Arc<Mutex<(HeaderMap, HeaderMap)>>);
+pub struct ReplyMetadata(Arc<Mutex<Received>>);
+
+#[derive(Debug, Default)]
+struct Received {
+    headers: HeaderMap,
+    trailers: HeaderMap,
+}
 
 impl ReplyMetadata {
     /// What came before the first message.
     pub fn headers(&self) -> HeaderMap {
-        self.0.lock().0.clone()
+        self.0.lock().headers.clone()
     }
 
     /// What came with the status. It is empty until the call or its stream has ended.
     pub fn trailers(&self) -> HeaderMap {
-        self.0.lock().1.clone()
+        self.0.lock().trailers.clone()
     }
 
+    /// Begins a reply, and forgets the trailers of an earlier one.
     pub(crate) fn set_headers(&self, headers: &HeaderMap) {
-        *self.0.lock() = (headers.clone(), HeaderMap::new());
+        *self.0.lock() = Received { headers: headers.clone(), trailers: HeaderMap::new() };
     }
 
     pub(crate) fn set_trailers(&self, trailers: &HeaderMap) {
-        self.0.lock().1.clone_from(trailers);
+        self.0.lock().trailers.clone_from(trailers);
     }
 }

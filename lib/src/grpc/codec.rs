@@ -14,11 +14,11 @@ const DEPTH_MAX: usize = 100;
 /// From this length on, the path in a mistake leaves out the outer fields.
 const PATH_BYTES: usize = 60;
 
-/// Transcodes the messages of one service, each known by its place among the types.
+/// Transcodes the messages of one service, each known by its index among the types.
 #[derive(Debug)]
 pub struct Codec(Vec<Type>);
 
-/// What a message is for. Only requests are refused for what they have beyond their types.
+/// What a message is for. Only requests are refused for unknown or duplicate fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Arguments.
@@ -104,6 +104,7 @@ impl fmt::Display for Mistake {
 fn accepts(field: &Field, found: WireType) -> bool {
     match field.label {
         Label::Map(_) => found == WireType::LengthDelimited,
+        // A list of numbers may be packed.
         Label::Repeated if found == WireType::LengthDelimited => true,
         Label::Repeated | Label::Single | Label::Optional => found == wire_type(field.element),
     }

@@ -14,7 +14,8 @@ use traitwire_schema::grpc::{Element, Label, Package, Table, Type};
 const STRUCT_FILE: &str = "google/protobuf/struct.proto";
 const GOOGLE: &str = "google.protobuf";
 
-/// The numbers of the fields of descriptors, of which the paths of comments consist.
+/// Field numbers in `descriptor.proto`. A comment names its subject by a path of such numbers and indexes:
+/// `[FILE_MESSAGES, 3, MEMBERS, 0]` is the first field of the fourth message.
 const FILE_MESSAGES: i32 = 4;
 const FILE_ENUMS: i32 = 5;
 const FILE_SERVICES: i32 = 6;
@@ -23,7 +24,9 @@ const MEMBERS: i32 = 2;
 /// The file of a package, with its comments.
 pub(crate) fn file(package: &Package) -> FileDescriptorProto {
     let mut file = empty_file(&package.path(), &package.name);
-    file.dependency.extend(package.has_imports().then(|| STRUCT_FILE.to_owned()));
+    if package.has_imports() {
+        file.dependency.push(STRUCT_FILE.to_owned());
+    }
     file.options = Some(FileOptions {
         go_package: Some(package.options.go_package.clone()),
         java_package: package.options.java_package.clone(),
@@ -31,42 +34,71 @@ pub(crate) fn file(package: &Package) -> FileDescriptorProto {
         csharp_namespace: package.options.csharp_namespace.clone(),
         ..FileOptions::default()
     });
-    let mut location = Vec::new();
-    let mut document = |list: i32, place: usize, docs: &str, members: Vec<&str>| {
-        let members = (0..).zip(members).map(|(member, docs)| (vec![list, place as i32, MEMBERS, member], docs));
-        let all = [(vec![list, place as i32], docs)].into_iter().chain(members);
-        location.extend(all.filter(|(_, docs)| !docs.trim().is_empty()).map(|(path, docs)| Location {
-            path,
-            span: vec![0; 3],
-            leading_comments: Some(docs.trim().lines().map(|line| format!(" {line}\n")).collect()),
-            ..Location::default()
-        }));
-    };
+    let mut comments = Comments::default();
     for table in &package.tables {
-        let methods = table.methods.iter().map(|method| method.descriptor.docs).collect();
-        document(FILE_SERVICES, file.service.len(), &table.docs(), methods);
+        let method_docs = table.methods.iter().map(|method| method.descriptor.docs);
+        comments.add_with_members(FILE_SERVICES, file.service.len(), &table.docs(), method_docs);
         file.service.push(service(table));
     }
-    for (it, types) in package.types() {
-        let fields = it.unspecified.iter().map(|_| "").chain(it.fields.iter().map(|field| &*field.docs)).collect();
-        if it.is_enum() {
-            document(FILE_ENUMS, file.enum_type.len(), &it.docs, fields);
-            let unspecified = it.unspecified.iter().map(|name| (&**name, 0));
-            let values = unspecified.chain(it.fields.iter().map(|value| (&*value.name, value.number)));
-            file.enum_type.push(enumeration(&it.name, values));
+    for (declared, types) in package.types() {
+        // The value 0 that is added to an enum comes first, and has no comment.
+        let unspecified_docs = declared.unspecified.iter().map(|_| "");
+        let member_docs = unspecified_docs.chain(declared.fields.iter().map(|field| &*field.docs));
+        if declared.is_enum() {
+            comments.add_with_members(FILE_ENUMS, file.enum_type.len(), &declared.docs, member_docs);
+            let unspecified = declared.unspecified.iter().map(|name| (&**name, 0));
+            let values = unspecified.chain(declared.fields.iter().map(|value| (&*value.name, value.number)));
+            file.enum_type.push(enumeration(&declared.name, values));
         } else {
-            document(FILE_MESSAGES, file.message_type.len(), &it.docs, fields);
-            file.message_type.push(Scope { package: &package.name, types }.message(it));
+            comments.add_with_members(FILE_MESSAGES, file.message_type.len(), &declared.docs, member_docs);
+            file.message_type.push(Scope { package: &package.name, types }.message(declared));
         }
     }
-    FileDescriptorProto { source_code_info: Some(SourceCodeInfo { location }), ..file }
+    file.source_code_info = Some(SourceCodeInfo { location: comments.locations });
+    file
+}
+
+/// The comments of a file.
+#[derive(Default)]
+struct Comments {
+    locations: Vec<Location>,
+}
+
+impl Comments {
+    /// Adds the comments of the service, message or enum at `index` in the file's `list`, and those of its members.
+    fn add_with_members<'a>(
+        &mut self,
+        list: i32,
+        index: usize,
+        docs: &str,
+        member_docs: impl Iterator<Item = &'a str>,
+    ) {
+        self.add(vec![list, index as i32], docs);
+        for (member, docs) in (0..).zip(member_docs) {
+            self.add(vec![list, index as i32, MEMBERS, member], docs);
+        }
+    }
+
+    fn add(&mut self, path: Vec<i32>, docs: &str) {
+        let docs = docs.trim();
+        if docs.is_empty() {
+            return;
+        }
+        self.locations.push(Location {
+            path,
+            // A span must have a line and two columns, but there is no source text that they could point into.
+            span: vec![0; 3],
+            leading_comments: Some(docs.lines().map(|line| format!(" {line}\n")).collect()),
+            ..Location::default()
+        });
+    }
 }
 
 /// The file that packages import for JSON of any form.
 pub(crate) fn struct_file() -> FileDescriptorProto {
     let types = &Type::for_any_json(0);
     FileDescriptorProto {
-        message_type: types.iter().map(|it| Scope { package: GOOGLE, types }.message(it)).collect(),
+        message_type: types.iter().map(|message_type| Scope { package: GOOGLE, types }.message(message_type)).collect(),
         enum_type: vec![enumeration("NullValue", [("NULL_VALUE", 0)].into_iter())],
         ..empty_file(STRUCT_FILE, GOOGLE)
     }
@@ -142,29 +174,32 @@ struct Scope<'a> {
 }
 
 impl Scope<'_> {
+    /// The absolute name of a type, which begins with a dot. A name with a dot in it has its package already.
     fn full_name(self, name: &str) -> String {
         if name.contains('.') { format!(".{name}") } else { format!(".{}.{name}", self.package) }
     }
 
-    fn message(self, it: &Type) -> DescriptorProto {
-        let own_name = it.name.rsplit('.').next().map(str::to_owned);
+    fn message(self, message_type: &Type) -> DescriptorProto {
+        let own_name = message_type.name.rsplit('.').next().map(str::to_owned);
         let mut message = DescriptorProto { name: own_name, ..DescriptorProto::default() };
         let oneof = |name| OneofDescriptorProto { name: Some(name), options: None };
-        message.oneof_decl.extend(it.is_oneof.then(|| oneof(it.oneof_name())));
-        for field in &it.fields {
+        if message_type.is_oneof {
+            message.oneof_decl.push(oneof(message_type.oneof_name()));
+        }
+        for field in &message_type.fields {
             let mut described = FieldDescriptorProto {
                 json_name: Some(field.json_name()),
                 options: field.is_deprecated.then(|| FieldOptions { deprecated: Some(true), ..Default::default() }),
                 ..self.field(&field.name, field.number, field.element)
             };
             match (field.label, field.element) {
-                _ if it.is_oneof => described.oneof_index = Some(0),
+                _ if message_type.is_oneof => described.oneof_index = Some(0),
                 (Label::Repeated, _) => described.set_label(ProtoLabel::Repeated),
                 (Label::Map(key), _) => {
                     let entry = self.map_entry(field.json_name(), key, field.element);
                     described.set_label(ProtoLabel::Repeated);
                     described.set_type(ProtoType::Message);
-                    described.type_name = Some(format!("{}.{}", self.full_name(&it.name), entry.name()));
+                    described.type_name = Some(format!("{}.{}", self.full_name(&message_type.name), entry.name()));
                     message.nested_type.push(entry);
                 }
                 (Label::Single, _) | (Label::Optional, Element::Message(_)) => {}
@@ -180,6 +215,7 @@ impl Scope<'_> {
         message
     }
 
+    /// The nested message that stands for one pair of the map `name`: a descriptor has a map as a list of these.
     fn map_entry(self, mut name: String, key: Element, value: Element) -> DescriptorProto {
         name[..1].make_ascii_uppercase();
         DescriptorProto {

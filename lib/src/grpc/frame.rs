@@ -20,7 +20,7 @@ pub(crate) const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 const UNITS: [(char, u64); 6] =
     [('n', 1), ('u', 1_000), ('m', 1_000_000), ('S', 1_000_000_000), ('M', 60_000_000_000), ('H', 3_600_000_000_000)];
 
-/// The greatest number in a timeout.
+/// The greatest number in a timeout: gRPC allows eight digits.
 const TIMEOUT_MAX: u128 = 99_999_999;
 
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
@@ -28,6 +28,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
 }
 
+/// Decompresses a message. It stops one byte past `max_bytes`, so a small input cannot fill the memory.
 pub(crate) fn decompress(bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, Mistake> {
     let mut out = Vec::new();
     // Connect forbids decompressing an empty message.
@@ -40,7 +41,11 @@ pub(crate) fn decompress(bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, Mist
     if out.len() > max_bytes {
         return Err(Mistake::TooLarge);
     }
-    if decoder.get_ref().get_ref().is_empty() { Ok(out) } else { Err(Mistake::damaged("bytes follow its gzip")) }
+    let unread = decoder.get_ref().get_ref();
+    if !unread.is_empty() {
+        return Err(Mistake::damaged("bytes follow its gzip"));
+    }
+    Ok(out)
 }
 
 /// The value of `grpc-timeout`, rounded up to the finest unit that fits.
@@ -50,10 +55,15 @@ pub(crate) fn write_timeout(timeout: Duration) -> HeaderValue {
     HeaderValue::try_from(format!("{count}{unit}")).expect("digits and a letter can be sent in a header")
 }
 
+/// Reads the value of `grpc-timeout`, such as `100m`; `None` if it is malformed.
 pub(crate) fn read_timeout(value: &HeaderValue) -> Option<Duration> {
     let text = value.to_str().ok()?;
     let (digits, nanos) = UNITS.iter().find_map(|(unit, nanos)| Some((text.strip_suffix(*unit)?, *nanos)))?;
-    let count: u32 = digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    // `parse` alone would accept a plus sign.
+    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let count: u32 = digits.parse().ok()?;
     Duration::from_nanos(nanos).checked_mul(count)
 }
 

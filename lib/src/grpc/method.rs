@@ -18,7 +18,7 @@ pub(crate) struct GrpcMethod {
 struct Service {
     table: Table,
     codec: Codec,
-    /// Few callers send Protobuf's JSON.
+    /// Built on first use, since few callers send Protobuf's JSON.
     proto_json: OnceLock<Codec>,
 }
 
@@ -44,7 +44,8 @@ impl GrpcMethod {
         packages.iter().flat_map(|package| &package.tables).flat_map(|table| {
             let codec = Codec::new(table.types.clone());
             let service = Arc::new(Service { table: table.clone(), codec, proto_json: OnceLock::new() });
-            table.methods.iter().map(move |it| Arc::new(Self { mapped: it.clone(), service: Arc::clone(&service) }))
+            let methods = table.methods.iter();
+            methods.map(move |method| Arc::new(Self { mapped: method.clone(), service: Arc::clone(&service) }))
         })
     }
 
@@ -61,12 +62,12 @@ impl GrpcMethod {
         self.mapped.names.iter().map(|name| format!("/{}/{name}", self.table().path()))
     }
 
-    /// For the JSON of the service.
+    /// The codec between binary messages and the JSON of the service's Rust types.
     pub(crate) fn codec(&self) -> &Codec {
         &self.service.codec
     }
 
-    /// For the JSON that Protobuf defines.
+    /// The codec between binary messages and the JSON that Protobuf defines.
     pub(crate) fn proto_json(&self) -> &Codec {
         self.service.proto_json.get_or_init(|| Codec::new(self.table().types_in_proto_json()))
     }

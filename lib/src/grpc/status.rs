@@ -43,10 +43,18 @@ const CODES: [Code; 16] = [
     Code::Unauthenticated,
 ];
 
-/// Clients refuse trailers of more than 8 KiB. These two bounds stay below that with escapes and base64.
+/// The number of [`Code::Unknown`].
+const UNKNOWN_NUMBER: i32 = 2;
+
+/// Clients refuse trailers of more than 8 KiB. These two bounds stay below that: escapes can triple the message to
+/// 2,304 bytes, and the status with the message and the details is 4/3 of 3,840 bytes in base64, which is 5,120.
 const MESSAGE_BYTES_MAX: usize = 768;
 const DETAILS_BYTES_MAX: usize = 3 << 10;
 
+/// Room for the key and the length that precede each detail in a status.
+const DETAIL_OVERHEAD_BYTES: usize = 4;
+
+/// The characters that are percent-encoded in `grpc-message`, besides those outside ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 const TYPE_PREFIX: &str = "type.googleapis.com/";
@@ -92,33 +100,72 @@ fn to_json(detail: &Any) -> Value {
     json!({ "type": type_name(detail), "value": STANDARD_NO_PAD.encode(&detail.value) })
 }
 
+/// The message in a detail that has the form of [`to_json`]; `None` for any other detail.
 fn from_json(detail: &Value) -> Option<Any> {
     let name = detail.get("type")?.as_str().filter(|name| name.contains('.'))?;
-    Some(any(name, STANDARD_PAD_INDIFFERENT.decode(detail.get("value")?.as_str()?).ok()?))
+    let value = STANDARD_PAD_INDIFFERENT.decode(detail.get("value")?.as_str()?).ok()?;
+    Some(any(name, value))
 }
 
-/// The details that fit into `max_bytes`, the most important ones first.
+/// The details that fit into `max_bytes`, the most important ones first: whether the request was executed, the method's
+/// own error, and the messages that the handler has added.
 fn details(error: &RpcError, method: Option<&GrpcMethod>, max_bytes: usize) -> Vec<Any> {
-    let typed = method.zip(error.typed_json()).and_then(|(method, json)| {
-        let (at, table, mut binary) = (method.mapped.error?, method.table(), Vec::new());
-        method.codec().to_binary(at, json.as_bytes(), Role::Reply, &mut binary).ok()?;
-        Some(any(&format!("{}.{}", table.package, table.types[at].name), binary))
-    });
-    let rest = error.details().iter().filter(|it| typed.is_none() || it.get("error") != error.typed_error());
-    let (messages, others): (Vec<_>, Vec<_>) = rest.partition(|detail| from_json(detail).is_some());
+    let typed = method.and_then(|method| typed_detail(error, method));
+    let mut messages = Vec::new();
+    let mut json_details = Vec::new();
+    for detail in error.details() {
+        let is_sent_as_typed = typed.is_some() && detail.get("error") == error.typed_error();
+        if is_sent_as_typed {
+            continue;
+        }
+        match from_json(detail) {
+            Some(message) => messages.push(message),
+            None => json_details.push(detail),
+        }
+    }
+
+    let mut candidates = Vec::new();
+    // A read-only method has nothing to say about execution, so it needs an `ErrorInfo` only to carry JSON.
     let is_read_only = method.is_some_and(|method| method.descriptor().is_read_only());
-    let info = (!is_read_only || !others.is_empty()).then(|| {
-        let others = Some(json!(others).to_string()).filter(|text| text != "[]" && text.len() <= max_bytes / 3);
-        let info = ErrorInfo {
-            reason: if error.executed() == Executed::No { NOT_EXECUTED } else { MAYBE_EXECUTED }.to_owned(),
-            domain: DOMAIN.to_owned(),
-            metadata: others.map(|text| (OTHER_DETAILS.to_owned(), text)).into_iter().collect(),
-        };
-        any(ERROR_INFO, info.encode_to_vec())
-    });
-    let mut left = max_bytes;
-    let all = info.into_iter().chain(typed).chain(messages.into_iter().filter_map(from_json));
-    all.filter(|detail| left.checked_sub(detail.encoded_len() + 4).map(|rest| left = rest).is_some()).collect()
+    if !is_read_only || !json_details.is_empty() {
+        candidates.push(info_detail(error, &json_details, max_bytes));
+    }
+    candidates.extend(typed);
+    candidates.extend(messages);
+
+    let mut fitting = Vec::new();
+    let mut bytes_left = max_bytes;
+    for detail in candidates {
+        let bytes = detail.encoded_len() + DETAIL_OVERHEAD_BYTES;
+        if bytes <= bytes_left {
+            bytes_left -= bytes;
+            fitting.push(detail);
+        }
+    }
+    fitting
+}
+
+/// The method's own error as a binary message, if `error` holds one that fits its type.
+fn typed_detail(error: &RpcError, method: &GrpcMethod) -> Option<Any> {
+    let json = error.typed_json()?;
+    let type_index = method.mapped.error?;
+    let mut binary = Vec::new();
+    method.codec().to_binary(type_index, json.as_bytes(), Role::Reply, &mut binary).ok()?;
+    let table = method.table();
+    Some(any(&format!("{}.{}", table.package, table.types[type_index].name), binary))
+}
+
+/// The `ErrorInfo` that says whether the request was executed. It also carries the details that are only JSON, if they
+/// take at most a third of `max_bytes`, so that room is left for the details after it.
+fn info_detail(error: &RpcError, json_details: &[&Value], max_bytes: usize) -> Any {
+    let mut metadata = BTreeMap::new();
+    let text = json!(json_details).to_string();
+    if !json_details.is_empty() && text.len() <= max_bytes / 3 {
+        metadata.insert(OTHER_DETAILS.to_owned(), text);
+    }
+    let reason = if error.executed() == Executed::No { NOT_EXECUTED } else { MAYBE_EXECUTED };
+    let info = ErrorInfo { reason: reason.to_owned(), domain: DOMAIN.to_owned(), metadata };
+    any(ERROR_INFO, info.encode_to_vec())
 }
 
 /// A detail in Protobuf's JSON, for people who read an error.
@@ -126,20 +173,28 @@ fn content(detail: &Any, method: Option<&GrpcMethod>) -> Option<Value> {
     if let Some(ErrorInfo { reason, domain, metadata }) = error_info(detail) {
         return Some(json!({ "reason": reason, "domain": domain, "metadata": metadata }));
     }
-    let (method, at) = method.and_then(|method| Some((method, own_error(detail, method)?)))?;
-    serde_json::from_slice(&method.proto_json().to_json(at, &detail.value, Role::Reply, usize::MAX).ok()?).ok()
+    let method = method?;
+    let type_index = own_error(detail, method)?;
+    let json = method.proto_json().to_json(type_index, &detail.value, Role::Reply, usize::MAX).ok()?;
+    serde_json::from_slice(&json).ok()
 }
 
 fn error_info(detail: &Any) -> Option<ErrorInfo> {
-    (type_name(detail) == ERROR_INFO).then(|| ErrorInfo::decode(&detail.value[..]).ok())?
+    if type_name(detail) != ERROR_INFO {
+        return None;
+    }
+    ErrorInfo::decode(&detail.value[..]).ok()
 }
 
-/// The place of the type of a detail, if that is the method's own error.
+/// The index of the type of a detail in the service's table, if that is the method's own error.
 fn own_error(detail: &Any, method: &GrpcMethod) -> Option<usize> {
-    let (at, table) = (method.mapped.error?, method.table());
-    let between = type_name(detail).strip_prefix(&table.package)?.strip_suffix(&table.types[at].name)?;
-    // The server may have put the name of the service before that of the message.
-    (between == "." || between.strip_prefix('.') == Some(&table.name)).then_some(at)
+    let type_index = method.mapped.error?;
+    let table = method.table();
+    let between = type_name(detail).strip_prefix(&table.package)?.strip_suffix(&table.types[type_index].name)?;
+    // The server may have put the name of the service before that of the message: `shop.v1.ShopOrderError` in place of
+    // `shop.v1.OrderError`.
+    let is_own = between == "." || between.strip_prefix('.') == Some(&table.name);
+    if is_own { Some(type_index) } else { None }
 }
 
 /// An error in the JSON of the Connect protocol.
@@ -161,7 +216,7 @@ pub(crate) fn write(trailers: &mut HeaderMap, error: Option<&RpcError>, method: 
         trailers.insert(STATUS.clone(), HeaderValue::from_static("0"));
         return;
     };
-    let code = (1..).zip(CODES).find(|(_, code)| *code == error.code()).map_or(2, |(number, _)| number);
+    let code = code_number(error.code());
     let message = &error.message()[..error.message().floor_char_boundary(MESSAGE_BYTES_MAX)];
     let status = Status { code, message: message.to_owned(), details: details(error, method, DETAILS_BYTES_MAX) };
     trailers.insert(STATUS.clone(), code.into());
@@ -179,30 +234,64 @@ pub(crate) fn write(trailers: &mut HeaderMap, error: Option<&RpcError>, method: 
     }
 }
 
+fn code_number(code: Code) -> i32 {
+    for (number, known) in (1..).zip(CODES) {
+        if known == code {
+            return number;
+        }
+    }
+    UNKNOWN_NUMBER
+}
+
 /// The status in the trailers of a call; `None` if there is none.
 pub(crate) fn read(trailers: &HeaderMap, method: &GrpcMethod) -> Option<RpcResult<()>> {
     let number = trailers.get(&STATUS)?.to_str().ok().and_then(|text| text.parse::<usize>().ok());
     let code = match number {
         Some(0) => return Some(Ok(())),
-        number => number.and_then(|number| CODES.get(number - 1)).copied().unwrap_or(Code::Unknown),
+        Some(number) => CODES.get(number - 1).copied().unwrap_or(Code::Unknown),
+        None => Code::Unknown,
     };
     let message = trailers.get(&MESSAGE).map(|text| percent_decode(text.as_bytes()).decode_utf8_lossy());
     // Only a server that says so has not executed the request.
-    let error = RpcError::new(code, message.unwrap_or_default()).maybe_executed();
-    let status = trailers.get(&DETAILS).and_then(super::decode_binary).and_then(|it| Status::decode(&it[..]).ok());
-    let details = status.map(|status| status.details).unwrap_or_default();
-    Some(Err(details.iter().fold(error, |error, detail| add_detail(error, detail, method))))
+    let mut error = RpcError::new(code, message.unwrap_or_default()).maybe_executed();
+    if let Some(binary) = trailers.get(&DETAILS).and_then(super::decode_binary)
+        && let Ok(status) = Status::decode(&binary[..])
+    {
+        for detail in &status.details {
+            error = add_detail(error, detail, method);
+        }
+    }
+    Some(Err(error))
 }
 
-fn add_detail(error: RpcError, detail: &Any, method: &GrpcMethod) -> RpcError {
-    if let Some(info) = error_info(detail).filter(|info| info.domain == DOMAIN) {
-        let error = if info.reason == NOT_EXECUTED { error.not_executed() } else { error };
-        let others = info.metadata.get(OTHER_DETAILS).and_then(|text| serde_json::from_str::<Vec<_>>(text).ok());
-        return others.into_iter().flatten().fold(error, RpcError::with_detail);
+/// Adds what a received detail says to `error`. This reverses [`details`].
+fn add_detail(mut error: RpcError, detail: &Any, method: &GrpcMethod) -> RpcError {
+    if let Some(info) = error_info(detail)
+        && info.domain == DOMAIN
+    {
+        if info.reason == NOT_EXECUTED {
+            error = error.not_executed();
+        }
+        if let Some(text) = info.metadata.get(OTHER_DETAILS)
+            && let Ok(json_details) = serde_json::from_str::<Vec<Value>>(text)
+        {
+            for json_detail in json_details {
+                error = error.with_detail(json_detail);
+            }
+        }
+        return error;
     }
-    let typed = own_error(detail, method).and_then(|at| {
-        let json = method.codec().to_json(at, &detail.value, Role::Reply, usize::MAX).ok()?;
-        error.clone().with_typed_error(String::from_utf8(json).ok()?).ok()
-    });
-    typed.unwrap_or_else(|| error.with_detail(to_json(detail)))
+    if let Some(json) = own_error_json(detail, method)
+        && let Ok(typed) = error.clone().with_typed_error(json)
+    {
+        return typed;
+    }
+    error.with_detail(to_json(detail))
+}
+
+/// The JSON of a detail, if that is the method's own error.
+fn own_error_json(detail: &Any, method: &GrpcMethod) -> Option<String> {
+    let type_index = own_error(detail, method)?;
+    let json = method.codec().to_json(type_index, &detail.value, Role::Reply, usize::MAX).ok()?;
+    String::from_utf8(json).ok()
 }

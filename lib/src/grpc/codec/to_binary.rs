@@ -1,6 +1,7 @@
 //! JSON to binary messages. serde_json reads the text, and drives the seeds here, which write as they go.
 
 mod direct;
+mod message;
 mod scalar;
 
 use std::fmt;
@@ -10,11 +11,17 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use serde_json::{Map, Value};
 use traitwire_schema::grpc::{Element, Field, Form, Label, Type};
 
+use self::message::MessageSeed;
 use self::scalar::Scalar;
 use super::{DEPTH_MAX, Mistake, Role, wire_type};
 use crate::json::decode::unknown::{FieldNames, UnknownFields};
 use crate::log::Excerpt;
 
+/// The field numbers in the message that stands for one pair of a map.
+const MAP_KEY: u32 = 1;
+const MAP_VALUE: u32 = 2;
+
+/// The output, and the position in the message. All seeds share it.
 struct Writer<'a> {
     types: &'a [Type],
     out: &'a mut Vec<u8>,
@@ -24,7 +31,7 @@ struct Writer<'a> {
     key: &'a str,
     /// How many unknown fields were compared with the known ones.
     compared: usize,
-    /// The places of the fields that the open objects of a request have had.
+    /// The indexes of the fields that the open objects of a request have had, outermost first, to find duplicates.
     seen: Vec<usize>,
 }
 
@@ -41,15 +48,18 @@ pub(super) fn transcode(
     if role == Role::Reply && direct::transcode(&mut writer, &types[message], text).is_some() {
         return Ok(());
     }
+    // The shortcut may have given up midway.
     writer.out.truncate(begin);
-    (writer.depth, writer.key) = (0, "");
+    writer.depth = 0;
+    writer.key = "";
     let mut deserializer = serde_json::Deserializer::from_str(text);
-    let written = Message(&mut writer, &types[message]).deserialize(&mut deserializer);
+    let written = MessageSeed { writer: &mut writer, message_type: &types[message] }.deserialize(&mut deserializer);
     let ended = written.and_then(|()| deserializer.end());
     ended.map_err(|error| Mistake::Invalid { path: writer.key.to_owned(), why: error.to_string(), is_damaged: false })
 }
 
-/// prost's function writes to any buffer, and takes longer.
+/// Appends seven bits a byte, lowest first; the top bit says that more follow. prost's function writes to any buffer,
+/// and takes longer.
 fn push_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -63,8 +73,15 @@ fn push_key(out: &mut Vec<u8>, number: u32, wire_type: WireType) {
 }
 
 impl<'a> Writer<'a> {
-    /// Writes a field whose length is only known after `write`. It is left out if `write` returns `false`.
-    fn delimited<E>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Result<bool, E>) -> Result<bool, E> {
+    /// Writes a field whose length is only known after `write` has written its content.
+    #[inline]
+    fn delimited<E>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Result<(), E>) -> Result<(), E> {
+        self.delimited_if(number, |writer| write(writer).map(|()| true))?;
+        Ok(())
+    }
+
+    /// Like [`Self::delimited`], but leaves the field out if `write` returns `false`. Returns whether it was written.
+    fn delimited_if<E>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Result<bool, E>) -> Result<bool, E> {
         let before = self.out.len();
         push_key(self.out, number, WireType::LengthDelimited);
         // Most lengths take one byte.
@@ -75,120 +92,185 @@ impl<'a> Writer<'a> {
             return Ok(false);
         }
         let end = self.out.len();
-        let more = encoded_len_varint((end - start) as u64) - 1;
-        if more == 0 {
-            self.out[start - 1] = (end - start) as u8;
+        let length = (end - start) as u64;
+        let extra_bytes = encoded_len_varint(length) - 1;
+        if extra_bytes == 0 {
+            self.out[start - 1] = length as u8;
             return Ok(true);
         }
-        self.out.resize(end + more, 0);
-        self.out.copy_within(start..end, start + more);
-        encode_varint((end - start) as u64, &mut &mut self.out[start - 1..start + more]);
+        // From 128 bytes on, the content moves back to make room for its length.
+        self.out.resize(end + extra_bytes, 0);
+        self.out.copy_within(start..end, start + extra_bytes);
+        let mut room = &mut self.out[start - 1..start + extra_bytes];
+        encode_varint(length, &mut room);
         Ok(true)
     }
 
     /// Writes the remaining members of an object.
-    fn members<'de, A: MapAccess<'de>>(&mut self, it: &'a Type, mut map: A) -> Result<(), A::Error> {
-        let (mut next, mut has_variant, outer) = (0, false, self.seen.len());
-        let denies_unknown = it.form == Form::Keyed || (it.denies_unknown && self.role == Role::Request);
-        let is_screened = it.refuses_typos && self.role == Role::Request;
-        let known: Option<Vec<_>> = is_screened.then(|| it.fields.iter().map(|field| &*field.key).collect());
-        let mut names = known.as_deref().map(FieldNames::new);
-        while let Some(found) = self.next_field(&mut map, Key { it, next, denies_unknown }, names.as_mut())? {
-            let Some(place) = found else {
+    fn members<'de, A: MapAccess<'de>>(&mut self, message_type: &'a Type, mut map: A) -> Result<(), A::Error> {
+        let is_request = self.role == Role::Request;
+        // The key of a keyed enum names its variant, so it cannot be skipped even in a reply.
+        let denies_unknown = message_type.form == Form::Keyed || (message_type.denies_unknown && is_request);
+        let mut known_keys = Vec::new();
+        let mut names = None;
+        if message_type.refuses_typos && is_request {
+            known_keys.extend(message_type.fields.iter().map(|field| &*field.key));
+            names = Some(FieldNames::new(&known_keys));
+        }
+        let outer = self.seen.len();
+        let mut next = 0;
+        let mut has_variant = false;
+        loop {
+            let key = KeySeed { owner: message_type, next, denies_unknown };
+            let Some(found) = self.next_field(&mut map, key, names.as_mut())? else { break };
+            let Some(index) = found else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            if self.role == Role::Request {
-                if self.seen[outer..].contains(&place) {
-                    return Err(A::Error::custom(format_args!("duplicate field `{}`", it.fields[place].key)));
+            if is_request {
+                if self.seen[outer..].contains(&index) {
+                    return Err(A::Error::custom(format_args!("duplicate field `{}`", message_type.fields[index].key)));
                 }
-                self.seen.push(place);
+                self.seen.push(index);
             }
             let before = self.out.len();
-            map.next_value_seed(Whole(self, &it.fields[place]))?;
-            if it.is_oneof && self.out.len() > before && std::mem::replace(&mut has_variant, true) {
-                return Err(A::Error::custom(format_args!("`{}` has only one of its variants at a time", it.name)));
+            map.next_value_seed(FieldSeed { writer: self, field: &message_type.fields[index] })?;
+            // A null writes nothing, and so does not count as a variant.
+            if message_type.is_oneof && self.out.len() > before {
+                if has_variant {
+                    return Err(A::Error::custom(format_args!(
+                        "`{}` has only one of its variants at a time",
+                        message_type.name
+                    )));
+                }
+                has_variant = true;
             }
-            next = place + 1;
+            next = index + 1;
         }
         self.seen.truncate(outer);
-        let items_have = |list: &str, name: &str| {
-            let has_name = |at: usize| self.types[at].fields.iter().any(|field| field.key == name);
-            let mut lists = it.fields.iter().filter(|field| field.key == list && field.label == Label::Repeated);
-            lists.any(|field| matches!(field.element, Element::Message(at) if has_name(at)))
-        };
-        let refusal = names.and_then(|names| names.refusal(UnknownFields::Typos, items_have));
-        refusal.map_or(Ok(()), |refusal| Err(A::Error::custom(refusal)))
+        if let Some(names) = names
+            && let Some(refusal) =
+                names.refusal(UnknownFields::Typos, |list, name| self.items_have(message_type, list, name))
+        {
+            return Err(A::Error::custom(refusal));
+        }
+        Ok(())
+    }
+
+    /// Whether the field `list` of a message is a list whose items have a field `name`.
+    fn items_have(&self, message_type: &Type, list: &str, name: &str) -> bool {
+        let has_name = |item_type: &Type| item_type.fields.iter().any(|field| field.key == name);
+        let mut lists = message_type.fields.iter().filter(|field| field.key == list && field.label == Label::Repeated);
+        lists.any(|field| matches!(field.element, Element::Message(type_index) if has_name(&self.types[type_index])))
     }
 
     /// Reads the name of the next member, and notes it in `names`.
+    ///
+    /// Returns `None` at the end of the object, `Some(None)` for an unknown field, and otherwise the field's index.
     fn next_field<'de, A: MapAccess<'de>>(
         &mut self,
         map: &mut A,
-        key: Key<'a>,
+        key: KeySeed<'a>,
         names: Option<&mut FieldNames<'_>>,
     ) -> Result<Option<Option<usize>>, A::Error> {
         let Some(names) = names else { return map.next_key_seed(key) };
         let Some(name) = map.next_key::<String>()? else { return Ok(None) };
-        let (fields, found) = (&key.it.fields, key.visit_str::<A::Error>(&name)?);
-        names.note(found.map_or(name.as_str(), |place| &fields[place].key), &mut self.compared);
+        let fields = &key.owner.fields;
+        let found = key.visit_str::<A::Error>(&name)?;
+        // An alias counts as the name of its field.
+        names.note(found.map_or(name.as_str(), |index| &fields[index].key), &mut self.compared);
         Ok(Some(found))
     }
 
     /// Writes an object in which the member `tag` names the variant.
-    fn tagged<'de, A: MapAccess<'de>>(&mut self, it: &'a Type, tag: &str, mut map: A) -> Result<(), A::Error> {
+    fn tagged<'de, A: MapAccess<'de>>(
+        &mut self,
+        message_type: &'a Type,
+        tag: &str,
+        mut map: A,
+    ) -> Result<(), A::Error> {
         let no_tag = || A::Error::custom(format_args!("`{tag}` is missing"));
         let first: String = map.next_key()?.ok_or_else(no_tag)?;
         if first != tag {
-            // serde writes the tag first, but a layer may have sorted the keys.
+            // serde writes the tag first, but a layer may have sorted the keys. The object is then written out again,
+            // with a placeholder that keeps the first position for the tag.
             let mut sorted = Map::from_iter([(tag.to_owned(), Value::Null), (first, map.next_value()?)]);
             while let Some((key, value)) = map.next_entry()? {
                 sorted.insert(key, value);
             }
             let text = Value::Object(sorted).to_string();
             let mut deserializer = serde_json::Deserializer::from_str(&text);
-            return deserializer.deserialize_map(Message(self, it)).map_err(A::Error::custom);
+            let seed = MessageSeed { writer: self, message_type };
+            return deserializer.deserialize_map(seed).map_err(A::Error::custom);
         }
-        let place = map.next_value_seed(Key { it, next: 0, denies_unknown: true })?.ok_or_else(no_tag)?;
-        let Field { element: Element::Message(content), number, .. } = it.fields[place] else { return Err(no_tag()) };
-        self.delimited(number, |writer| writer.members(&writer.types[content], map).map(|()| true)).map(drop)
-    }
-
-    fn items<'de, A: SeqAccess<'de>>(&mut self, field: &Field, mut items: A) -> Result<(), A::Error> {
-        let is_packed = wire_type(field.element) != WireType::LengthDelimited;
-        let number = (!is_packed).then_some(field.number);
-        let mut write = |writer: &mut Self| {
-            let before = writer.out.len();
-            while items.next_element_seed(One { writer, element: field.element, number, skips_zero: false })?.is_some()
-            {
-            }
-            Ok(writer.out.len() > before)
+        let variant_name = KeySeed { owner: message_type, next: 0, denies_unknown: true };
+        let index = map.next_value_seed(variant_name)?.ok_or_else(no_tag)?;
+        let Field { element: Element::Message(content), number, .. } = message_type.fields[index] else {
+            return Err(no_tag());
         };
-        if is_packed { self.delimited(field.number, write) } else { write(self) }.map(drop)
+        self.delimited(number, |writer| writer.members(&writer.types[content], map))
     }
 
+    /// Writes a list. Numbers are packed into one field, and any other element is a field of its own.
+    fn items<'de, A: SeqAccess<'de>>(&mut self, field: &Field, items: A) -> Result<(), A::Error> {
+        if wire_type(field.element) == WireType::LengthDelimited {
+            return self.elements(field.element, Some(field.number), items);
+        }
+        self.delimited_if(field.number, |writer| -> Result<bool, A::Error> {
+            let before = writer.out.len();
+            writer.elements(field.element, None, items)?;
+            // An empty list is left out.
+            Ok(writer.out.len() > before)
+        })?;
+        Ok(())
+    }
+
+    /// Writes all elements of a list, each with the key of the field `number` if there is one.
+    fn elements<'de, A: SeqAccess<'de>>(
+        &mut self,
+        element: Element,
+        number: Option<u32>,
+        mut items: A,
+    ) -> Result<(), A::Error> {
+        loop {
+            let seed = ElementSeed { writer: self, element, number, skips_zero: false };
+            if items.next_element_seed(seed)?.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Writes a map, with one nested message for each pair.
     fn pairs<'de, A: MapAccess<'de>>(&mut self, field: &Field, mut map: A) -> Result<(), A::Error> {
         let Label::Map(key) = field.label else { return Err(A::Error::custom("it is an object instead of a list")) };
-        let mut pair = |writer: &mut Self| {
-            if map.next_key_seed(One { writer, element: key, number: Some(1), skips_zero: false })?.is_none() {
+        let mut write_pair = |writer: &mut Self| -> Result<bool, A::Error> {
+            let key_seed = ElementSeed { writer, element: key, number: Some(MAP_KEY), skips_zero: false };
+            if map.next_key_seed(key_seed)?.is_none() {
                 return Ok(false);
             }
-            map.next_value_seed(One { writer, element: field.element, number: Some(2), skips_zero: false })?;
+            let value_seed = ElementSeed { writer, element: field.element, number: Some(MAP_VALUE), skips_zero: false };
+            map.next_value_seed(value_seed)?;
             Ok(true)
         };
-        while self.delimited(field.number, &mut pair)? {}
-        Ok(())
+        loop {
+            let had_pair = self.delimited_if(field.number, &mut write_pair)?;
+            if !had_pair {
+                return Ok(());
+            }
+        }
     }
 }
 
-/// Finds the field that a text names. `next` is the place where it usually is.
-struct Key<'a> {
-    it: &'a Type,
+/// Finds the index of the field or the value of an enum that a string names; `None` if the name is unknown.
+struct KeySeed<'a> {
+    owner: &'a Type,
+    /// The index to try first: keys usually come in the order of the fields.
     next: usize,
+    /// Whether an unknown name is an error.
     denies_unknown: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for Key<'_> {
+impl<'de> DeserializeSeed<'de> for KeySeed<'_> {
     type Value = Option<usize>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<usize>, D::Error> {
@@ -196,152 +278,57 @@ impl<'de> DeserializeSeed<'de> for Key<'_> {
     }
 }
 
-impl Visitor<'_> for Key<'_> {
+impl Visitor<'_> for KeySeed<'_> {
     type Value = Option<usize>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a name in `{}`", self.it.name)
+        write!(f, "a name in `{}`", self.owner.name)
     }
 
     fn visit_str<E: Error>(self, key: &str) -> Result<Option<usize>, E> {
-        let fields = &self.it.fields;
+        let fields = &self.owner.fields;
         if fields.get(self.next).is_some_and(|field| field.key == key) {
             return Ok(Some(self.next));
         }
         let by_alias = || fields.iter().position(|field| field.aliases.iter().any(|alias| alias == key));
         match fields.iter().position(|field| field.key == key).or_else(by_alias) {
-            None if self.denies_unknown => Err(E::custom(format_args!("`{}` has no `{}`", self.it.name, Excerpt(key)))),
+            None if self.denies_unknown => {
+                Err(E::custom(format_args!("`{}` has no `{}`", self.owner.name, Excerpt(key))))
+            }
             found => Ok(found),
         }
     }
 }
 
-/// Writes the fields of a message.
-struct Message<'w, 'a>(&'w mut Writer<'a>, &'a Type);
-
-impl<'de> DeserializeSeed<'de> for Message<'_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        let Self(writer, it) = self;
-        if writer.depth == DEPTH_MAX {
-            return Err(D::Error::custom(format_args!("messages are nested more than {DEPTH_MAX} deep")));
-        }
-        writer.depth += 1;
-        match it.form {
-            Form::Value => Whole(writer, &it.fields[0]).deserialize(deserializer)?,
-            _ => deserializer.deserialize_any(Message(writer, it))?,
-        }
-        writer.depth -= 1;
-        Ok(())
-    }
-}
-
-impl<'w, 'a> Message<'w, 'a> {
-    /// The variant of `google.protobuf.Value` at this place.
-    fn untagged<E: Error>(self, place: usize) -> Result<Scalar<'w>, E> {
-        if self.1.form != Form::Untagged {
-            return Err(E::custom(format_args!("it is not a `{}`", self.1.name)));
-        }
-        let Field { element, number, .. } = self.1.fields[place];
-        Ok(Scalar { types: self.0.types, out: self.0.out, element, number: Some(number), skips_zero: false })
-    }
-
-    /// The variant of `google.protobuf.Value` at this place, which is a list or a map.
-    fn collection<E: Error>(
-        self,
-        place: usize,
-        write: impl FnOnce(&mut Writer<'a>, &Field) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let Field { element: Element::Message(at), number, .. } = self.1.fields[place] else { return Ok(()) };
-        // The message between two values counts as a level too.
-        self.0.depth += 1;
-        if self.0.depth >= DEPTH_MAX {
-            return Err(E::custom(format_args!("messages are nested more than {DEPTH_MAX} deep")));
-        }
-        self.0.delimited(number, |writer| write(writer, &writer.types[at].fields[0]).map(|()| true))?;
-        self.0.depth -= 1;
-        Ok(())
-    }
-}
-
-impl<'de> Visitor<'de> for Message<'_, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a `{}`", self.1.name)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
-        match &self.1.form {
-            Form::Object | Form::Keyed => self.0.members(self.1, map),
-            Form::Tagged(tag) => self.0.tagged(self.1, tag, map),
-            Form::Untagged => self.collection(4, |writer, field| writer.pairs(field, map)),
-            _ => self.untagged(0).map(drop),
-        }
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        match self.1.form {
-            Form::Tuple => self.1.fields.iter().try_for_each(|field| {
-                let missing = || A::Error::custom(format_args!("`{}` is missing", field.key));
-                items.next_element_seed(Whole(self.0, field))?.ok_or_else(missing)
-            }),
-            Form::Untagged => self.collection(5, |writer, field| writer.items(field, items)),
-            _ => self.untagged(0).map(drop),
-        }
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        let Self(writer, it) = self;
-        match it.fields.iter().find(|field| field.is_bare && field.key == text) {
-            Some(field) => writer.delimited(field.number, |_| Ok(true)).map(drop),
-            None => Message(writer, it).untagged(2)?.visit_str(text),
-        }
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<(), E> {
-        if self.1.form == Form::Unit { Ok(()) } else { self.untagged(0)?.visit_unit() }
-    }
-
-    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
-        self.untagged(3)?.visit_bool(value)
-    }
-
-    fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
-        self.untagged(1)?.visit_u64(value)
-    }
-
-    fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
-        self.untagged(1)?.visit_i64(value)
-    }
-
-    fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
-        self.untagged(1)?.visit_f64(value)
-    }
-}
-
 /// Writes a field with all its elements.
-struct Whole<'w, 'a>(&'w mut Writer<'a>, &'a Field);
+struct FieldSeed<'w, 'a> {
+    writer: &'w mut Writer<'a>,
+    field: &'a Field,
+}
 
-impl<'de> DeserializeSeed<'de> for Whole<'_, '_> {
+impl<'de> DeserializeSeed<'de> for FieldSeed<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        let Self(writer, field) = self;
-        let outer = std::mem::replace(&mut writer.key, &field.key);
-        let whole = Whole(writer, field);
-        if field.is_nullable { deserializer.deserialize_option(whole) } else { whole.visit_some(deserializer) }?;
-        writer.key = outer;
+        let Self { writer, field } = self;
+        // After an error, the key stays in the writer, which names it in the mistake.
+        let outer_key = std::mem::replace(&mut writer.key, &field.key);
+        let visitor = FieldSeed { writer, field };
+        if field.is_nullable {
+            deserializer.deserialize_option(visitor)?;
+        } else {
+            visitor.visit_some(deserializer)?;
+        }
+        writer.key = outer_key;
         Ok(())
     }
 }
 
-impl<'de> Visitor<'de> for Whole<'_, '_> {
+impl<'de> Visitor<'de> for FieldSeed<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.1.label == Label::Repeated { "a list" } else { "an object" })
+        f.write_str(if self.field.label == Label::Repeated { "a list" } else { "an object" })
     }
 
     fn visit_none<E: Error>(self) -> Result<(), E> {
@@ -349,43 +336,43 @@ impl<'de> Visitor<'de> for Whole<'_, '_> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        let Field { label, element, number, .. } = *self.1;
+        let Field { label, element, number, .. } = *self.field;
         match label {
             Label::Repeated => deserializer.deserialize_seq(self),
             Label::Map(_) => deserializer.deserialize_map(self),
             Label::Single | Label::Optional => {
                 let skips_zero = label == Label::Single;
-                One { writer: self.0, element, number: Some(number), skips_zero }.deserialize(deserializer)
+                ElementSeed { writer: self.writer, element, number: Some(number), skips_zero }.deserialize(deserializer)
             }
         }
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<(), A::Error> {
-        self.0.items(self.1, items)
+        self.writer.items(self.field, items)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
-        self.0.pairs(self.1, map)
+        self.writer.pairs(self.field, map)
     }
 }
 
-/// Writes one element. One in a packed list has no number.
-struct One<'w, 'a> {
+/// Writes one element: a nested message or a [`Scalar`], which explains the fields.
+struct ElementSeed<'w, 'a> {
     writer: &'w mut Writer<'a>,
     element: Element,
     number: Option<u32>,
     skips_zero: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for One<'_, '_> {
+impl<'de> DeserializeSeed<'de> for ElementSeed<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         let Self { writer, element, number, skips_zero } = self;
         let types = writer.types;
-        if let (Element::Message(at), Some(number)) = (element, number) {
-            let write = |writer: &mut _| Message(writer, &types[at]).deserialize(deserializer).map(|()| true);
-            return writer.delimited(number, write).map(drop);
+        if let (Element::Message(type_index), Some(number)) = (element, number) {
+            let message_type = &types[type_index];
+            return writer.delimited(number, |writer| MessageSeed { writer, message_type }.deserialize(deserializer));
         }
         Scalar { types, out: writer.out, element, number, skips_zero }.deserialize(deserializer)
     }

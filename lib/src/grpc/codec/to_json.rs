@@ -3,22 +3,21 @@
 //! Fields can come in any order and several times. So each message is first scanned for the places of its fields, and
 //! then written in the order of its type. A scan skips nested messages, so each byte is visited twice at most.
 
+mod scalar;
+
 use std::ops::Range;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use serde::Serialize;
-use serde_json::value::RawValue;
-use traitwire_schema::grpc::{Element, Field, Form, Integer, Label, Type};
+use traitwire_schema::grpc::{Element, Field, Form, Label, Type};
 
 use super::{DEPTH_MAX, Mistake, Role, accepts, wire_type};
 
 /// One occurrence of a field.
 #[derive(Clone, Copy)]
 struct Entry {
-    /// The place of the field in its type.
+    /// The index of the field in its type.
     field: u16,
     wire_type: WireType,
     /// The bytes of its value in the whole input.
@@ -29,12 +28,20 @@ struct Entry {
 struct Reader<'a> {
     types: &'a [Type],
     input: &'a [u8],
-    /// Those of the current message, after those of the messages around it.
+    /// A stack: the entries of the current message follow those of the messages around it. The ranges that the methods
+    /// pass to each other are indexes into it.
     entries: Vec<Entry>,
     out: Vec<u8>,
     role: Role,
     max_bytes: usize,
     depth: usize,
+}
+
+/// What a scan does about a field that the type does not have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnUnknown {
+    Skip,
+    Refuse,
 }
 
 type Written = Result<(), Mistake>;
@@ -48,13 +55,17 @@ pub(super) fn transcode(
 ) -> Result<Vec<u8>, Mistake> {
     let end = u32::try_from(input.len()).map_err(|_| Mistake::TooLarge)?;
     let mut entries = Vec::with_capacity(16);
+    // The whole input is the first entry, as if it were a field of another message.
     entries.push(Entry { field: 0, wire_type: WireType::LengthDelimited, start: 0, end });
+    // A guess, since JSON adds names and punctuation.
     let out = Vec::with_capacity((input.len() + input.len() / 4 + 64).min(max_bytes));
     let mut reader = Reader { types, input, entries, out, role, max_bytes, depth: 0 };
     reader.message(&types[message], 0..1)?;
-    reader.check_size().map(|()| reader.out)
+    reader.check_size()?;
+    Ok(reader.out)
 }
 
+/// The mistake for an error of prost, of whose text only the reason at the end is kept.
 #[cold]
 fn malformed(error: DecodeError) -> Mistake {
     let text = error.to_string();
@@ -74,32 +85,33 @@ impl<'a> Reader<'a> {
         &self.input[entry.start as usize..entry.end as usize]
     }
 
-    /// Adds the entries inside the entries `parts`, which together are one message. Returns their places.
+    /// Adds an entry for each field inside the entries `parts`, which together are one message. Returns the range of
+    /// the new entries. `find` gives the index of the field with a number and a wire type, if the type has one.
     fn scan(
         &mut self,
         parts: Range<usize>,
-        denies_unknown: bool,
+        on_unknown: OnUnknown,
         find: impl Fn(u32, WireType) -> Option<usize>,
     ) -> Result<Range<usize>, Mistake> {
         let first = self.entries.len();
         for part in parts {
             let part = self.entries[part];
             let mut rest = self.bytes(part);
-            let place = |rest: &[u8]| part.end - rest.len() as u32;
+            let offset_of = |rest: &[u8]| part.end - rest.len() as u32;
             while !rest.is_empty() {
                 let (number, wire_type) = decode_key(&mut rest).map_err(malformed)?;
-                let mut start = place(rest);
+                let mut start = offset_of(rest);
                 if wire_type == WireType::LengthDelimited {
                     let length = decode_varint(&mut rest).map_err(malformed)?;
-                    start = place(rest);
+                    start = offset_of(rest);
                     let after = usize::try_from(length).ok().and_then(|length| rest.get(length..));
                     rest = after.ok_or_else(|| Mistake::damaged(format_args!("field {number} is cut off")))?;
                 } else {
                     skip_field(wire_type, number, &mut rest, DecodeContext::default()).map_err(malformed)?;
                 }
                 match find(number, wire_type).and_then(|field| u16::try_from(field).ok()) {
-                    Some(field) => self.entries.push(Entry { field, wire_type, start, end: place(rest) }),
-                    None if denies_unknown => {
+                    Some(field) => self.entries.push(Entry { field, wire_type, start, end: offset_of(rest) }),
+                    None if on_unknown == OnUnknown::Refuse => {
                         return Err(Mistake::invalid(format_args!("field {number} is unknown, and cannot be skipped")));
                     }
                     None => {}
@@ -109,30 +121,35 @@ impl<'a> Reader<'a> {
         Ok(first..self.entries.len())
     }
 
-    /// Writes the message that the entries `parts` are when they are merged.
-    fn message(&mut self, it: &'a Type, parts: Range<usize>) -> Written {
+    /// Writes a message. It may occur several times, once for each entry in `parts`; Protobuf then merges the fields.
+    fn message(&mut self, message_type: &'a Type, parts: Range<usize>) -> Written {
         if self.depth == DEPTH_MAX {
             return Err(Mistake::invalid(format_args!("messages are nested more than {DEPTH_MAX} deep")));
         }
         self.depth += 1;
-        let known = |number, found| find(it, number).filter(|place| accepts(&it.fields[*place], found));
-        let own = self.scan(parts, it.denies_unknown && self.role == Role::Request, known)?;
-        if it.is_oneof {
-            self.variant(it, own.clone())?;
+        let known =
+            |number, found| find(message_type, number).filter(|index| accepts(&message_type.fields[*index], found));
+        let refuses_unknown = message_type.denies_unknown && self.role == Role::Request;
+        let on_unknown = if refuses_unknown { OnUnknown::Refuse } else { OnUnknown::Skip };
+        let own = self.scan(parts, on_unknown, known)?;
+        if message_type.is_oneof {
+            self.variant(message_type, own.clone())?;
         } else {
-            self.fields(it, own.clone())?;
+            self.fields(message_type, own.clone())?;
         }
         self.entries.truncate(own.start);
         self.depth -= 1;
         Ok(())
     }
 
-    fn fields(&mut self, it: &'a Type, mut own: Range<usize>) -> Written {
+    /// Writes a message without a `oneof`, whose entries are `own`.
+    fn fields(&mut self, message_type: &'a Type, mut own: Range<usize>) -> Written {
         let entries = &mut self.entries[own.clone()];
+        // The sort is stable, so the elements of a list keep their order.
         if !entries.is_sorted_by_key(|entry| entry.field) {
             entries.sort_by_key(|entry| entry.field);
         }
-        let (open, close): (&[u8], &[u8]) = match it.form {
+        let (open, close): (&[u8], &[u8]) = match message_type.form {
             Form::Object => (b"{", b"}"),
             Form::Tuple => (b"[", b"]"),
             Form::Unit => (b"null", b""),
@@ -140,15 +157,16 @@ impl<'a> Reader<'a> {
         };
         self.out.extend_from_slice(open);
         let begin = self.out.len();
-        for (place, field) in it.fields.iter().enumerate() {
-            let count = self.entries[own.clone()].iter().take_while(|entry| usize::from(entry.field) == place).count();
+        for (index, field) in message_type.fields.iter().enumerate() {
+            // `own` shrinks from the front, so it begins with the entries of this field, if there are any.
+            let count = self.entries[own.clone()].iter().take_while(|entry| usize::from(entry.field) == index).count();
             if count == 0 && !field.is_required {
                 continue;
             }
             if self.out.len() > begin {
                 self.out.push(b',');
             }
-            if it.form == Form::Object {
+            if message_type.form == Form::Object {
                 self.key(field);
             }
             self.field(field, own.start..own.start + count).map_err(|mistake| mistake.within(name(field)))?;
@@ -164,23 +182,26 @@ impl<'a> Reader<'a> {
     }
 
     /// Writes a message with a `oneof`. The last member wins, merged with its occurrences since any other one.
-    fn variant(&mut self, it: &'a Type, own: Range<usize>) -> Written {
+    fn variant(&mut self, message_type: &'a Type, own: Range<usize>) -> Written {
         let entries = &self.entries[own.clone()];
         let Some(last) = entries.last() else {
-            self.out.extend_from_slice(match it.form {
+            self.out.extend_from_slice(match message_type.form {
                 Form::Object => b"{}",
                 Form::Untagged => b"null",
-                _ => return Err(Mistake::invalid(format_args!("no known variant of `{}` is set", it.name))),
+                _ => return Err(Mistake::invalid(format_args!("no known variant of `{}` is set", message_type.name))),
             });
             return Ok(());
         };
-        let field = &it.fields[usize::from(last.field)];
-        let parts = own.end - entries.iter().rev().take_while(|entry| entry.field == last.field).count()..own.end;
-        let content = |reader: &mut Self| reader.field(field, parts.clone()).map_err(|it| it.within(name(field)));
+        let field = &message_type.fields[usize::from(last.field)];
+        let occurrences = entries.iter().rev().take_while(|entry| entry.field == last.field).count();
+        let parts = own.end - occurrences..own.end;
+        let content =
+            |reader: &mut Self| reader.field(field, parts.clone()).map_err(|mistake| mistake.within(name(field)));
         let begin = self.out.len();
-        match &it.form {
+        match &message_type.form {
             Form::Untagged => content(self)?,
             Form::Keyed if field.is_bare => {
+                // A unit variant is only its name in JSON. Its content is read to check it, and then discarded.
                 content(self)?;
                 self.out.truncate(begin);
                 self.out.extend_from_slice(field.quoted_key.as_bytes());
@@ -192,7 +213,8 @@ impl<'a> Reader<'a> {
                 self.out.extend_from_slice(field.quoted_key.as_bytes());
                 let object = self.out.len();
                 content(self)?;
-                // The fields of the content join the tag.
+                // The fields of the content join the tag: `{"type":"a"` and `{"x":1}` become `{"type":"a","x":1}`.
+                // Content without fields leaves only the brace to write.
                 if let [first @ b'{', _, _, ..] = &mut self.out[object..] {
                     *first = b',';
                 } else {
@@ -210,14 +232,16 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Writes the value of a field from its occurrences `entries`, which may be none.
     fn field(&mut self, field: &'a Field, entries: Range<usize>) -> Written {
         match (field.label, field.element) {
             (Label::Repeated, element) => self.list(element, entries)?,
             (Label::Map(key), element) => self.map(key, element, entries)?,
             (_, element) if !entries.is_empty() => self.element(element, entries)?,
             (Label::Optional, _) => self.out.extend_from_slice(b"null"),
-            (Label::Single, Element::Message(at))
-                if self.types[at].form != Form::Unit && !self.types[at].is_imported() =>
+            // A missing scalar is zero, but a missing message has no default, except for a unit and JSON of any form.
+            (Label::Single, Element::Message(type_index))
+                if self.types[type_index].form != Form::Unit && !self.types[type_index].is_imported() =>
             {
                 return Err(Mistake::invalid("it is missing"));
             }
@@ -228,10 +252,11 @@ impl<'a> Reader<'a> {
 
     /// Writes one element. Without any entry, it is zero or empty.
     fn element(&mut self, element: Element, entries: Range<usize>) -> Written {
-        if let Element::Message(at) = element {
-            return self.message(&self.types[at], entries);
+        if let Element::Message(type_index) = element {
+            return self.message(&self.types[type_index], entries);
         }
         let expected = wire_type(element);
+        // Of several occurrences of a scalar, the last one wins.
         let last = entries.last().map(|last| self.bytes(self.entries[last]));
         match (expected, last) {
             (WireType::LengthDelimited, bytes) => self.text(element, bytes.unwrap_or_default()),
@@ -240,13 +265,14 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Writes a list. Each entry is one element, or many packed numbers.
     fn list(&mut self, element: Element, entries: Range<usize>) -> Written {
         let expected = wire_type(element);
         self.out.push(b'[');
-        for at in entries {
-            let entry = self.entries[at];
+        for index in entries {
+            let entry = self.entries[index];
             if entry.wire_type == expected {
-                self.element(element, at..at + 1)?;
+                self.element(element, index..index + 1)?;
                 self.separate()?;
                 continue;
             }
@@ -262,12 +288,14 @@ impl<'a> Reader<'a> {
 
     /// Writes every pair. Of two with the same key, readers of JSON take the last one too.
     fn map(&mut self, key: Element, element: Element, entries: Range<usize>) -> Written {
+        // Keys are strings in JSON.
         let key = if let Element::Integer(integer) = key { Element::Quoted(integer) } else { key };
-        let known = [(1, wire_type(key)), (2, wire_type(element))];
+        // A pair is a message with the key as field 1 and the value as field 2. They get the indexes 0 and 1.
+        let pair_fields = [(1, wire_type(key)), (2, wire_type(element))];
+        let find_in_pair = |number, found| pair_fields.iter().position(|field| *field == (number, found));
         self.out.push(b'{');
-        for at in entries {
-            let pair =
-                self.scan(at..at + 1, false, |number, found| known.iter().position(|it| *it == (number, found)))?;
+        for index in entries {
+            let pair = self.scan(index..index + 1, OnUnknown::Skip, find_in_pair)?;
             self.entries[pair.clone()].sort_by_key(|entry| entry.field);
             let middle = pair.start + self.entries[pair.clone()].partition_point(|entry| entry.field == 0);
             self.element(key, pair.start..middle)?;
@@ -280,6 +308,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Writes the comma after an element. [`Self::close`] removes the last one.
     fn separate(&mut self) -> Written {
         self.out.push(b',');
         self.check_size()
@@ -289,86 +318,19 @@ impl<'a> Reader<'a> {
         self.out.pop_if(|last| *last == b',');
         self.out.push(bracket);
     }
-
-    fn text(&mut self, element: Element, bytes: &[u8]) -> Written {
-        let text = || std::str::from_utf8(bytes).map_err(|_| Mistake::damaged("it is not valid UTF-8"));
-        if element != Element::Decimal && self.out.len() + bytes.len() > self.max_bytes {
-            return Err(Mistake::TooLarge);
-        }
-        match element {
-            Element::Base64 => self.out.extend_from_slice(format!("\"{}\"", STANDARD.encode(bytes)).as_bytes()),
-            Element::ByteList => self.json(bytes),
-            Element::Decimal if bytes.is_empty() => self.out.push(b'0'),
-            Element::Decimal => match (text()?.parse::<i128>(), text()?.parse::<u128>()) {
-                (Ok(number), _) => self.json(&number),
-                (_, Ok(number)) => self.json(&number),
-                _ => return Err(Mistake::invalid("it is not a decimal integer of 128 bits")),
-            },
-            Element::Json if bytes.is_empty() => self.out.extend_from_slice(b"null"),
-            Element::Json => {
-                let json = serde_json::from_str::<&RawValue>(text()?);
-                self.json(json.map_err(|error| Mistake::invalid(format_args!("it is not JSON: {error}")))?);
-            }
-            _ => self.json(text()?),
-        }
-        Ok(())
-    }
-
-    /// Writes an element that has at most 64 bits.
-    fn number(&mut self, element: Element, bits: u64) -> Written {
-        let real = if element == Element::Float { f32::from_bits(bits as u32).into() } else { f64::from_bits(bits) };
-        match element {
-            Element::Bool => self.json(&(bits != 0)),
-            Element::Integer(integer) => self.integer(integer, bits),
-            Element::Quoted(integer) => {
-                self.out.push(b'"');
-                self.integer(integer, bits);
-                self.out.push(b'"');
-            }
-            Element::Enum(at) => self.enum_value(&self.types[at], bits as i32)?,
-            Element::Null => self.out.extend_from_slice(b"null"),
-            _ if !real.is_finite() => return Err(Mistake::invalid(format_args!("{real} is not a finite number"))),
-            Element::Float => self.json(&(real as f32)),
-            Element::Number if (real as i64 as f64).to_bits() == bits && real.abs() < i64::MAX as f64 => {
-                self.json(&(real as i64));
-            }
-            _ => self.json(&real),
-        }
-        Ok(())
-    }
-
-    fn integer(&mut self, integer: Integer, bits: u64) {
-        let unfolded = |bits: u64| (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed();
-        match integer {
-            Integer::Uint64 | Integer::Fixed64 => self.json(&bits),
-            Integer::Uint32 | Integer::Fixed32 => self.json(&(bits as u32)),
-            Integer::Int64 | Integer::Sfixed64 => self.json(&bits.cast_signed()),
-            Integer::Int32 | Integer::Sfixed32 => self.json(&(bits as i32)),
-            Integer::Sint64 => self.json(&unfolded(bits)),
-            Integer::Sint32 => self.json(&unfolded((bits as u32).into())),
-        }
-    }
-
-    fn enum_value(&mut self, it: &Type, number: i32) -> Written {
-        match u32::try_from(number).ok().and_then(|number| find(it, number)) {
-            Some(place) => self.out.extend_from_slice(it.fields[place].quoted_key.as_bytes()),
-            None if it.form == (Form::Enum { is_open: true }) => self.json(&number.to_string()),
-            None if number == 0 => return Err(Mistake::invalid(format_args!("it needs a value of `{}`", it.name))),
-            None => return Err(Mistake::invalid(format_args!("{number} is not a value of `{}`", it.name))),
-        }
-        Ok(())
-    }
 }
 
-/// The place of the field with this number.
-fn find(it: &Type, number: u32) -> Option<usize> {
+/// The index of the field with this number.
+fn find(message_type: &Type, number: u32) -> Option<usize> {
+    // Fields are sorted by their numbers, which usually count up from 1 without gaps.
     let usual = (number as usize).wrapping_sub(1);
-    if it.fields.get(usual).is_some_and(|field| field.number == number) {
+    if message_type.fields.get(usual).is_some_and(|field| field.number == number) {
         return Some(usual);
     }
-    it.fields.binary_search_by_key(&number, |field| field.number).ok()
+    message_type.fields.binary_search_by_key(&number, |field| field.number).ok()
 }
 
+/// How a mistake names a field: by its name in Protobuf, or else by its key in JSON.
 fn name(field: &Field) -> &str {
     if field.name.is_empty() { &field.key } else { &field.name }
 }

@@ -8,89 +8,106 @@ use serde_json::Deserializer;
 use serde_json::value::RawValue;
 use traitwire_schema::grpc::{Element, Field, Form, Label, Type};
 
-use super::{DEPTH_MAX, Scalar, Whole, Writer};
+use super::{DEPTH_MAX, FieldSeed, Scalar, Writer};
 
 /// Any number with this many digits fits 64 bits.
 const DIGITS_MAX: usize = 19;
 
 /// Writes the message that `json` is. Returns `None` if it gives up.
-pub(super) fn transcode<'a>(writer: &mut Writer<'a>, it: &'a Type, mut json: &str) -> Option<()> {
-    message(writer, it, &mut json).filter(|()| json.is_empty())
+pub(super) fn transcode<'a>(writer: &mut Writer<'a>, message_type: &'a Type, mut json: &str) -> Option<()> {
+    message(writer, message_type, &mut json)?;
+    if json.is_empty() { Some(()) } else { None }
 }
 
-fn is_plain(it: &Type) -> bool {
-    matches!(it.form, Form::Object | Form::Value) && !it.is_oneof
+/// Whether this shortcut can read a message of this type.
+fn is_plain(message_type: &Type) -> bool {
+    matches!(message_type.form, Form::Object | Form::Value) && !message_type.is_oneof
 }
 
-/// Skips `expected`, if the JSON begins with it.
-fn skip(json: &mut &str, expected: char) -> bool {
-    json.strip_prefix(expected).map(|rest| *json = rest).is_some()
+/// Skips `expected`. Returns `None`, and consumes nothing, if the JSON begins with something else.
+fn skip(json: &mut &str, expected: char) -> Option<()> {
+    *json = json.strip_prefix(expected)?;
+    Some(())
 }
 
-fn message<'a>(writer: &mut Writer<'a>, it: &'a Type, json: &mut &str) -> Option<()> {
-    if writer.depth == DEPTH_MAX || !is_plain(it) {
+/// Takes a message from the beginning of `json`, and writes its fields.
+fn message<'a>(writer: &mut Writer<'a>, message_type: &'a Type, json: &mut &str) -> Option<()> {
+    if writer.depth == DEPTH_MAX || !is_plain(message_type) {
         return None;
     }
     writer.depth += 1;
-    if it.form == Form::Value {
-        field(writer, &it.fields[0], json)?;
+    if message_type.form == Form::Value {
+        field(writer, &message_type.fields[0], json)?;
     } else {
+        // Keys usually come in the order of the fields, so the search begins after the previous one and wraps around.
         let mut next = 0;
         separated(json, ['{', '}'], |json| {
-            let is_here = |place: &usize| json.starts_with(&it.fields[*place].quoted_key);
-            let place = (next..it.fields.len()).find(is_here).or_else(|| (0..next).find(is_here))?;
-            *json = json[it.fields[place].quoted_key.len()..].strip_prefix(':')?;
-            next = place + 1;
-            field(writer, &it.fields[place], json)
+            let is_here = |index: &usize| json.starts_with(&message_type.fields[*index].quoted_key);
+            let index = (next..message_type.fields.len()).find(is_here).or_else(|| (0..next).find(is_here))?;
+            *json = json[message_type.fields[index].quoted_key.len()..].strip_prefix(':')?;
+            next = index + 1;
+            field(writer, &message_type.fields[index], json)
         })?;
     }
     writer.depth -= 1;
     Some(())
 }
 
-/// Reads the parts of an object or a list.
+/// Takes an object or a list between the brackets `open` and `close`. `part` takes each of its members.
 fn separated(json: &mut &str, [open, close]: [char; 2], mut part: impl FnMut(&mut &str) -> Option<()>) -> Option<()> {
-    skip(json, open).then_some(())?;
-    if skip(json, close) {
+    skip(json, open)?;
+    if skip(json, close).is_some() {
         return Some(());
     }
     loop {
         part(json)?;
-        if !skip(json, ',') {
-            return skip(json, close).then_some(());
+        if skip(json, ',').is_none() {
+            return skip(json, close);
         }
     }
 }
 
+/// Takes the value of a field, and writes the field.
 fn field<'a>(writer: &mut Writer<'a>, field: &'a Field, json: &mut &str) -> Option<()> {
     let Field { label, element, number, .. } = *field;
-    if let Some(rest) = json.strip_prefix("null").filter(|_| field.is_nullable) {
+    if field.is_nullable
+        && let Some(rest) = json.strip_prefix("null")
+    {
         *json = rest;
         return Some(());
     }
-    let (types, skips_zero) = (writer.types, label == Label::Single);
-    let mut nested = |at: usize, json: &mut &str| {
-        writer.delimited(number, |writer| message(writer, &types[at], json).map(|()| true).ok_or(())).ok().map(drop)
+    let types = writer.types;
+    let skips_zero = label == Label::Single;
+    let mut nested = |type_index: usize, json: &mut &str| {
+        writer.delimited(number, |writer| message(writer, &types[type_index], json).ok_or(())).ok()
     };
     match (label, element) {
-        (Label::Repeated, Element::Message(at)) if is_plain(&types[at]) => {
-            separated(json, ['[', ']'], |json| nested(at, json))
+        (Label::Repeated, Element::Message(type_index)) if is_plain(&types[type_index]) => {
+            separated(json, ['[', ']'], |json| nested(type_index, json))
         }
-        (Label::Single | Label::Optional, Element::Message(at)) if is_plain(&types[at]) => nested(at, json),
+        (Label::Single | Label::Optional, Element::Message(type_index)) if is_plain(&types[type_index]) => {
+            nested(type_index, json)
+        }
         (Label::Single | Label::Optional, Element::String) => {
             text(Scalar { types, out: writer.out, element, number: Some(number), skips_zero }, json)
         }
-        (Label::Single | Label::Optional, Element::Integer(_)) if let Some(value) = digits(json) => {
+        (Label::Single | Label::Optional, Element::Integer(_)) if let Some((value, rest)) = plain_integer(json) => {
+            *json = rest;
             let scalar = Scalar { types, out: writer.out, element, number: Some(number), skips_zero };
             scalar.visit_u64::<serde_json::Error>(value).ok()
         }
-        _ => Whole(writer, field).deserialize(by_serde::<&RawValue>(json)?).ok(),
+        _ => {
+            let value: &RawValue = by_serde(json)?;
+            FieldSeed { writer, field }.deserialize(value).ok()
+        }
     }
 }
 
+/// Takes a string, and writes it. One with escapes is left to serde_json.
 fn text(scalar: Scalar<'_>, json: &mut &str) -> Option<()> {
     let inside = json.strip_prefix('"')?;
-    let (plain, rest) = inside.split_at(memchr::memchr2(b'"', b'\\', inside.as_bytes())?);
+    let quote_or_escape = memchr::memchr2(b'"', b'\\', inside.as_bytes())?;
+    let (plain, rest) = inside.split_at(quote_or_escape);
     match rest.strip_prefix('"') {
         Some(rest) => {
             *json = rest;
@@ -101,14 +118,16 @@ fn text(scalar: Scalar<'_>, json: &mut &str) -> Option<()> {
     Some(())
 }
 
-/// Takes a number that has nothing but digits.
-fn digits(json: &mut &str) -> Option<u64> {
-    let (digits, rest) = json.split_at(json.bytes().take(DIGITS_MAX).take_while(u8::is_ascii_digit).count());
-    let is_whole = !digits.is_empty() && matches!(rest.as_bytes(), [] | [b',' | b'}' | b']', ..]);
-    is_whole.then(|| {
-        *json = rest;
-        digits.bytes().fold(0, |value, digit| 10 * value + u64::from(digit - b'0'))
-    })
+/// The number at the beginning of `json` and the text after it, if that number has nothing but digits.
+fn plain_integer(json: &str) -> Option<(u64, &str)> {
+    let digit_count = json.bytes().take(DIGITS_MAX).take_while(u8::is_ascii_digit).count();
+    let (digits, rest) = json.split_at(digit_count);
+    let ends_here = matches!(rest.as_bytes(), [] | [b',' | b'}' | b']', ..]);
+    if digits.is_empty() || !ends_here {
+        return None;
+    }
+    let value = digits.bytes().fold(0, |value, digit| 10 * value + u64::from(digit - b'0'));
+    Some((value, rest))
 }
 
 /// Takes one value.

@@ -10,18 +10,21 @@ use serde::de::{DeserializeSeed, Deserializer, Error, Unexpected, Visitor};
 use serde_json::value::RawValue;
 use traitwire_schema::grpc::{Element, Integer, Type};
 
-use super::{Key, push_key, push_varint, wire_type};
+use super::{KeySeed, push_key, push_varint, wire_type};
 
-/// Writes one scalar. One in a packed list has no number.
+/// Writes one scalar.
 pub(super) struct Scalar<'a> {
     pub(super) types: &'a [Type],
     pub(super) out: &'a mut Vec<u8>,
     pub(super) element: Element,
+    /// The number of its field; `None` in a packed list, whose elements have no keys.
     pub(super) number: Option<u32>,
+    /// Whether a zero or empty value is left out, as proto3 does for a field that is not `optional`.
     pub(super) skips_zero: bool,
 }
 
 impl Scalar<'_> {
+    /// Writes a value of at most 64 bits in the wire type of the element.
     fn bits(self, bits: u64) {
         if bits == 0 && self.skips_zero {
             return;
@@ -37,8 +40,12 @@ impl Scalar<'_> {
         }
     }
 
+    /// Writes a value that is delimited by its length. Such values are never packed, so they have a number.
     pub(super) fn bytes(self, bytes: &[u8]) {
-        if let Some(number) = self.number.filter(|_| !(bytes.is_empty() && self.skips_zero)) {
+        if bytes.is_empty() && self.skips_zero {
+            return;
+        }
+        if let Some(number) = self.number {
             push_key(self.out, number, WireType::LengthDelimited);
             push_varint(self.out, bytes.len() as u64);
             self.out.extend_from_slice(bytes);
@@ -50,6 +57,7 @@ impl Scalar<'_> {
             Element::Integer(integer) | Element::Quoted(integer) => integer_bits(integer, value),
             Element::Enum(_) => integer_bits(Integer::Int32, value),
             Element::Double => Some((value as f64).to_bits()),
+            // A `google.protobuf.Value` has every number as a double, which must not round this one.
             Element::Number if value as f64 as i128 == value => Some((value as f64).to_bits()),
             Element::Number => {
                 return Err(E::custom(format_args!("a `google.protobuf.Value` cannot hold {value} exactly")));
@@ -62,6 +70,7 @@ impl Scalar<'_> {
     }
 }
 
+/// The bits of `value` on the wire; `None` if it is out of range for its type.
 fn integer_bits(integer: Integer, value: i128) -> Option<u64> {
     let fits = match (integer.is_signed(), integer.is_wide()) {
         (true, true) => i64::try_from(value).is_ok(),
@@ -69,8 +78,15 @@ fn integer_bits(integer: Integer, value: i128) -> Option<u64> {
         (false, true) => u64::try_from(value).is_ok(),
         (false, false) => u32::try_from(value).is_ok(),
     };
-    let is_folded = matches!(integer, Integer::Sint32 | Integer::Sint64);
-    fits.then_some(if is_folded { (value << 1) ^ (value >> 127) } else { value } as u64)
+    if !fits {
+        return None;
+    }
+    let bits = match integer {
+        // ZigZag encoding keeps small negative numbers short: 0, -1, 1, -2 become 0, 1, 2, 3.
+        Integer::Sint32 | Integer::Sint64 => (value << 1) ^ (value >> 127),
+        _ => value,
+    };
+    Some(bits as u64)
 }
 
 impl<'de> DeserializeSeed<'de> for Scalar<'_> {
@@ -141,13 +157,14 @@ impl Visitor<'_> for Scalar<'_> {
                 let bytes = STANDARD_PAD_INDIFFERENT.decode(text).or_else(|_| URL_SAFE_PAD_INDIFFERENT.decode(text));
                 self.bytes(&bytes.map_err(|error| E::custom(format_args!("it is not base64: {error}")))?);
             }
-            Element::Enum(at) => {
-                let it = &self.types[at];
-                let place = Key { it, next: 0, denies_unknown: true }.visit_str(text)?;
-                self.bits(place.map_or(0, |place| it.fields[place].number.into()));
+            Element::Enum(type_index) => {
+                let enum_type = &self.types[type_index];
+                let key = KeySeed { owner: enum_type, next: 0, denies_unknown: true };
+                let index = key.visit_str(text)?;
+                self.bits(index.map_or(0, |index| enum_type.fields[index].number.into()));
             }
-            _ if let Ok(value) = text.parse() => return self.integer(value),
-            _ if let Ok(value) = text.parse() => return self.visit_f64(value),
+            _ if let Ok(value) = text.parse::<i128>() => return self.integer(value),
+            _ if let Ok(value) = text.parse::<f64>() => return self.visit_f64(value),
             _ => return Err(E::invalid_type(Unexpected::Other("a string"), &self)),
         }
         Ok(())
