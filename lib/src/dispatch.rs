@@ -56,7 +56,8 @@ pub trait Server: Send + Sync {
         match serde_json::from_str::<&serde_json::value::RawValue>(&reply) {
             Ok(_) => Ok(Bytes::from(reply)),
             Err(error) => {
-                let (name, error) = (Excerpt(name), brief(error));
+                let name = Excerpt(name);
+                let error = brief(error);
                 Err(RpcError::internal(format!("the server's reply to `{name}` is not valid JSON: {error}")))
             }
         }
@@ -102,6 +103,7 @@ pub fn to_wire(result: RpcResult<String>) -> String {
 /// The error for a name that no method has. It suggests a similar name, or else lists the names that exist.
 #[cold]
 pub fn unknown_method(services: &[&'static ServiceDescriptor], name: &str) -> RpcError {
+    // A server without tools has no route for MCP, so `POST /mcp` arrives as a call of this name.
     if name == "mcp" {
         return RpcError::unimplemented(
             "there is no method `mcp`; MCP needs `#[rpc(tool)]`, and opt-in tools need --mcp",

@@ -224,7 +224,7 @@ impl RpcError {
     /// Adds the error of a method with an error type of its own, as JSON.
     pub(crate) fn with_typed_error(mut self, json: String) -> serde_json::Result<Self> {
         let typed: Value = serde_json::from_str(&json)?;
-        self.inner.exact = is_rounded(&typed).then_some(json);
+        self.inner.exact = if is_rounded(&typed) { Some(json) } else { None };
         // It goes first, because this error may already hold the typed error of another method.
         self.inner.details.insert(0, json!({ TYPED_ERROR: typed }));
         Ok(self)
@@ -238,22 +238,33 @@ impl RpcError {
     /// The JSON of the typed error, with all digits of its integers.
     #[cfg(any(feature = "cli", all(feature = "server", feature = "documents")))]
     pub(crate) fn typed_json(&self) -> Option<String> {
-        self.inner.exact.clone().or_else(|| Some(self.typed_error()?.to_string()))
+        match &self.inner.exact {
+            Some(exact) => Some(exact.clone()),
+            None => self.typed_error().map(Value::to_string),
+        }
     }
 
     /// The typed error as its type, if this error holds one that fits it.
     #[cold]
     pub(crate) fn typed_as<E: DeserializeOwned>(&self) -> Option<E> {
         let typed = self.typed_error()?;
-        let exact = || serde_json::from_str(self.inner.exact.as_deref()?).ok();
-        embedded::decode(self, || exact().or_else(|| E::deserialize(typed).ok()))
+        embedded::decode(self, || {
+            if let Some(exact) = &self.inner.exact
+                && let Ok(error) = serde_json::from_str(exact)
+            {
+                return Some(error);
+            }
+            E::deserialize(typed).ok()
+        })
     }
 }
 
 /// Whether a value has a number that may have been an integer of more than 64 bits.
+///
+/// A [`Value`] holds integers from -2^63 to 2^64 - 1, and rounds any other to a float of at least 2^63 in magnitude.
 fn is_rounded(value: &Value) -> bool {
     match value {
-        Value::Number(number) => number.is_f64() && number.as_f64().is_some_and(|it| it.abs() >= 2_f64.powi(63)),
+        Value::Number(number) => number.is_f64() && number.as_f64().is_some_and(|float| float.abs() >= 2_f64.powi(63)),
         Value::Array(items) => items.iter().any(is_rounded),
         Value::Object(fields) => fields.values().any(is_rounded),
         Value::Null | Value::Bool(_) | Value::String(_) => false,

@@ -33,7 +33,7 @@ const PANIC_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Handler {
     server: Arc<dyn Server>,
     pub(crate) layers: Arc<[Arc<dyn Layer>]>,
-    /// Those that see wrapped calls.
+    /// The layers that also see wrapped calls: see [`Layer::sees_wrapped_calls`].
     wrapped: Arc<[Arc<dyn Layer>]>,
 }
 
@@ -54,7 +54,8 @@ impl Endpoint for ServerEndpoint {
     }
 
     async fn finish(&self, call: Call) -> RpcResult<Bytes> {
-        let (method, deadline) = (call.descriptor, call.deadline);
+        let method = call.descriptor;
+        let deadline = call.deadline;
         if !call.is_read_only() {
             self.may_change_state.store(true, Ordering::Relaxed);
         }
@@ -102,12 +103,14 @@ impl Handler {
     }
 
     fn run_call<G: Send + Sync + 'static>(&self, call: Call, guard: G) -> RunningHandler {
-        let (method, deadline) = (call.descriptor, call.deadline);
+        let method = call.descriptor;
+        let deadline = call.deadline;
         if is_past(deadline) {
             return RunningHandler::failed(too_late(method));
         }
         if self.layers.is_empty() {
-            return RunningHandler::new(dispatch(Arc::clone(&self.server), call, None, guard), method, deadline);
+            let handler = dispatch(Arc::clone(&self.server), call, None, guard);
+            return RunningHandler::new(handler, method, deadline);
         }
         let may_change_state = Arc::new(AtomicBool::new(false));
         let handler = self.dispatch_with_layers(call, guard, Arc::clone(&may_change_state));
@@ -125,8 +128,11 @@ impl Handler {
     ) -> BoxFuture<'static, RpcResult<Bytes>> {
         let context = CallContext::from(&call);
         let layers = Arc::clone(&self.layers);
-        let wrapped = || WrappedLayers { layers: Arc::clone(&self.wrapped), headers: Arc::clone(&call.headers) };
-        let wrapped = (!self.wrapped.is_empty()).then(|| Arc::new(wrapped()));
+        let wrapped = if self.wrapped.is_empty() {
+            None
+        } else {
+            Some(Arc::new(WrappedLayers { layers: Arc::clone(&self.wrapped), headers: Arc::clone(&call.headers) }))
+        };
         let endpoint =
             ServerEndpoint { server: Arc::clone(&self.server), guard: Arc::new(guard), may_change_state, wrapped };
         let running = async move {
@@ -196,6 +202,7 @@ pub(crate) struct RunningHandler {
     deadline: Option<Instant>,
     /// Most handlers end the first time they are polled, and need no timer.
     timer: Option<Pin<Box<Sleep>>>,
+    /// Whether the handler continues on a task of its own if this is dropped.
     detaches: bool,
     /// The runtime on which the handler would continue. Set while it has begun and not ended.
     runtime: Option<Handle>,
@@ -203,8 +210,9 @@ pub(crate) struct RunningHandler {
 
 /// What decides whether an error says that its call may have been executed.
 enum Errors {
-    /// They say so already.
+    /// Nothing: the errors are passed on as they are.
     Complete,
+    /// The method: see [`RpcError::for_method`].
     OfMethod(Option<&'static MethodDescriptor>),
     /// The method, unless a layer has turned a read-only call into one that may change state.
     OfLayers(Option<&'static MethodDescriptor>, Arc<AtomicBool>),
@@ -238,6 +246,7 @@ impl RunningHandler {
         Self::plain(std::future::ready(Err(error)))
     }
 
+    /// Polls the handler, and then the deadline.
     fn poll_result(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
         // Taken first: if the handler ends or panics now, nothing is left that could continue.
         let runtime = self.runtime.take();
@@ -263,7 +272,9 @@ impl Future for RunningHandler {
             Errors::Complete => error,
             Errors::OfMethod(method) => error.for_method(*method),
             Errors::OfLayers(method, may_change_state) => {
-                error.for_method(method.filter(|_| !may_change_state.load(Ordering::Relaxed)))
+                // Without a method, the error is treated as that of a call that may change state.
+                let method = if may_change_state.load(Ordering::Relaxed) { None } else { *method };
+                error.for_method(method)
             }
         })
     }
@@ -272,8 +283,9 @@ impl Future for RunningHandler {
 impl Drop for RunningHandler {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            let nothing = Box::pin(std::future::pending());
-            runtime.spawn(std::mem::replace(&mut self.handler, nothing));
+            let placeholder = Box::pin(std::future::pending());
+            let handler = std::mem::replace(&mut self.handler, placeholder);
+            runtime.spawn(handler);
         }
     }
 }

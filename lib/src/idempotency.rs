@@ -18,13 +18,15 @@ pub static IDEMPOTENT_REPLAYED: HeaderName = HeaderName::from_static("idempotent
 
 /// A key as the value of its header. HTTP strips spaces around a value, and proxies drop empty headers.
 pub(crate) fn header_value(key: &str) -> RpcResult<HeaderValue> {
-    HeaderValue::from_str(key).ok().filter(|_| !key.is_empty() && key.trim_ascii() == key).ok_or_else(|| {
-        RpcError::invalid_argument(format!(
-            "the idempotency key `{}` cannot be sent: it must not be empty, contain control characters, or begin or \
-             end with a space",
-            Excerpt(key)
-        ))
-    })
+    let arrives_unchanged = !key.is_empty() && key.trim_ascii() == key;
+    if arrives_unchanged && let Ok(value) = HeaderValue::from_str(key) {
+        return Ok(value);
+    }
+    Err(RpcError::invalid_argument(format!(
+        "the idempotency key `{}` cannot be sent: it must not be empty, contain control characters, or begin or end \
+         with a space",
+        Excerpt(key)
+    )))
 }
 
 impl CallContext {
@@ -48,7 +50,9 @@ impl CallContext {
     /// Lets the retry policy of a gRPC client repeat this call after any error, if it has an [`IDEMPOTENCY_KEY`].
     #[doc(hidden)]
     pub fn allow_retries(&self) {
-        if let Some(headers) = self.reply_headers.as_ref().filter(|_| self.headers.contains_key(&IDEMPOTENCY_KEY)) {
+        if let Some(headers) = &self.reply_headers
+            && self.headers.contains_key(&IDEMPOTENCY_KEY)
+        {
             headers.allow_retries();
         }
     }

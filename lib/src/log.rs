@@ -24,7 +24,7 @@ pub struct Excerpt<'a>(pub &'a str);
 
 impl fmt::Display for Excerpt<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let end = self.0.char_indices().nth(EXCERPT_CHARS_MAX).map_or(self.0.len(), |(at, _)| at);
+        let end = excerpt_end(self.0);
         for letter in self.0[..end].chars() {
             if is_plain(letter) {
                 f.write_char(letter)?;
@@ -37,6 +37,11 @@ impl fmt::Display for Excerpt<'_> {
             left => write!(f, "… ({left} more bytes)"),
         }
     }
+}
+
+/// The byte offset at which the part of `text` that an [`Excerpt`] shows ends.
+fn excerpt_end(text: &str) -> usize {
+    text.char_indices().nth(EXCERPT_CHARS_MAX).map_or(text.len(), |(offset, _)| offset)
 }
 
 /// The text of an error and of its causes.
@@ -64,12 +69,16 @@ pub(crate) fn brief(text: impl fmt::Display) -> String {
     if text.len() <= BRIEF_BYTES_MAX && text.chars().all(is_plain) {
         return text;
     }
-    let start = text.char_indices().nth(EXCERPT_CHARS_MAX).map_or(text.len(), |(at, _)| at);
-    let end = text.char_indices().rev().nth(BRIEF_END_CHARS - 1).map_or(0, |(at, _)| at);
-    if text.len() <= BRIEF_BYTES_MAX || end <= start {
-        return text.chars().map(|letter| if is_plain(letter) { letter } else { '\u{fffd}' }).collect();
+    let head_end = excerpt_end(&text);
+    let tail_start = text.char_indices().rev().nth(BRIEF_END_CHARS - 1).map_or(0, |(offset, _)| offset);
+    // With characters of several bytes, the head and the tail may cover even a text that is too long.
+    if text.len() <= BRIEF_BYTES_MAX || tail_start <= head_end {
+        let printable = |letter| if is_plain(letter) { letter } else { char::REPLACEMENT_CHARACTER };
+        return text.chars().map(printable).collect();
     }
-    format!("{}… ({} more bytes) …{}", Excerpt(&text[..start]), end - start, Excerpt(&text[end..]))
+    let head = Excerpt(&text[..head_end]);
+    let tail = Excerpt(&text[tail_start..]);
+    format!("{head}… ({} more bytes) …{tail}", tail_start - head_end)
 }
 
 /// Whether a terminal shows the character as itself. Besides control characters, this excludes line and paragraph

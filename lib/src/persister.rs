@@ -16,8 +16,8 @@ use crate::sync::Mutex;
 /// use traitwire::Persister;
 ///
 /// # fn main() -> std::io::Result<()> {
-/// # let folder = tempfile::tempdir()?;
-/// let persister = Persister::new(folder.path().join("state"));
+/// # let directory = tempfile::tempdir()?;
+/// let persister = Persister::new(directory.path().join("state"));
 /// assert_eq!(persister.try_read()?, "", "nothing has been saved yet");
 /// persister.try_save("term 7")?;
 /// assert_eq!(persister.try_read()?, "term 7");
@@ -82,8 +82,11 @@ impl Persister {
     /// If the file exists but cannot be read, is not valid UTF-8, or is not a regular file. A link to a missing file is
     /// an error too, and not an empty state.
     pub fn try_read(&self) -> io::Result<String> {
-        if let Err(error) = fs::symlink_metadata(&self.path) {
-            return if error.kind() == io::ErrorKind::NotFound { Ok(String::new()) } else { Err(error) };
+        // This does not follow links, so a link to a missing file passes here and fails below.
+        match fs::symlink_metadata(&self.path) {
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
+            Err(error) => return Err(error),
         }
         if !fs::metadata(&self.path)?.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "this is not a regular file"));
@@ -91,6 +94,7 @@ impl Persister {
         fs::read_to_string(&self.path)
     }
 
+    /// The directory of the file. The parent of a bare file name is the empty path, which cannot be opened.
     fn directory(&self) -> &Path {
         match self.path.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,

@@ -115,7 +115,7 @@ pub fn error_response<M: Method<INDEX>, const INDEX: usize>(
 }
 
 /// Decodes arguments, unless the options of their service refuse them. A command in a log is read without
-/// these checks: a later version may refuse what an earlier one has accepted.
+/// these checks: a later release may refuse what an earlier one has accepted.
 #[inline]
 pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
@@ -123,11 +123,24 @@ pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
 ) -> RpcResult<M::Arguments> {
     let read = |json| {
         let decoded = decode::arguments(method, json);
-        screen::<M, INDEX>(method, json, decoded.as_ref().map_or(true, |(_, has_skipped)| *has_skipped))?;
+        // The checks also run if decoding has failed: "did you mean" says more than "missing field".
+        let may_have_unknown = match &decoded {
+            Ok((_, has_skipped)) => *has_skipped,
+            Err(_) => true,
+        };
+        screen::<M, INDEX>(method, json, may_have_unknown)?;
         decoded.map(|(arguments, _)| arguments)
     };
-    read(json)
-        .or_else(|error| decode::usual_form(method, M::PARAMETER, json).and_then(|usual| read(usual).ok()).ok_or(error))
+    let error = match read(json) {
+        Ok(arguments) => return Ok(arguments),
+        Err(error) => error,
+    };
+    if let Some(usual) = decode::usual_form(method, M::PARAMETER, json)
+        && let Ok(arguments) = read(usual)
+    {
+        return Ok(arguments);
+    }
+    Err(error)
 }
 
 /// Applies the options `unknown_fields` and `validate`. `has_skipped` says whether there may be unknown fields.

@@ -136,11 +136,12 @@ fn unwritten<R: DeserializeOwned + Serialize + Send + 'static>(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Caller,
-    /// They were accepted once, and so must be again.
+    /// A committed command. It was accepted once, so the options of a later release must not refuse it.
     Log,
 }
 
-/// Decodes arguments in place for `call`.
+/// Decodes arguments in place, and passes them to `call`. They cannot be returned, since they may borrow from a text
+/// that is made here.
 #[inline]
 fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
     method: &'static MethodDescriptor,
@@ -150,7 +151,11 @@ fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
 ) -> RpcResult<T> {
     let decoded = decode::in_place(json);
     if source == Source::Caller {
-        screen::<M, INDEX>(method, json, decoded.as_ref().is_none_or(|(_, has_skipped)| *has_skipped))?;
+        let may_have_unknown = match &decoded {
+            Some((_, has_skipped)) => *has_skipped,
+            None => true,
+        };
+        screen::<M, INDEX>(method, json, may_have_unknown)?;
     }
     if let Some((arguments, _)) = decoded {
         return Ok(call(arguments));

@@ -27,12 +27,15 @@ fn items<M: Method<INDEX>, const INDEX: usize>(
     let decode = move |json: Option<Bytes>| screened::<M, INDEX>(method, text(&json.unwrap_or_default())?);
     // An error is the last item, and the handler may have acted on those before it.
     Ok(Box::pin(stream::try_unfold(items, move |mut items| async move {
-        let item = items.next().await.map(|item| decode(item?.json)).transpose();
-        Ok(item.map_err(RpcError::maybe_executed)?.map(|item| (item, items)))
+        let Some(item) = items.next().await else { return Ok(None) };
+        match item.and_then(|item| decode(item.json)) {
+            Ok(decoded) => Ok(Some((decoded, items))),
+            Err(error) => Err(error.maybe_executed()),
+        }
     })))
 }
 
-/// Answers a call. `fail` converts the error of the method.
+/// Answers a call by passing the caller's items to `call`. `fail` converts the error of the method.
 pub async fn answer_from_items<'a, M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -69,7 +72,7 @@ pub fn into_own_error<M: Method<INDEX>, const INDEX: usize>(error: RpcError) -> 
     into_typed_error(error)
 }
 
-/// Makes a call. `fail` converts its error.
+/// Makes a call that sends `items`. `fail` converts its error into that of the method.
 pub fn ask_with_items<'a, M: Method<INDEX>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,

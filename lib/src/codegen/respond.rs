@@ -58,7 +58,7 @@ pub(super) fn typed_error<E>(method: &MethodDescriptor, status: Status<E>, error
 where
     E: DeserializeOwned + Serialize,
 {
-    let (json, found) = embedded::encode(method, || encode::typed(&error));
+    let (json, embedded_error) = embedded::encode(method, || encode::typed(&error));
     let json = match json {
         Ok(json) => json,
         // A variant with `#[serde(skip)]` is sent as the plain error that it stands for.
@@ -67,7 +67,7 @@ where
         }
         Err(failed) => return unencodable(method, "error", &failed),
     };
-    let envelope = status(error).or(found).unwrap_or_else(RpcError::typed_error_envelope);
+    let envelope = status(error).or(embedded_error).unwrap_or_else(RpcError::typed_error_envelope);
     envelope.with_typed_error(json).unwrap_or_else(|failed| unencodable(method, "error", &failed))
 }
 
@@ -92,6 +92,7 @@ where
     encode::typed_into(reply, buffer).map_err(|error| unencodable(method, "reply", &error))
 }
 
+/// The error for a value that JSON cannot hold. `what` names its role in the call, such as "reply".
 #[cold]
 pub(super) fn unencodable(method: &MethodDescriptor, what: &str, error: &dyn Display) -> RpcError {
     RpcError::internal(format!("the {what} of `{}` cannot be sent as JSON: {}", method.name, brief(error)))

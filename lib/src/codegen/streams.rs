@@ -37,13 +37,13 @@ pub struct Position<A, T> {
 
 /// Sets the argument that says where a stream continues.
 pub fn set_position<P: DeserializeOwned>(argument: &mut P, id: &str) -> RpcResult<()> {
-    // A text is its own id. Anything else has its JSON as the id.
+    // The id of a string is that string. The id of any other position is its JSON.
     let position = P::deserialize(Value::from(id)).or_else(|_| serde_json::from_str(id));
     *argument = position.map_err(|_| RpcError::invalid_argument(format!("`{id}` is not a position in this stream")))?;
     Ok(())
 }
 
-/// The id of an item whose position is `field`.
+/// The id of an item whose position is `field`, as [`set_position`] reads it; `None` if the field is null.
 pub fn position_of<P: Serialize>(field: &P) -> Option<String> {
     let json = serde_json::to_string(field).ok()?;
     match json.as_bytes().first()? {
@@ -92,27 +92,31 @@ pub fn answer_with_items(
     items: RpcStream<(Option<u64>, Bytes)>,
 ) -> RpcResult<Bytes> {
     let encode = |(id, json): (Option<u64>, _)| Ok(StreamItem { id: id.map(|id| id.to_string()), json: Some(json) });
-    leave(method, items, encode, stream_context(method)?);
+    put_into_slot(method, items, encode, stream_context(method)?);
     Ok(Bytes::new())
 }
 
 /// The context of a call that wants a stream.
 pub(super) fn stream_context(method: &MethodDescriptor) -> RpcResult<CallContext> {
-    CallContext::current().filter(|context| context.stream.is_some()).ok_or_else(|| {
-        let name = method.name;
-        RpcError::invalid_argument(format!(
-            "`{name}` returns a stream: call it with a request of its own, POST /{name}"
-        ))
-    })
+    if let Some(context) = CallContext::current()
+        && context.stream.is_some()
+    {
+        return Ok(context);
+    }
+    let name = method.name;
+    Err(RpcError::invalid_argument(format!(
+        "`{name}` returns a stream: call it with a request of its own, POST /{name}"
+    )))
 }
 
+/// Decodes the arguments of a stream, and sets the position from which it continues.
 fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     json: &str,
     context: &CallContext,
 ) -> RpcResult<M::Arguments> {
     let mut arguments = screened::<M, INDEX>(method, json)?;
-    // What a browser sends when it connects again.
+    // A browser that reconnects repeats its first request, and names the last item that it received in this header.
     if let Some(id) = context.headers.get(&LAST_EVENT_ID)
         && let Some(position) = M::position()
     {
@@ -127,16 +131,17 @@ pub(super) fn send<M: Streams<INDEX>, const INDEX: usize>(
     items: RpcStream<M::Reply>,
     context: CallContext,
 ) -> String {
-    let position = M::position().map(|position| position.of);
+    let id_of = M::position().map(|position| position.of);
     let encode = move |item: M::Reply| {
-        let id = position.and_then(|position| position(&item));
+        let id = id_of.and_then(|id_of| id_of(&item));
         Ok(StreamItem { id, json: Some(encode_reply(method, &item)?.into()) })
     };
-    leave(method, items, encode, context);
+    put_into_slot(method, items, encode, context);
     String::new()
 }
 
-fn leave<T: Send + 'static>(
+/// Hands a stream to the caller's side through the slot of the call. Its items are encoded as they are polled.
+fn put_into_slot<T: Send + 'static>(
     method: &'static MethodDescriptor,
     items: RpcStream<T>,
     encode: impl Fn(T) -> RpcResult<StreamItem> + Send + Unpin + 'static,
@@ -155,6 +160,7 @@ struct Encoded<T, E> {
     /// `None` after the end.
     items: Option<RpcStream<T>>,
     encode: E,
+    /// The context that the handler's stream sees while it is polled.
     context: Option<CallContext>,
 }
 
@@ -172,11 +178,18 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
             Ok(Poll::Ready(item)) => item,
             Err(panic) => Some(Err(panic_error("the handler", &panic))),
         };
-        let encoded = item.map(|item| encode(item?));
-        if !matches!(encoded, Some(Ok(_))) {
+        let Some(item) = item else {
             *items = None;
+            return Poll::Ready(None);
+        };
+        match item.and_then(&*encode) {
+            Ok(encoded) => Poll::Ready(Some(Ok(encoded))),
+            Err(error) => {
+                // An error is the last item.
+                *items = None;
+                Poll::Ready(Some(Err(error.for_method(Some(method)))))
+            }
         }
-        Poll::Ready(encoded.map(|encoded| encoded.map_err(|error: RpcError| error.for_method(Some(method)))))
     }
 }
 

@@ -66,7 +66,8 @@ pub(crate) fn decode<T>(envelope: &RpcError, decode: impl FnOnce() -> T) -> T {
         Some(Executed::Unknown) => Promise::Unknown,
         Some(Executed::No) => Promise::Own,
     };
-    Scope { promise, found: None }.run(decode).0
+    let (decoded, _) = Scope { promise, found: None }.run(decode);
+    decoded
 }
 
 /// What the JSON of `error` says about execution. Inside a typed error, the error is also noted in the scope.

@@ -59,16 +59,19 @@ impl RpcError {
 impl Serialize for RpcError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let executed = embedded::on_serialize(self).map(|executed| json!({ "executed": executed }));
-        let details = executed.iter().chain(&self.inner.details);
         let mut exact = self.inner.exact.as_deref().and_then(|exact| serde_json::from_str::<&RawValue>(exact).ok());
-        let send = |detail: &Value| match exact.take_if(|_| detail.get(TYPED_ERROR).is_some()) {
-            Some(error) => {
-                let value = STANDARD_NO_PAD.encode(format!(r#"{{"{TYPED_ERROR}":{error}}}"#));
-                SentDetail::Exact { error, r#type: format!("{DETAIL_TYPE_PREFIX}Error"), value }
-            }
-            None => SentDetail::Plain(encode_detail(detail)),
-        };
-        let details = details.map(send).collect();
+        let mut details = Vec::new();
+        for detail in executed.iter().chain(&self.inner.details) {
+            // The exact JSON is that of the first typed error, so it is used once.
+            let exact = if detail.get(TYPED_ERROR).is_some() { exact.take() } else { None };
+            details.push(match exact {
+                Some(error) => {
+                    let value = STANDARD_NO_PAD.encode(format!(r#"{{"{TYPED_ERROR}":{error}}}"#));
+                    SentDetail::Exact { error, r#type: format!("{DETAIL_TYPE_PREFIX}Error"), value }
+                }
+                None => SentDetail::Plain(encode_detail(detail)),
+            });
+        }
         WireError { code: self.inner.code, message: self.wire_message(), details }.serialize(serializer)
     }
 }
@@ -76,10 +79,7 @@ impl Serialize for RpcError {
 impl<'de> Deserialize<'de> for RpcError {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let wire = WireError::<Value>::deserialize(deserializer)?;
-        let typed = wire.details.iter().find(|entry| entry.get(TYPED_ERROR).is_some());
-        let exact = typed.filter(|entry| is_rounded(entry)).and_then(content);
-        let exact = exact.and_then(|json| serde_json::from_slice::<TypedDetail>(&json).ok());
-        let exact = exact.map(|detail| detail.error.get().to_owned());
+        let exact = exact_typed_error(&wire.details);
         let mut details: Vec<Value> = wire.details.into_iter().map(decode_detail).collect();
         let executed = details
             .first()
@@ -94,7 +94,18 @@ impl<'de> Deserialize<'de> for RpcError {
     }
 }
 
-/// The entry of a detail.
+/// The JSON of the first typed error in `entries`, if parsing its entry may have rounded an integer. The base64 in the
+/// entry's `value` still has all digits.
+fn exact_typed_error(entries: &[Value]) -> Option<String> {
+    let entry = entries.iter().find(|entry| entry.get(TYPED_ERROR).is_some())?;
+    if !is_rounded(entry) {
+        return None;
+    }
+    let detail: TypedDetail = serde_json::from_slice(&content(entry)?).ok()?;
+    Some(detail.error.get().to_owned())
+}
+
+/// A detail as an entry of the list `details` on the wire.
 ///
 /// Clients of the Connect protocol recognize a detail by its `type` and read its content from `value`, the base64 of a
 /// message. Ours is the JSON of the detail. The detail's own keys are sent as well, for people and simple clients.
@@ -114,15 +125,18 @@ fn encode_detail(detail: &Value) -> Value {
 }
 
 /// The detail in an entry that [`encode_detail`] made. Any other entry is a detail itself: other servers make such
-/// entries, and so do our own from before `type` and `value` were added.
+/// entries, and so do older releases of Traitwire.
 fn decode_detail(entry: Value) -> Value {
     content(&entry).and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(entry)
 }
 
 /// The JSON in the `value` of one of our entries.
 fn content(entry: &Value) -> Option<Vec<u8>> {
-    let is_ours = entry.get("type").and_then(Value::as_str).is_some_and(|kind| kind.starts_with(DETAIL_TYPE_PREFIX));
-    let value = entry.get("value").and_then(Value::as_str).filter(|_| is_ours)?;
+    let kind = entry.get("type")?.as_str()?;
+    if !kind.starts_with(DETAIL_TYPE_PREFIX) {
+        return None;
+    }
+    let value = entry.get("value")?.as_str()?;
     STANDARD_NO_PAD.decode(value.trim_end_matches('=')).or_else(|_| STANDARD.decode(value)).ok()
 }
 
