@@ -180,22 +180,29 @@ impl Setting {
     /// A whole number, as in `retry = 3`.
     fn number(&self, diagnostics: &mut Diagnostics) -> Option<u32> {
         match self.literal() {
-            Some(Lit::Int(number)) if number.suffix().is_empty() => {
-                number.base10_parse().map_err(|error| diagnostics.push(error)).ok()
-            }
+            Some(Lit::Int(number)) if number.suffix().is_empty() => diagnostics.ok_or_push(number.base10_parse()),
             _ => self.wrong(diagnostics),
         }
     }
 
     /// A duration in milliseconds, as in `timeout = "2s"`.
     fn duration(&self, diagnostics: &mut Diagnostics) -> Option<u64> {
-        let text = self.text(diagnostics)?;
-        duration::milliseconds(&text.value())
-            .map_err(|error| diagnostics.report(&text, format_args!("`{}` {error}", self.name)))
-            .ok()
+        self.parsed_text(duration::milliseconds, diagnostics)
     }
 
-    /// An option without a value, as in `read_only`.
+    /// A string that `parse` turns into a number. An error of `parse` is reported after the name of the option.
+    fn parsed_text(&self, parse: fn(&str) -> Result<u64, String>, diagnostics: &mut Diagnostics) -> Option<u64> {
+        let text = self.text(diagnostics)?;
+        match parse(&text.value()) {
+            Ok(number) => Some(number),
+            Err(error) => {
+                diagnostics.report(&text, format_args!("`{}` {error}", self.name));
+                None
+            }
+        }
+    }
+
+    /// An option without a value, as in `read_only`. Returns its name, even if a value has to be reported.
     fn flag(self, diagnostics: &mut Diagnostics) -> Option<Ident> {
         if self.form != Form::Flag {
             self.wrong_at(&self.name, diagnostics);
@@ -203,7 +210,7 @@ impl Setting {
         Some(self.name)
     }
 
-    /// An option without a value, or with this one. Returns whether it has it.
+    /// An option without a value (`false`) or with the value `word` (`true`), as in `tool` and `tool = "opt-in"`.
     fn flag_or(&self, word: &str, diagnostics: &mut Diagnostics) -> Option<bool> {
         match self.literal() {
             None if self.form == Form::Flag => Some(false),
@@ -250,8 +257,10 @@ impl Setting {
     /// A pair of names, as in `resume(after = revision)`.
     fn pair(&self, diagnostics: &mut Diagnostics) -> Option<(Ident, Ident)> {
         if let (Form::List, [Expr::Assign(pair)]) = (&self.form, &self.values[..])
-            && let (Expr::Path(left), Expr::Path(right)) = (&*pair.left, &*pair.right)
-            && let (Some(left), Some(right)) = (left.path.get_ident(), right.path.get_ident())
+            && let Expr::Path(left) = &*pair.left
+            && let Expr::Path(right) = &*pair.right
+            && let Some(left) = left.path.get_ident()
+            && let Some(right) = right.path.get_ident()
         {
             return Some((left.clone(), right.clone()));
         }
@@ -266,7 +275,7 @@ impl Setting {
         }
     }
 
-    /// Reports an invalid value.
+    /// Reports an invalid value. Always returns `None`, so that a caller can return the result.
     fn wrong<T>(&self, diagnostics: &mut Diagnostics) -> Option<T> {
         match (&self.form, &self.values[..]) {
             (Form::Value, [value]) => self.wrong_at(value, diagnostics),
@@ -293,15 +302,16 @@ fn type_or_expression(input: ParseStream<'_>) -> syn::Result<Expr> {
 /// The settings in `tokens`. An option that is already in `seen` is reported and left out.
 fn settings(tokens: TokenStream, seen: &mut BTreeSet<String>, diagnostics: &mut Diagnostics) -> Vec<Setting> {
     let parser = |input: ParseStream<'_>| input.parse_terminated(Setting::parse, Token![,]);
-    let parsed = parser.parse2(tokens).map_err(|error| diagnostics.push(error));
-    let mut settings = Vec::from_iter(parsed.unwrap_or_default());
-    settings.retain(|setting| {
-        let first = seen.insert(setting.name.to_string());
-        if !first {
+    let parsed = diagnostics.ok_or_push(parser.parse2(tokens)).unwrap_or_default();
+    let mut settings = Vec::new();
+    for setting in parsed {
+        let is_first = seen.insert(setting.name.to_string());
+        if is_first {
+            settings.push(setting);
+        } else {
             diagnostics.report(&setting.name, format_args!("`{}` is set twice", setting.name));
         }
-        first
-    });
+    }
     settings
 }
 

@@ -25,7 +25,18 @@ impl Diagnostics {
         self.errors.push(error);
     }
 
-    /// How many errors there are.
+    /// The value of `result`. An error is added to the others instead.
+    pub(super) fn ok_or_push<T>(&mut self, result: syn::Result<T>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.push(error);
+                None
+            }
+        }
+    }
+
+    /// How many errors there are. Comparing two counts shows whether the checks between them have passed.
     pub(super) fn count(&self) -> usize {
         self.errors.len()
     }

@@ -45,7 +45,9 @@ pub fn build(root: &str, module: &str, others: &[&str]) -> ExitCode {
     let index = match ServiceIndex::scan(root, module) {
         Ok(index) => others.iter().fold(index, |index, path| index.with_index(path)),
         Err(errors) => {
-            errors.iter().for_each(|error| eprintln!("error: {error}"));
+            for error in errors {
+                eprintln!("error: {error}");
+            }
             return ExitCode::FAILURE;
         }
     };

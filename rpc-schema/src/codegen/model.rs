@@ -58,7 +58,7 @@ pub(crate) struct Extensions {
     pub(crate) events: Option<Type>,
     /// The option `keep_keys`.
     pub(crate) keep_keys_seconds: Option<u64>,
-    /// The name of the typed context, `KvContext`. Only a service with events or timers has one, so that other programs
+    /// The name of the typed context, `KvContext`. Only a service with events or timers has one, so that other crates
     /// can go on using the name.
     pub(crate) context: Option<Ident>,
     /// Whether any method has the option `timer`, even one with an error.
@@ -72,7 +72,7 @@ pub(crate) struct Extensions {
     /// The tools by their [`Method::index`], each with whether it is opt-in.
     pub(crate) tools: Vec<(usize, bool)>,
     /// Which arguments a server refuses although they fit their types.
-    pub(crate) screen: Screen,
+    pub(crate) argument_checks: ArgumentChecks,
     pub(crate) grpc: Grpc,
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct Grpc {
 
 /// The options `unknown_fields` and `validate`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Screen {
+pub(crate) struct ArgumentChecks {
     /// A variant of the runtime's `UnknownFields`; `None` for the default.
     pub(crate) unknown_fields: Option<&'static str>,
     pub(crate) validates: bool,
@@ -98,14 +98,17 @@ pub(crate) struct Screen {
 impl Extensions {
     /// Whether the descriptor has anything to say beyond its fields.
     pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {
-        let has_protocols = self.grpc.name.is_some() || service.methods.iter().any(|it| it.input_item().is_some());
+        let has_protocols =
+            self.grpc.name.is_some() || service.methods.iter().any(|method| method.input_item().is_some());
         let has_state = self.state.is_some() || !self.timers.is_empty() || self.keep_keys_seconds.is_some();
         self.version > 1 || has_state || has_protocols || !self.tools.is_empty()
     }
 
     /// If the method is a tool, whether it is opt-in. Methods with different `#[cfg]`s can share a name.
     pub(crate) fn tool(&self, method: &Method) -> Option<bool> {
-        self.tools.iter().find(|(index, _)| index.to_string() == method.index.to_string()).map(|tool| tool.1)
+        // A `Literal` can only be compared as text.
+        let (_, is_opt_in) = self.tools.iter().find(|(index, _)| index.to_string() == method.index.to_string())?;
+        Some(*is_opt_in)
     }
 
     pub(crate) fn is_timer(&self, method: &Method) -> bool {

@@ -86,12 +86,13 @@ pub(super) fn wire_name_error(name: &str) -> Option<String> {
         part.starts_with(|first: char| first.is_ascii_alphabetic())
             && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-')
     };
-    (!name.split('.').all(is_valid)).then(|| {
-        format!(
-            "`{name}` is not a valid wire name: use ASCII letters, digits, `_` and `-`, and begin each part \
-             between dots with a letter"
-        )
-    })
+    if name.split('.').all(is_valid) {
+        return None;
+    }
+    Some(format!(
+        "`{name}` is not a valid wire name: use ASCII letters, digits, `_` and `-`, and begin each part \
+         between dots with a letter"
+    ))
 }
 
 /// The words of a type's name: `NoSuchBook` -> `no such book`.
@@ -118,12 +119,15 @@ fn screaming_snake(name: &str) -> String {
 
 /// `append_entries` -> `AppendEntries`.
 fn pascal(name: &str) -> String {
-    name.split('_')
-        .flat_map(|word| {
-            let mut letters = word.chars();
-            letters.next().into_iter().flat_map(char::to_uppercase).chain(letters)
-        })
-        .collect()
+    let mut pascal = String::new();
+    for word in name.split('_') {
+        let mut letters = word.chars();
+        if let Some(first) = letters.next() {
+            pascal.extend(first.to_uppercase());
+            pascal.extend(letters);
+        }
+    }
+    pascal
 }
 
 #[cfg(test)]

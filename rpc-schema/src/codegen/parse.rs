@@ -11,12 +11,14 @@ mod upgrade;
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
-use syn::{Attribute, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TypeParamBound, parse_quote};
+use syn::{
+    Attribute, Ident, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TraitItemFn, TypeParamBound, parse_quote,
+};
 
 use super::attributes::{ServiceAttributes, VersionAttributes, conditional, has_option, is_rpc, text_value};
 use super::cfg::cfgs;
 use super::diagnostics::Diagnostics;
-use super::model::{Extensions, Names, Service};
+use super::model::{Extensions, Method, Names, Service};
 use super::names::{self, is_named};
 use super::validate::validate;
 pub(super) use effects::takes_typed_context;
@@ -81,48 +83,36 @@ fn parse_implementation(attribute: TokenStream, mut item: ItemImpl, diagnostics:
 fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Diagnostics) -> Parsed {
     let cfgs = cfgs(&item.attrs);
     if !cfgs.is_empty() {
+        // The conditions move above `#[service]`, so that the compiler evaluates them and then calls the macro again.
         item.attrs.retain(|attribute| !attribute.path().is_ident("cfg"));
         let runtime = ServiceAttributes::parse(attribute.clone(), &mut Diagnostics::default()).runtime;
         return Parsed::Conditional(quote! { #(#cfgs)* #[#runtime::service(#attribute)] #item });
     }
-    let mut attributes = ServiceAttributes::parse(attribute, diagnostics);
+    let attributes = ServiceAttributes::parse(attribute, diagnostics);
     check_attributes(&mut item.attrs, diagnostics);
-    let shape = check_shape(&item, diagnostics);
+    let has_valid_shape = check_shape(&item, diagnostics);
     let style = if attributes.is_replicated { Style::Replicated } else { Style::Async };
     if style == Style::Async {
         check_supertraits(&mut item, diagnostics);
     }
     let mut extensions = extensions_of(attributes.versions, style, diagnostics);
-    let is_timer = |member: &TraitItem| matches!(member, TraitItem::Fn(it) if has_option(&it.attrs, "timer"));
+    extensions.argument_checks = attributes.argument_checks;
+    extensions.grpc = attributes.grpc;
+    let is_timer = |member: &TraitItem| matches!(member, TraitItem::Fn(method) if has_option(&method.attrs, "timer"));
     extensions.has_timers = style == Style::Replicated && item.items.iter().any(is_timer);
     let context = (extensions.has_timers || extensions.events.is_some()).then(|| names::context(&item.ident));
     let owner = Owner { name: &item.ident, prefix: &attributes.prefix, style, context: context.as_ref() };
-    let mut upgrade = UpgradeSearch::default();
-    let (mut methods, mut broken, mut live) = (Vec::new(), Vec::new(), Vec::new());
-    for (index, member) in item.items.iter_mut().enumerate() {
-        if let TraitItem::Fn(member) = member
-            && !upgrade.take(member, owner, diagnostics)
-        {
-            match method::parse(index, member, owner, diagnostics) {
-                Some((method, flags)) => {
-                    extensions.freeing.extend(flags.frees_space.then(|| method.wire_name.text.clone()));
-                    extensions.timers.extend(flags.is_timer.then(|| method.wire_name.text.clone()));
-                    extensions.tools.extend(flags.tool.map(|is_opt_in| (index, is_opt_in)));
-                    live.extend(flags.is_live.then(|| method.ident().clone()));
-                    attributes.grpc.method_names.extend(flags.grpc.map(|name| (method.wire_name.text.clone(), name)));
-                    methods.push(method);
-                }
-                None => broken.push(member.clone()),
-            }
-        }
-    }
-    if !shape {
+    let Members { methods, mut broken, live, mut upgrade } =
+        parse_members(&mut item.items, owner, &mut extensions, diagnostics);
+    if !has_valid_shape {
         return Parsed::TraitOnly(Box::new(item), attributes.runtime);
     }
-    let members = item.items.len();
+    let first_free_index = item.items.len();
     check_callable(&item, &extensions, upgrade.found.is_some(), diagnostics);
-    for (_, name) in attributes.grpc.method_names.iter().filter(|_| attributes.grpc.name.is_none()) {
-        diagnostics.report(name, "this is for gRPC: add `grpc = \"shop.v1\"` to the service");
+    if extensions.grpc.name.is_none() {
+        for (_, name) in &extensions.grpc.method_names {
+            diagnostics.report(name, "this is for gRPC: add `grpc = \"shop.v1\"` to the service");
+        }
     }
     broken.append(&mut upgrade.broken);
     let mut service = Service {
@@ -142,15 +132,66 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         broken,
     };
     validate(&mut service, diagnostics);
-    followed::add_streams(&mut service, extensions.events.as_ref(), &live, members, diagnostics);
-    let (screen, grpc) = (attributes.screen, attributes.grpc);
-    let extensions = Extensions { upgrade: upgrade.found, context, screen, grpc, ..extensions };
+    followed::add_streams(&mut service, extensions.events.as_ref(), &live, first_free_index, diagnostics);
+    extensions.upgrade = upgrade.found;
+    extensions.context = context;
     Parsed::Service(Box::new(service), Box::new(extensions))
+}
+
+/// The methods of a trait, sorted by what becomes of them.
+#[derive(Default)]
+struct Members {
+    methods: Vec<Method>,
+    /// The methods whose signatures have errors.
+    broken: Vec<TraitItemFn>,
+    /// The names of the queries with the option `live`.
+    live: Vec<Ident>,
+    upgrade: UpgradeSearch,
+}
+
+/// Parses the methods of a trait. Their options that [`Method`] has no fields for go into `extensions`.
+fn parse_members(
+    items: &mut [TraitItem],
+    owner: Owner<'_>,
+    extensions: &mut Extensions,
+    diagnostics: &mut Diagnostics,
+) -> Members {
+    let mut members = Members::default();
+    for (index, item) in items.iter_mut().enumerate() {
+        let TraitItem::Fn(item) = item else { continue };
+        let is_upgrade = members.upgrade.take(item, owner, diagnostics);
+        if is_upgrade {
+            continue;
+        }
+        let Some((method, flags)) = method::parse(index, item, owner, diagnostics) else {
+            members.broken.push(item.clone());
+            continue;
+        };
+        let wire_name = &method.wire_name.text;
+        if flags.frees_space {
+            extensions.freeing.push(wire_name.clone());
+        }
+        if flags.is_timer {
+            extensions.timers.push(wire_name.clone());
+        }
+        if let Some(is_opt_in) = flags.tool {
+            extensions.tools.push((index, is_opt_in));
+        }
+        if flags.is_live {
+            members.live.push(method.ident().clone());
+        }
+        if let Some(grpc_name) = flags.grpc {
+            extensions.grpc.method_names.push((wire_name.clone(), grpc_name));
+        }
+        members.methods.push(method);
+    }
+    members
 }
 
 /// Reports a service whose methods are all for timers or for upgrades.
 fn check_callable(item: &ItemTrait, extensions: &Extensions, has_upgrade: bool, diagnostics: &mut Diagnostics) {
-    let (name, members) = (&item.ident, item.items.len());
+    let name = &item.ident;
+    let members = item.items.len();
     if has_upgrade && members == 1 {
         let message = format_args!("the service `{name}` has only an upgrade method: add a command or a query");
         diagnostics.report(name, message);
@@ -161,11 +202,15 @@ fn check_callable(item: &ItemTrait, extensions: &Extensions, has_upgrade: bool, 
 
 /// What the options of replicated services say. They are errors in any other service.
 fn extensions_of(options: VersionAttributes, style: Style, diagnostics: &mut Diagnostics) -> Extensions {
-    let Some(option) = options.any().filter(|_| style == Style::Async) else {
-        return options.into_extensions(diagnostics);
-    };
-    diagnostics.report(option, format_args!("`{option}` is for replicated services: add `replicated`, or remove it"));
-    Extensions { events: None, ..options.into_extensions(&mut Diagnostics::default()) }
+    if style == Style::Async
+        && let Some(option) = options.any()
+    {
+        let message = format_args!("`{option}` is for replicated services: add `replicated`, or remove it");
+        diagnostics.report(option, message);
+        // One error is enough, so those of the values are dropped.
+        return Extensions { events: None, ..options.into_extensions(&mut Diagnostics::default()) };
+    }
+    options.into_extensions(diagnostics)
 }
 
 /// Reports and removes attributes that do not belong on the trait.

@@ -2,6 +2,7 @@
 
 use syn::{GenericArgument, PathArguments, Type};
 
+/// The types between the angle brackets of a path segment: `T` and `E` of `Result<T, E>`.
 pub(super) fn segment_types(arguments: &PathArguments) -> impl Iterator<Item = &Type> {
     let arguments = match arguments {
         PathArguments::AngleBracketed(arguments) => Some(&arguments.args),
@@ -15,9 +16,11 @@ pub(super) fn segment_types(arguments: &PathArguments) -> impl Iterator<Item = &
 
 /// The items of an `RpcStream`.
 pub(super) fn stream_item(reply: &Type) -> Option<&Type> {
-    last_segment(reply)
-        .filter(|segment| segment.ident == "RpcStream")
-        .and_then(|it| segment_types(&it.arguments).next())
+    let segment = last_segment(reply)?;
+    if segment.ident != "RpcStream" {
+        return None;
+    }
+    segment_types(&segment.arguments).next()
 }
 
 /// The last segment of a type's path, if it has one.

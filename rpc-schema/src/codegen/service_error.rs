@@ -1,7 +1,5 @@
 //! The derive of `ServiceError`: what callers see of an error that has a type of its own.
 
-use std::collections::BTreeSet;
-
 use proc_macro2::{Ident, TokenStream};
 use quote::quote;
 use syn::{Attribute, Data, DeriveInput, Field, Fields, LitStr, Path, parse_quote};
@@ -50,13 +48,17 @@ fn cases<'a>(item: &'a DeriveInput, diagnostics: &mut Diagnostics) -> Vec<Case<'
                 let ident = &variant.ident;
                 let shown = shown(ident, &variant.attrs, &variant.fields, diagnostics);
                 let text = text(ident, &variant.attrs);
-                cases.extend(shown.map(|shown| Case { path: quote!(Self::#ident), text, shown }));
+                if let Some(shown) = shown {
+                    cases.push(Case { path: quote!(Self::#ident), text, shown });
+                }
             }
         }
         Data::Struct(data) => {
             let shown = shown(&item.ident, &item.attrs, &data.fields, diagnostics);
             let text = text(&item.ident, &item.attrs);
-            cases.extend(shown.map(|shown| Case { path: quote!(Self), text, shown }));
+            if let Some(shown) = shown {
+                cases.push(Case { path: quote!(Self), text, shown });
+            }
         }
         Data::Union(_) => diagnostics.report(&item.ident, "an error of a service is an enum or a struct"),
     }
@@ -120,11 +122,16 @@ fn expand(item: &DeriveInput, cases: &[Case<'_>]) -> TokenStream {
     let runtime = runtime(&item.attrs);
     let ident = &item.ident;
     let (impl_generics, type_generics, where_clause) = item.generics.split_for_impl();
-    let mut seen = BTreeSet::new();
-    let codes = cases.iter().filter_map(|case| match case.shown {
-        Shown::Code { code, .. } if seen.insert(code.as_str()) => Some(variant(code)),
-        _ => None,
-    });
+    // Each code is listed once, in the order of its first use.
+    let mut codes = Vec::new();
+    for case in cases {
+        if let Shown::Code { code, .. } = case.shown
+            && !codes.contains(&code)
+        {
+            codes.push(code);
+        }
+    }
+    let codes = codes.into_iter().map(variant);
     let arms = cases.iter().map(|case| arm(&runtime, case));
     let from = cases.iter().filter_map(|case| from_inner(&runtime, item, case));
     quote! {
@@ -182,7 +189,8 @@ fn from_inner(runtime: &Path, item: &DeriveInput, case: &Case<'_>) -> Option<Tok
     }
     let ident = &item.ident;
     let (impl_generics, type_generics, where_clause) = item.generics.split_for_impl();
-    let (path, member) = (&case.path, member(field));
+    let path = &case.path;
+    let member = member(field);
     Some(quote! {
         #[automatically_derived]
         impl #impl_generics ::core::convert::From<#runtime::RpcError> for #ident #type_generics #where_clause {

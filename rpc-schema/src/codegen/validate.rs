@@ -10,6 +10,15 @@ use super::model::{Method, Service};
 /// The methods that every stub has besides those of the trait.
 const STUB_METHODS: [&str; 2] = ["client", "with"];
 
+/// What becomes of a method after its names are checked.
+enum Outcome {
+    Valid,
+    /// It stays in the trait, but gets no generated code.
+    Broken,
+    /// It is dropped, because the compiler would report a second method of the same name again.
+    Duplicate,
+}
+
 /// Checks the methods of `service` against each other and against the reserved names.
 pub(super) fn validate(service: &mut Service, diagnostics: &mut Diagnostics) {
     for name in service.methods.iter().flat_map(Method::wire_names) {
@@ -19,7 +28,7 @@ pub(super) fn validate(service: &mut Service, diagnostics: &mut Diagnostics) {
         }
     }
     let methods = std::mem::take(&mut service.methods);
-    let mut verdicts = Vec::with_capacity(methods.len());
+    let mut outcomes = Vec::with_capacity(methods.len());
     for (i, method) in methods.iter().enumerate() {
         let before = diagnostics.count();
         if let Some(taken) = STUB_METHODS.iter().find(|taken| method.ident() == **taken) {
@@ -32,14 +41,19 @@ pub(super) fn validate(service: &mut Service, diagnostics: &mut Diagnostics) {
         }
         let is_duplicate = check_against(&methods[..i], method, diagnostics);
         check_own_names(method, diagnostics);
-        verdicts.push((is_duplicate, diagnostics.count() == before));
+        outcomes.push(if is_duplicate {
+            Outcome::Duplicate
+        } else if diagnostics.count() > before {
+            Outcome::Broken
+        } else {
+            Outcome::Valid
+        });
     }
-    for (method, (is_duplicate, is_valid)) in methods.into_iter().zip(verdicts) {
-        match (is_duplicate, is_valid) {
-            (false, true) => service.methods.push(method),
-            (false, false) => service.broken.push(method.item),
-            // The compiler would report a second method of the same name again.
-            (true, _) => {}
+    for (method, outcome) in methods.into_iter().zip(outcomes) {
+        match outcome {
+            Outcome::Valid => service.methods.push(method),
+            Outcome::Broken => service.broken.push(method.item),
+            Outcome::Duplicate => {}
         }
     }
 }
@@ -59,10 +73,13 @@ fn check_against(earlier: &[Method], method: &Method, diagnostics: &mut Diagnost
                 diagnostics.report_at(name.span, message);
             }
         }
-        let arguments = method.parameters.arguments.as_ref();
-        let same = match (&method.constant, arguments) {
-            (constant, _) if *constant == other.constant => Some(constant),
-            (_, arguments) => arguments.filter(|_| arguments == other.parameters.arguments.as_ref()),
+        // Different names can generate the same item: `get` and `Get` both have the constant `GET`.
+        let same = if method.constant == other.constant {
+            Some(&method.constant)
+        } else if method.parameters.arguments == other.parameters.arguments {
+            method.parameters.arguments.as_ref()
+        } else {
+            None
         };
         if let Some(same) = same {
             let message = format_args!("`{other_ident}` and `{ident}` would both generate `{same}`: rename one");
@@ -75,8 +92,11 @@ fn check_against(earlier: &[Method], method: &Method, diagnostics: &mut Diagnost
 /// A method cannot have the same name twice.
 fn check_own_names(method: &Method, diagnostics: &mut Diagnostics) {
     let mut seen = BTreeSet::new();
-    for name in method.wire_names().filter(|name| !seen.insert(&name.text)) {
-        let message = format_args!("`{}` already has the wire name `{}`", method.ident(), name.text);
-        diagnostics.report_at(name.span, message);
+    for name in method.wire_names() {
+        let is_first = seen.insert(&name.text);
+        if !is_first {
+            let message = format_args!("`{}` already has the wire name `{}`", method.ident(), name.text);
+            diagnostics.report_at(name.span, message);
+        }
     }
 }

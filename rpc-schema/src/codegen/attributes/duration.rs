@@ -24,10 +24,13 @@ pub(super) fn milliseconds(text: &str) -> Result<u64, String> {
 
 /// The seconds of `text` as the lifetime of idempotency keys, or what is wrong with it.
 pub(super) fn lifetime_seconds(text: &str) -> Result<u64, String> {
-    let is_valid = |it: &u64| it.is_multiple_of(1_000) && *it <= LIFETIME_DAYS_MAX * DAY_MS;
-    milliseconds(text).ok().filter(is_valid).map(|it| it / 1_000).ok_or_else(|| {
-        format!("must be a whole number of `s`, `m`, `h` or `d` from \"1s\" to \"{LIFETIME_DAYS_MAX}d\", not {text:?}")
-    })
+    if let Ok(lifetime_ms) = milliseconds(text)
+        && lifetime_ms.is_multiple_of(1_000)
+        && lifetime_ms <= LIFETIME_DAYS_MAX * DAY_MS
+    {
+        return Ok(lifetime_ms / 1_000);
+    }
+    Err(format!("must be a whole number of `s`, `m`, `h` or `d` from \"1s\" to \"{LIFETIME_DAYS_MAX}d\", not {text:?}"))
 }
 
 const DAY_MS: u64 = 86_400_000;

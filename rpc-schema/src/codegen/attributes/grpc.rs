@@ -30,26 +30,37 @@ pub(super) fn method(text: LitStr, diagnostics: &mut Diagnostics) -> Option<LitS
     is_valid.then_some(text)
 }
 
-/// The path of a file of numbers, from the folder of the source.
+/// The path of the file with the field numbers, relative to the directory of the source. Reports a missing file.
 pub(super) fn numbers(text: LitStr, diagnostics: &mut Diagnostics) -> Option<LitStr> {
-    // Only the compiler knows the source of a token.
-    let path = text.span().local_file().and_then(|source| Some(source.parent()?.join(text.value())));
-    let Some(missing) = path.filter(|path| !path.is_file()) else { return Some(text) };
-    let missing = missing.display();
-    diagnostics.report(&text, format_args!("there is no file {missing}: create it empty, and run `schema bless`"));
-    None
+    // Only the compiler knows the source file of a token, so a build script cannot check the path.
+    if let Some(source) = text.span().local_file()
+        && let Some(directory) = source.parent()
+    {
+        let path = directory.join(text.value());
+        if !path.is_file() {
+            let missing = path.display();
+            let message = format_args!("there is no file {missing}: create it empty, and run `schema bless`");
+            diagnostics.report(&text, message);
+            return None;
+        }
+    }
+    Some(text)
 }
 
 /// The name and the value of an option of the `.proto` file.
 pub(super) fn file_option(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<(String, String)> {
-    let (name, value) = (setting.name.to_string(), setting.text(diagnostics)?.value());
+    let name = setting.name.to_string();
+    let value = setting.text(diagnostics)?.value();
     let is_valid = if name == "go_package" { is_go_package(&value) } else { value.split('.').all(is_foreign_name) };
     if is_valid { Some((name, value)) } else { setting.wrong(diagnostics) }
 }
 
 /// An import path, which `;` and the name of the package may follow. Go's generator wants a dot or a slash in the path.
 fn is_go_package(text: &str) -> bool {
-    let (path, name) = text.split_once(';').map_or((text, None), |(path, name)| (path, Some(name)));
+    let (path, name) = match text.split_once(';') {
+        Some((path, name)) => (path, Some(name)),
+        None => (text, None),
+    };
     path.contains(['.', '/'])
         && path.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._~+/".contains(letter))
         && name.is_none_or(is_foreign_name)
@@ -57,5 +68,6 @@ fn is_go_package(text: &str) -> bool {
 
 /// An identifier of Go, Java or C#.
 fn is_foreign_name(text: &str) -> bool {
-    text.starts_with(|first: char| !first.is_numeric()) && text.chars().all(|it| it.is_alphanumeric() || it == '_')
+    text.starts_with(|first: char| !first.is_numeric())
+        && text.chars().all(|letter| letter.is_alphanumeric() || letter == '_')
 }

@@ -87,16 +87,21 @@ impl MethodAttributes {
     pub(crate) fn stream(&self, is_stream: bool, diagnostics: &mut Diagnostics) -> Option<Stream> {
         let Self { resume, heartbeat, hedge, .. } = self;
         if !is_stream {
-            let names = resume.iter().map(|resume| &resume.argument).chain(heartbeat.iter().map(|(name, _)| name));
-            for name in names {
-                diagnostics.report(name, "only a stream has this option: return `RpcResult<RpcStream<T>>`");
+            let message = "only a stream has this option: return `RpcResult<RpcStream<T>>`";
+            if let Some(resume) = resume {
+                diagnostics.report(&resume.argument, message);
+            }
+            if let Some((option, _)) = heartbeat {
+                diagnostics.report(option, message);
             }
             return None;
         }
         if let Some(hedge) = hedge {
             diagnostics.report(hedge, "`hedge` waits for a single reply, and this method returns a stream");
         }
-        if let (Some(resume), None) = (resume, &self.read_only) {
+        if let Some(resume) = resume
+            && self.read_only.is_none()
+        {
             let message = "`resume` makes the call again, so the method must be `read_only`";
             diagnostics.report(&resume.argument, message);
         }
@@ -106,14 +111,16 @@ impl MethodAttributes {
 
     /// Reports the options that would send a caller's stream again.
     pub(crate) fn refuse_repeats(&self, diagnostics: &mut Diagnostics) {
-        for name in self.names.iter().filter(|name| ["retry", "hedge", "resume"].iter().any(|it| *name == it)) {
+        for name in self.names.iter().filter(|name| ["retry", "hedge", "resume"].iter().any(|option| *name == option)) {
             diagnostics.report(name, format_args!("a stream from the caller cannot be sent again: remove `{name}`"));
         }
     }
 
     fn set(&mut self, setting: Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.to_string();
-        self.names.extend(METHOD_OPTIONS.contains(&name.as_str()).then(|| setting.name.clone()));
+        if METHOD_OPTIONS.contains(&name.as_str()) {
+            self.names.push(setting.name.clone());
+        }
         match name.as_str() {
             "name" => self.name = setting.text(diagnostics),
             "aliases" => self.aliases = wire_names(setting.texts(diagnostics), diagnostics),
@@ -146,15 +153,21 @@ impl MethodAttributes {
 
     /// Reports options that contradict each other, and keeps the safe ones.
     fn check(&mut self, diagnostics: &mut Diagnostics) {
-        if let (Some(_), Some(idempotent)) = (&self.read_only, &self.idempotent) {
+        if let Some(idempotent) = &self.idempotent
+            && self.read_only.is_some()
+        {
             diagnostics.report(idempotent, "`read_only` implies `idempotent`: remove this");
         }
-        if let (Some(hedge), None) = (&self.hedge, &self.read_only) {
+        if let Some(hedge) = &self.hedge
+            && self.read_only.is_none()
+        {
             let message = "`hedge` sends a second copy of a call, so the method must be `read_only`";
             diagnostics.report(hedge, message);
             self.hedge_ms = None;
         }
-        if let (Some(retry), Idempotency::None) = (&self.retry, self.idempotency()) {
+        if let Some(retry) = &self.retry
+            && self.idempotency() == Idempotency::None
+        {
             let message = "`retry` may execute a call twice, so the method must be `read_only` or `idempotent`";
             diagnostics.report(retry, message);
             self.retries = None;
@@ -164,13 +177,21 @@ impl MethodAttributes {
 
 /// If the method has the option `upgrade`, returns its name and those of the other options.
 pub(crate) fn upgrade_options(attributes: &[Attribute], diagnostics: &mut Diagnostics) -> Option<(Ident, Vec<Ident>)> {
-    let lists = attributes.iter().filter(|attribute| is_rpc(attribute)).filter_map(|it| it.meta.require_list().ok());
-    // The errors of any other method are reported by `MethodAttributes::parse`.
-    let (mut seen, mut errors) = (BTreeSet::new(), Diagnostics::default());
-    let mut all: Vec<_> = lists.flat_map(|list| settings(list.tokens.clone(), &mut seen, &mut errors)).collect();
-    let upgrade = all.remove(all.iter().position(|setting| setting.name == "upgrade")?);
+    // The errors are held back: those of any other method are reported by `MethodAttributes::parse`.
+    let mut errors = Diagnostics::default();
+    let mut seen = BTreeSet::new();
+    let mut all = Vec::new();
+    for attribute in attributes.iter().filter(|attribute| is_rpc(attribute)) {
+        if let Meta::List(list) = &attribute.meta {
+            all.extend(settings(list.tokens.clone(), &mut seen, &mut errors));
+        }
+    }
+    let position = all.iter().position(|setting| setting.name == "upgrade")?;
+    let upgrade = all.remove(position);
     if let Err(errors) = errors.into_result() {
-        errors.into_iter().for_each(|error| diagnostics.push(error));
+        for error in errors {
+            diagnostics.push(error);
+        }
     }
     Some((upgrade.flag(diagnostics)?, all.into_iter().map(|setting| setting.name).collect()))
 }
@@ -201,6 +222,7 @@ pub(crate) fn conditional(attribute: &Attribute, name: &str) -> Option<Span> {
         return None;
     }
     let tokens = attribute.meta.require_list().ok()?.tokens.clone();
+    // The condition comes before the first comma, and the attributes after it.
     let mut attributes = tokens.into_iter().skip_while(|token| token.to_string() != ",");
     attributes.find(|token| token.to_string() == name).map(|token| token.span())
 }

@@ -42,14 +42,16 @@ impl ParameterAttributes {
                 match setting.name.to_string().as_str() {
                     "name" => options.name = setting.text(diagnostics).map(|name| name.value()),
                     "default" => {
-                        let value = setting.expression();
-                        options.default = Some(
-                            value.map_or(ParameterDefault::OfType, |value| ParameterDefault::Value(Box::new(value))),
-                        );
+                        options.default = match setting.expression() {
+                            Some(value) => Some(ParameterDefault::Value(Box::new(value))),
+                            None => Some(ParameterDefault::OfType),
+                        };
                     }
                     "field" => {
-                        let number = setting.number(diagnostics).map(proc_macro2::Literal::u32_unsuffixed);
-                        options.schema.extend(number.map(|it| parse_quote!(#[schemars(extend("x-field" = #it))])));
+                        if let Some(number) = setting.number(diagnostics) {
+                            let number = proc_macro2::Literal::u32_unsuffixed(number);
+                            options.schema.push(parse_quote!(#[schemars(extend("x-field" = #number))]));
+                        }
                     }
                     "check" => options.check = setting.path(diagnostics),
                     _ => unknown(&setting.name, "rpc", PARAMETER_OPTIONS, diagnostics),

@@ -9,7 +9,7 @@ use super::versions::VersionAttributes;
 use super::{SERVICE_OPTIONS, grpc, settings, unknown};
 use crate::Compat;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Grpc, Screen, WireName};
+use crate::codegen::model::{ArgumentChecks, Grpc, WireName};
 use crate::codegen::names::wire_name_error;
 
 /// The options of a service.
@@ -21,7 +21,7 @@ pub(crate) struct ServiceAttributes {
     pub(crate) is_replicated: bool,
     pub(crate) reserved: Vec<WireName>,
     pub(crate) versions: VersionAttributes,
-    pub(crate) screen: Screen,
+    pub(crate) argument_checks: ArgumentChecks,
     pub(crate) grpc: Grpc,
 }
 
@@ -36,7 +36,7 @@ impl ServiceAttributes {
             is_replicated: false,
             reserved: Vec::new(),
             versions: VersionAttributes::default(),
-            screen: Screen::default(),
+            argument_checks: ArgumentChecks::default(),
             grpc: Grpc::default(),
         };
         let mut seen = BTreeSet::new();
@@ -63,18 +63,20 @@ impl ServiceAttributes {
                 "reserved" => attributes.reserved = wire_names(setting.texts(diagnostics), diagnostics),
                 "unknown_fields" => {
                     let text = setting.text(diagnostics);
-                    attributes.screen.unknown_fields = text.and_then(|text| unknown_fields(&text, diagnostics));
+                    attributes.argument_checks.unknown_fields =
+                        text.and_then(|text| unknown_fields(&text, diagnostics));
                 }
-                "validate" => attributes.screen.validates = setting.flag(diagnostics).is_some(),
+                "validate" => attributes.argument_checks.validates = setting.flag(diagnostics).is_some(),
                 "grpc" => {
-                    attributes.grpc.name = setting.text(diagnostics).and_then(|it| grpc::package(it, diagnostics));
+                    attributes.grpc.name = setting.text(diagnostics).and_then(|text| grpc::package(text, diagnostics));
                 }
                 option @ ("numbers" | "go_package" | "java_package" | "csharp_namespace") if !seen.contains("grpc") => {
                     let message = format_args!("`{option}` is for gRPC: add `grpc = \"shop.v1\"`, or remove it");
                     diagnostics.report(&setting.name, message);
                 }
                 "numbers" => {
-                    attributes.grpc.numbers = setting.text(diagnostics).and_then(|it| grpc::numbers(it, diagnostics));
+                    attributes.grpc.numbers =
+                        setting.text(diagnostics).and_then(|text| grpc::numbers(text, diagnostics));
                 }
                 "go_package" | "java_package" | "csharp_namespace" => {
                     attributes.grpc.file_options.extend(grpc::file_option(&setting, diagnostics));
@@ -90,14 +92,11 @@ impl ServiceAttributes {
 
     /// Whether there are options that only a trait can have.
     pub(crate) fn describe_a_trait(&self) -> bool {
-        !self.prefix.is_empty()
-            || self.compat != Compat::Backward
-            || self.is_internal
-            || self.is_replicated
-            || !self.reserved.is_empty()
-            || self.versions.any().is_some()
-            || self.screen != Screen::default()
-            || self.grpc.name.is_some()
+        let sets_names = !self.prefix.is_empty() || !self.reserved.is_empty() || self.grpc.name.is_some();
+        let sets_replication = self.is_replicated || self.versions.any().is_some();
+        let sets_policy =
+            self.compat != Compat::Backward || self.is_internal || self.argument_checks != ArgumentChecks::default();
+        sets_names || sets_replication || sets_policy
     }
 }
 
@@ -138,6 +137,7 @@ fn unknown_fields(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<&'stat
     }
 }
 
+/// The value of the option `crate`: the path of the runtime crate.
 pub(super) fn path(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<Path> {
     let path = text.parse_with(Path::parse_mod_style);
     if path.is_err() {

@@ -4,7 +4,7 @@ use syn::{Ident, Type};
 
 use super::{Setting, duration};
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Extensions, Grpc, Screen};
+use crate::codegen::model::{ArgumentChecks, Extensions, Grpc};
 
 /// The options as they are written. Each has its name, for errors, and its value unless that is invalid.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl VersionAttributes {
             "version" => self.version = Some((name, version(setting, diagnostics))),
             "oldest" => self.oldest = Some((name, version(setting, diagnostics))),
             "events" => self.events = Some((name, setting.ty(diagnostics))),
-            "keep_keys" => self.keep_keys = Some((name, lifetime_seconds(setting, diagnostics))),
+            "keep_keys" => self.keep_keys = Some((name, setting.parsed_text(duration::lifetime_seconds, diagnostics))),
             _ => self.state = Some((name, setting.ty(diagnostics))),
         }
     }
@@ -38,8 +38,13 @@ impl VersionAttributes {
 
     /// The values, with defaults for those that are absent or invalid. Reports an `oldest` above `version`.
     pub(crate) fn into_extensions(self, diagnostics: &mut Diagnostics) -> Extensions {
-        let version = self.version.map_or(Some(1), |(_, version)| version);
-        if let (Some(version), Some((name, Some(oldest)))) = (version, &self.oldest)
+        // An invalid `version` is `None`. It has been reported, so `oldest` is not compared with it.
+        let version = match self.version {
+            Some((_, version)) => version,
+            None => Some(1),
+        };
+        if let Some(version) = version
+            && let Some((name, Some(oldest))) = &self.oldest
             && *oldest > version
         {
             let message = format_args!(
@@ -61,7 +66,7 @@ impl VersionAttributes {
             upgrade: None,
             freeing: Vec::new(),
             tools: Vec::new(),
-            screen: Screen::default(),
+            argument_checks: ArgumentChecks::default(),
             grpc: Grpc::default(),
         }
     }
@@ -75,10 +80,4 @@ fn version(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<u32> {
         return None;
     }
     Some(number)
-}
-
-fn lifetime_seconds(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<u64> {
-    let text = setting.text(diagnostics)?;
-    let seconds = duration::lifetime_seconds(&text.value());
-    seconds.map_err(|error| diagnostics.report(&text, format_args!("`{}` {error}", setting.name))).ok()
 }

@@ -31,23 +31,25 @@ pub(super) fn all(service: &Service) -> TokenStream {
     }
 }
 
+/// The struct `arguments`, whose fields are the parameters of `method`.
 fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let cfgs = &method.cfgs;
     let generic: Vec<_> = generic_fields(method).collect();
     let types = generic.iter().map(|field| &field.ty);
     let parameters: Vec<Ident> = (0..generic.len()).map(type_parameter).collect();
-    let mut next = 0;
-    let fields = method.parameters.list.iter().map(|parameter| {
+    let mut fields = Vec::new();
+    let mut next_generic = 0;
+    for parameter in &method.parameters.list {
         let ty = if parameter.default.is_some() {
             parameter.ty.to_token_stream()
         } else {
-            next += 1;
-            type_parameter(next - 1).to_token_stream()
+            let generic_type = type_parameter(next_generic);
+            next_generic += 1;
+            generic_type.to_token_stream()
         };
-        field(service, method, parameter, &ty)
-    });
-    let fields: Vec<_> = fields.collect();
+        fields.push(field(service, method, parameter, &ty));
+    }
     let name = arguments.to_string();
     let docs = format!(" The arguments of `{}`.", method.wire_name.text);
     let serde = path_text(&quote! { #runtime::codegen::serde });
@@ -86,7 +88,8 @@ fn type_parameter(index: usize) -> Ident {
 fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenStream) -> TokenStream {
     let visibility = &service.visibility;
     let ident = &parameter.ident;
-    let docs = Some(&parameter.docs).filter(|docs| !docs.is_empty()).map(|docs| quote! { #[doc = #docs] });
+    let docs = &parameter.docs;
+    let docs = (!docs.is_empty()).then(|| quote! { #[doc = #docs] });
     let rename = parameter.name.as_ref().map(|name| quote! { #[serde(rename = #name)] });
     let default = parameter.default.as_ref().map(|default| match default {
         ParameterDefault::OfType => quote! { #[serde(default)] },
@@ -95,7 +98,7 @@ fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenSt
             quote! { #[serde(default = #path)] }
         }
     });
-    // Servers of earlier versions may not know the field.
+    // An optional field that is `None` is not sent, because servers of earlier versions may not know it.
     let is_option = matches!(&parameter.ty, Type::Path(path) if is_named(&path.path, "Option"));
     let skip = (default.is_some() && is_option)
         .then(|| quote! { #[serde(skip_serializing_if = "::core::option::Option::is_none")] });
@@ -109,7 +112,8 @@ pub(super) fn defaults(service: &Service) -> TokenStream {
         let cfgs = &method.cfgs;
         method.parameters.list.iter().filter_map(move |parameter| {
             let Some(ParameterDefault::Value(value)) = &parameter.default else { return None };
-            let (name, ty) = (default_function(method, parameter), &parameter.ty);
+            let name = default_function(method, parameter);
+            let ty = &parameter.ty;
             Some(quote! { #(#cfgs)* fn #name() -> #ty { #value } })
         })
     });
@@ -117,7 +121,8 @@ pub(super) fn defaults(service: &Service) -> TokenStream {
     if functions.is_empty() {
         return TokenStream::new();
     }
-    let (methods, quiet) = (&service.names.methods, super::quiet());
+    let methods = &service.names.methods;
+    let quiet = super::quiet();
     quote! { #quiet impl #methods { #(#functions)* } }
 }
 

@@ -53,7 +53,8 @@ fn default_body(method: &Method, body: &syn::Block) -> TokenStream {
     let output = output(method);
     let reply = Ident::new("reply", Span::mixed_site());
     let parameters = method.parameters.list.iter().map(|parameter| {
-        let (mutability, ident) = (&parameter.mutability, &parameter.ident);
+        let mutability = &parameter.mutability;
+        let ident = &parameter.ident;
         quote! { let #mutability #ident = #ident; }
     });
     quote! {
@@ -75,7 +76,8 @@ fn default_body(method: &Method, body: &syn::Block) -> TokenStream {
 pub(super) fn signature(service: &Service, method: &Method, self_bounds: &TokenStream) -> TokenStream {
     let ident = method.ident();
     let parameters = method.parameters.list.iter().map(|parameter| {
-        let (ident, ty) = (&parameter.ident, &parameter.ty);
+        let ident = &parameter.ident;
+        let ty = &parameter.ty;
         quote! { #ident: #ty }
     });
     let future = future(service, &output(method));
@@ -140,7 +142,8 @@ pub(super) fn for_arc(service: &Service) -> TokenStream {
     let Service { ident: contract, supertraits, .. } = service;
     let methods = service.methods.iter().map(|method| {
         let cfgs = &method.cfgs;
-        let (ident, signature) = (method.ident(), signature(service, method, &TokenStream::new()));
+        let ident = method.ident();
+        let signature = signature(service, method, &TokenStream::new());
         let parameters = method.parameters.list.iter().map(|parameter| &parameter.ident);
         quote! { #(#cfgs)* #signature { <T as #contract>::#ident(&**self, #(#parameters),*) } }
     });
@@ -157,6 +160,10 @@ pub(super) fn for_arc(service: &Service) -> TokenStream {
     }
 }
 
+/// Whether `Sync` is among the supertraits as they are written.
 fn has_sync(service: &Service) -> bool {
-    service.supertraits.iter().any(|it| matches!(it, TypeParamBound::Trait(bound) if is_named(&bound.path, "Sync")))
+    service.supertraits.iter().any(|supertrait| match supertrait {
+        TypeParamBound::Trait(bound) => is_named(&bound.path, "Sync"),
+        _ => false,
+    })
 }

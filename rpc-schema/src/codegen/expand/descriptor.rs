@@ -15,10 +15,12 @@ use crate::codegen::parse::docs_expression;
 pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { runtime, visibility, ident, docs, prefix, .. } = service;
     let docs = docs_expression(&service.attributes, docs);
-    let (name, descriptor) = (&service.names.service, &service.names.descriptor);
+    let name = &service.names.service;
+    let descriptor = &service.names.descriptor;
     let methods = constants(service, |method| !extensions.is_timer(method));
     let reserved = texts(&service.reserved);
-    let (is_internal, is_replicated) = (service.is_internal, service.is_replicated);
+    let is_internal = service.is_internal;
+    let is_replicated = service.is_replicated;
     let fingerprint =
         LitInt::new(&format!("{:#018x}", fingerprint::fingerprint(service, extensions)), Span::call_site());
     let compat = variant(service.compat);
@@ -62,15 +64,19 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let Extensions { version, oldest, state, .. } = extensions;
     let timers = constants(service, |method| extensions.is_timer(method));
     let timers = extensions.has_timers.then(|| quote! { .with_timers(#timers) });
-    let (runtime, methods) = (&service.runtime, &service.names.methods);
+    let runtime = &service.runtime;
+    let methods = &service.names.methods;
     let state = state.as_ref().map(|state| quote! { .with_state(#runtime::codegen::state_schema::<#state>) });
     let streams = service.methods.iter().filter(|method| method.input_item().is_some());
     let streams: Vec<_> = streams.map(|method| &method.wire_name.text).collect();
     let streams = (!streams.is_empty()).then(|| quote! { .with_client_streams(&[#(#streams),*]) });
-    let keep_keys =
-        extensions.keep_keys_seconds.map(|it| quote! { .with_keep_keys(::core::time::Duration::from_secs(#it)) });
+    let keep_keys = extensions
+        .keep_keys_seconds
+        .map(|seconds| quote! { .with_keep_keys(::core::time::Duration::from_secs(#seconds)) });
     let tools = service.methods.iter().filter_map(|method| {
-        let (cfgs, name, is_opt_in) = (&method.cfgs, &method.wire_name.text, extensions.tool(method)?);
+        let cfgs = &method.cfgs;
+        let name = &method.wire_name.text;
+        let is_opt_in = extensions.tool(method)?;
         Some(quote! { #(#cfgs)* (#name, #is_opt_in) })
     });
     let tools = (!extensions.tools.is_empty()).then(|| quote! { .with_tools(&[#(#tools),*]) });
@@ -94,19 +100,21 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     }
 }
 
-/// The check for the runtime's feature, and the call that sets the options for gRPC.
+/// The check for the runtime's feature, and the call that sets the options for gRPC. `None` without the option `grpc`.
 fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, TokenStream)> {
-    let (runtime, Grpc { name, numbers, method_names, file_options }) = (&service.runtime, &extensions.grpc);
+    let runtime = &service.runtime;
+    let Grpc { name, numbers, method_names, file_options } = &extensions.grpc;
     let name = name.as_ref()?;
-    // The services of the store and of its nodes also exist in programs without the feature.
+    // The services of the store and of its nodes also exist in binaries without the feature.
     let is_ours = name.value().starts_with("traitwire.");
     let needs_feature = (!is_ours).then(|| quote! { #runtime::codegen::needs_grpc! {} });
-    // With the span of the path, it counts from the file of the trait.
-    let numbers = option(numbers.as_ref().map(|it| quote_spanned! { it.span() => (#it, ::core::include_str!(#it)) }));
+    // With the span of the path, `include_str!` resolves it relative to the file of the trait.
+    let numbers = numbers.as_ref().map(|path| quote_spanned! { path.span() => (#path, ::core::include_str!(#path)) });
+    let numbers = option(numbers);
     let method_names = method_names.iter().map(|(method, name)| quote! { (#method, #name) });
     let file_options = file_options.iter().map(|(option, value)| quote! { (#option, #value) });
-    let denies_unknown = extensions.screen.unknown_fields == Some("Deny");
-    let refuses_typos = extensions.screen.unknown_fields == Some("Typos");
+    let denies_unknown = extensions.argument_checks.unknown_fields == Some("Deny");
+    let refuses_typos = extensions.argument_checks.unknown_fields == Some("Typos");
     let options = quote! {
         .with_grpc(#runtime::codegen::GrpcOptions {
             name: #name,
@@ -122,12 +130,14 @@ fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, Toke
 
 /// The function that returns the schema of a method's arguments, and offers the extensions of the service.
 fn arguments(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
-    let (runtime, types) = (&service.runtime, turbofish(service, method));
+    let runtime = &service.runtime;
+    let types = turbofish(service, method);
     let schema = quote! { #runtime::codegen::arguments_schema #types };
     if !extensions.extend_the_descriptor(service) {
         return schema;
     }
-    let (name, methods) = (&service.names.service, &service.names.methods);
+    let name = &service.names.service;
+    let methods = &service.names.methods;
     quote! {
         |generator| {
             #methods::extensions().offer(#name, generator);
@@ -181,21 +191,31 @@ pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method
 /// How the method sends a stream.
 fn stream(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
-    option(method.stream.as_ref().map(|Stream { resume, heartbeat_ms }| {
+    let descriptor = method.stream.as_ref().map(|Stream { resume, heartbeat_ms }| {
         let heartbeat_ms = Literal::u64_unsuffixed(*heartbeat_ms);
-        let resume = option(resume.as_ref().map(|ResumeFields { argument, item }| {
-            let parameter = method.parameters.list.iter().find(|parameter| parameter.ident == *argument);
-            let argument = parameter.map_or_else(|| argument.unraw().to_string(), Parameter::wire_name);
-            let item = item.unraw().to_string();
-            quote! { #runtime::codegen::Resume { argument: #argument, item: #item } }
-        }));
+        let resume = option(resume.as_ref().map(|fields| self::resume(service, method, fields)));
         quote! { #runtime::codegen::StreamDescriptor { resume: #resume, heartbeat_ms: #heartbeat_ms } }
-    }))
+    });
+    option(descriptor)
+}
+
+/// The wire names of the fields by which a client resumes the method's stream.
+fn resume(service: &Service, method: &Method, fields: &ResumeFields) -> TokenStream {
+    let runtime = &service.runtime;
+    let argument = match method.parameters.list.iter().find(|parameter| parameter.ident == fields.argument) {
+        Some(parameter) => parameter.wire_name(),
+        // The only parameter is the whole message, and the option names a field of it.
+        None => fields.argument.unraw().to_string(),
+    };
+    let item = fields.item.unraw().to_string();
+    quote! { #runtime::codegen::Resume { argument: #argument, item: #item } }
 }
 
 /// Describes the method's own error. Its type decides what generated code can ask it for.
 fn error(service: &Service, method: &Method) -> TokenStream {
-    let (runtime, probe, types) = (&service.runtime, error_probe(service, method), turbofish(service, method));
+    let runtime = &service.runtime;
+    let probe = error_probe(service, method);
+    let types = turbofish(service, method);
     quote! {
         #runtime::codegen::ErrorDescriptor {
             schema: #runtime::codegen::error_schema #types,
@@ -222,6 +242,7 @@ fn parameters(service: &Service, method: &Method) -> TokenStream {
     quote! { #runtime::codegen::Parameters::Fields(&[#(#names),*]) }
 }
 
+/// The expression `Some(value)` or `None`. Interpolating an `Option` would emit the bare value or nothing.
 fn option(value: Option<impl quote::ToTokens>) -> TokenStream {
     match value {
         Some(value) => quote! { ::core::option::Option::Some(#value) },

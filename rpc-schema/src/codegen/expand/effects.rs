@@ -13,13 +13,14 @@ use crate::codegen::parse::takes_typed_context;
 
 /// The context and the type with the timers, if the service has effects.
 pub(super) fn context(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let (Some(context), visibility) = (&extensions.context, &service.visibility) else {
-        return missing_context(service);
-    };
+    let Some(context) = &extensions.context else { return missing_context(service) };
+    let visibility = &service.visibility;
     let plain = quote! { ::traitwire_raft::rsm::ApplyContext };
     let docs =
         format!(" The context of a command of [`{}`]: an `ApplyContext`, and its effects.", service.names.service);
-    let (emit, timers, quiet) = (emit(service, extensions), timers(service, extensions, context), super::quiet());
+    let emit = emit(service, extensions);
+    let timers = timers(service, extensions, context);
+    let quiet = super::quiet();
     Some(quote! {
         #[doc = #docs]
         #quiet
@@ -55,10 +56,14 @@ pub(super) fn with_context(extensions: &Extensions, signature: &Signature, call:
     }
 }
 
+/// The method `emit` of the typed context, if the service has events.
 fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let (event, context) = (extensions.events.as_ref()?, extensions.context.as_ref()?);
+    let event = extensions.events.as_ref()?;
+    let context = extensions.context.as_ref()?;
     let Service { ident, visibility, .. } = service;
-    let (stub, calls, quiet) = (&service.names.stub, &service.names.calls, super::quiet());
+    let stub = &service.names.stub;
+    let calls = &service.names.calls;
+    let quiet = super::quiet();
     // The stream is missing if another method has its name.
     let has_stream = service.methods.iter().any(|method| method.stream.is_some() && method.ident() == "events");
     let body = has_stream.then(|| quote! { self.0.emit_event(#stub::EVENTS, &event); });
@@ -79,14 +84,21 @@ fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
     })
 }
 
+/// The type whose methods set timers, and the method `timer` of the typed context, if the service has timers.
 fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option<TokenStream> {
     let Service { ident, visibility, .. } = service;
     let timers = format_ident!("{}Timers", ident.unraw(), span = ident.span());
-    let commands =
-        service.methods.iter().filter(|it| it.idempotency != Idempotency::ReadOnly || extensions.is_timer(it));
-    let methods = commands.map(|it| if extensions.is_timer(it) { timer(service, it) } else { no_timer(service, it) });
-    let (descriptor, raft, quiet) =
-        (&service.names.descriptor, quote! { ::traitwire_raft::replicated }, super::quiet());
+    let mut methods = Vec::new();
+    for method in &service.methods {
+        if extensions.is_timer(method) {
+            methods.push(timer(service, method));
+        } else if method.idempotency != Idempotency::ReadOnly {
+            methods.push(no_timer(service, method));
+        }
+    }
+    let descriptor = &service.names.descriptor;
+    let raft = quote! { ::traitwire_raft::replicated };
+    let quiet = super::quiet();
     let docs = format!(" The methods of [`{}`] that a timer can run.", service.names.service);
     extensions.has_timers.then(|| {
         quote! {
@@ -119,10 +131,16 @@ fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option
     })
 }
 
+/// The method that sets a timer to run `method`.
 fn timer(service: &Service, method: &Method) -> TokenStream {
-    let (visibility, stub, types) = (&service.visibility, &service.names.stub, turbofish(service, method));
-    let (ident, attributes, constant) = (method.ident(), &method.item.attrs, &method.constant);
-    let (parameters, message) = (parameters(method), message(method));
+    let visibility = &service.visibility;
+    let stub = &service.names.stub;
+    let types = turbofish(service, method);
+    let ident = method.ident();
+    let attributes = &method.item.attrs;
+    let constant = &method.constant;
+    let parameters = parameters(method);
+    let message = message(method);
     quote! {
         #(#attributes)*
         #[allow(missing_docs)]
@@ -132,9 +150,13 @@ fn timer(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
-/// A method whose only purpose is the compile error of its use.
+/// A stand-in for a command without `#[rpc(timer)]`. Its bound never holds, so setting a timer for it fails to compile
+/// with a hint.
 fn no_timer(service: &Service, method: &Method) -> TokenStream {
-    let (visibility, ident, cfgs, parameters) = (&service.visibility, method.ident(), &method.cfgs, parameters(method));
+    let visibility = &service.visibility;
+    let ident = method.ident();
+    let cfgs = &method.cfgs;
+    let parameters = parameters(method);
     quote! {
         #(#cfgs)*
         #[doc(hidden)]
@@ -148,8 +170,10 @@ fn no_timer(service: &Service, method: &Method) -> TokenStream {
 fn missing_context(service: &Service) -> Option<TokenStream> {
     let context = names::context(&service.ident);
     let method = service.methods.iter().find(|method| takes_typed_context(&method.item.sig, &context))?;
-    let Parameter { ty, .. } = method.parameters.list.first().filter(|it| it.ident == "cx" || it.ident == "_cx")?;
-    let (cfgs, note) = (&method.cfgs, "it needs `events = ..` or a `#[rpc(timer)]`: add one, or take `&ApplyContext`");
+    let Parameter { ty, .. } =
+        method.parameters.list.first().filter(|first| first.ident == "cx" || first.ident == "_cx")?;
+    let cfgs = &method.cfgs;
+    let note = "it needs `events = ..` or a `#[rpc(timer)]`: add one, or take `&ApplyContext`";
     Some(quote! {
         #(#cfgs)*
         #[allow(dead_code, unused_imports, clippy::pedantic)]
@@ -164,12 +188,14 @@ fn missing_context(service: &Service) -> Option<TokenStream> {
     })
 }
 
-/// The tests for the names and the arguments of the timers, if there are any.
+/// The functions `is_timer` and `check_timer`, which check a timer's name and arguments, if there are timers.
 pub(super) fn is_timer(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
     let timers = service.methods.iter().filter(|method| extensions.is_timer(method));
-    let (runtime, stub) = (&service.runtime, &service.names.stub);
+    let runtime = &service.runtime;
+    let stub = &service.names.stub;
     let checks = timers.clone().map(|method| {
-        let (Method { cfgs, constant, .. }, types) = (method, turbofish(service, method));
+        let Method { cfgs, constant, .. } = method;
+        let types = turbofish(service, method);
         let names = method.wire_names().map(|name| &name.text);
         quote! { #(#cfgs)* #(#names)|* => #runtime::codegen::check_logged #types(#stub::#constant, arguments), }
     });

@@ -5,13 +5,13 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote};
 
 use super::arguments;
-use crate::codegen::model::{Extensions, Method, Parameter, ResumeFields, Screen, Service, Stream};
+use crate::codegen::model::{ArgumentChecks, Extensions, Method, Parameter, ResumeFields, Service, Stream};
 
 /// A private type that knows the types of all methods.
 pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream {
     let methods = &service.names.methods;
     let docs = format!(" The types of the methods of `{}`.", service.names.service);
-    let types = service.methods.iter().map(|method| types(service, method, extensions.screen));
+    let types = service.methods.iter().map(|method| types(service, method, extensions.argument_checks));
     let defaults = arguments::defaults(service);
     let quiet = super::quiet();
     quote! {
@@ -23,15 +23,17 @@ pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream
     }
 }
 
-fn types(service: &Service, method: &Method, screen: Screen) -> TokenStream {
-    let (runtime, reply) = (&service.runtime, &method.reply);
+/// The implementations of the runtime's traits that give the types of one method.
+fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) -> TokenStream {
+    let runtime = &service.runtime;
+    let reply = &method.reply;
     let arguments = arguments::ty(method);
     let error = method.error.as_ref().map_or_else(|| quote! { #runtime::RpcError }, ToTokens::to_token_stream);
-    let unknown_fields = screen.unknown_fields.map(|variant| {
+    let unknown_fields = argument_checks.unknown_fields.map(|variant| {
         let variant = format_ident!("{variant}");
         quote! { const UNKNOWN_FIELDS: #runtime::codegen::UnknownFields = #runtime::codegen::UnknownFields::#variant; }
     });
-    let validates = screen.validates.then(|| quote! { const VALIDATES: bool = true; });
+    let validates = argument_checks.validates.then(|| quote! { const VALIDATES: bool = true; });
     let parameter = whole_message(method).map(|name| {
         quote! { const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(#name); }
     });
@@ -44,7 +46,9 @@ fn types(service: &Service, method: &Method, screen: Screen) -> TokenStream {
         #parameter
     };
     let implementation = |name: TokenStream, items: TokenStream| {
-        let (methods, Method { cfgs, index, .. }, quiet) = (&service.names.methods, method, super::quiet());
+        let methods = &service.names.methods;
+        let Method { cfgs, index, .. } = method;
+        let quiet = super::quiet();
         quote! {
             #(#cfgs)*
             #quiet
@@ -65,12 +69,10 @@ fn types(service: &Service, method: &Method, screen: Screen) -> TokenStream {
 
 /// The name of the only parameter, if that is the whole message.
 pub(super) fn whole_message(method: &Method) -> Option<String> {
-    method
-        .parameters
-        .list
-        .first()
-        .filter(|_| method.parameters.arguments.is_none() && method.input_item().is_none())
-        .map(Parameter::wire_name)
+    if method.parameters.arguments.is_some() || method.input_item().is_some() {
+        return None;
+    }
+    method.parameters.list.first().map(Parameter::wire_name)
 }
 
 /// How the method's stream continues after a broken connection.
@@ -101,20 +103,24 @@ fn position(service: &Service, stream: &Stream) -> TokenStream {
 
 /// The type arguments that select a method's types: `::<__KvMethods, 0>`.
 pub(super) fn turbofish(service: &Service, method: &Method) -> TokenStream {
-    let (methods, index) = (&service.names.methods, &method.index);
+    let methods = &service.names.methods;
+    let index = &method.index;
     quote! { ::<#methods, #index> }
 }
 
 /// A value whose methods depend on the traits that the method's own error implements.
 pub(super) fn error_probe(service: &Service, method: &Method) -> TokenStream {
-    let (runtime, methods, index) = (&service.runtime, &service.names.methods, &method.index);
+    let runtime = &service.runtime;
+    let methods = &service.names.methods;
+    let index = &method.index;
     quote! { (&#runtime::codegen::Probe::<<#methods as #runtime::codegen::Method<#index>>::Error>::new()) }
 }
 
 /// The answer of a method with an error type of its own, which may choose the code of the error on the wire. `answer`
 /// finds that choice in the variable `status`.
 pub(super) fn with_status(service: &Service, method: &Method, answer: &TokenStream) -> TokenStream {
-    let (runtime, probe) = (&service.runtime, error_probe(service, method));
+    let runtime = &service.runtime;
+    let probe = error_probe(service, method);
     quote! {
         {
             #[allow(unused_imports)]

@@ -12,7 +12,8 @@ use crate::codegen::names::mock_setter;
 /// The mock. It exists if the runtime has the feature `testing`.
 pub(super) fn mock(service: &Service) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
-    let (name, mock) = (&service.names.service, &service.names.mock);
+    let name = &service.names.service;
+    let mock = &service.names.mock;
     let docs = format!(
         " A [`{name}`] for tests, whose answers are closures. A method without one fails with `unimplemented`."
     );
@@ -120,6 +121,7 @@ fn body(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
+/// The `Fn` bound of the closure that answers `method`.
 fn closure(method: &Method) -> TokenStream {
     let types = method.parameters.list.iter().map(|parameter| &parameter.ty);
     let output = contract::output(method);

@@ -7,7 +7,7 @@ use quote::quote;
 use super::methods::{is_borrowed, message, parameters, turbofish, whole_message};
 use super::{arguments, descriptor, effects, methods};
 use crate::codegen::cfg::cfgs;
-use crate::codegen::model::{Extensions, Method, Parameter, Service, Upgrade};
+use crate::codegen::model::{Extensions, Method, Names, Parameter, Service, Upgrade};
 
 /// All items for an annotated trait whose methods work on a replicated state.
 pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
@@ -52,7 +52,7 @@ fn offered<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<I
 /// The dispatch of calls by name, for requests and for entries of the log.
 fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { ident, runtime, visibility, .. } = service;
-    let (name, calls, descriptor) = (&service.names.service, &service.names.calls, &service.names.descriptor);
+    let Names { service: name, calls, descriptor, .. } = &service.names;
     let docs = format!(" The methods of [`{name}`] over its state.");
     let checks = offered(service, extensions).map(|method| check(service, method));
     let (queries, commands): (Vec<_>, Vec<_>) = written(service).partition(|method| is_query(method));
@@ -62,9 +62,11 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, extensions, method, &enter));
     let frees_space = frees_space(&extensions.freeing);
-    let (parameter, is_timer) = (parameter(service), effects::is_timer(service, extensions));
+    let parameter = parameter(service);
+    let is_timer = effects::is_timer(service, extensions);
     let result = quote! { ::core::result::Result };
-    let (text, error) = (quote! { ::std::string::String }, quote! { #runtime::RpcError });
+    let text = quote! { ::std::string::String };
+    let error = quote! { #runtime::RpcError };
     let quiet = super::quiet();
     quote! {
         #[doc = #docs]
@@ -127,20 +129,24 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     }
 }
 
-/// The test for the commands with `#[rpc(frees_space)]`, if there are any.
+/// The function that recognizes the commands with `#[rpc(frees_space)]`, if there are any.
 fn frees_space(names: &[String]) -> Option<TokenStream> {
-    let test = quote! {
+    if names.is_empty() {
+        return None;
+    }
+    Some(quote! {
         fn frees_space(method: &str) -> bool {
             [#(#names),*].contains(&method)
         }
-    };
-    (!names.is_empty()).then_some(test)
+    })
 }
 
 /// The call of the upgrade method. `enter` tells the context which service is running.
 fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter: &TokenStream) -> TokenStream {
-    let (contract, descriptor) = (&service.ident, &service.names.descriptor);
-    let (ident, cfgs) = (&upgrade.item.sig.ident, cfgs(&upgrade.item.attrs));
+    let contract = &service.ident;
+    let descriptor = &service.names.descriptor;
+    let ident = &upgrade.item.sig.ident;
+    let cfgs = cfgs(&upgrade.item.attrs);
     let context = upgrade.has_context.then(|| quote! { cx, });
     let call = quote! { <S as #contract>::#ident(state, #context to) };
     let call = effects::with_context(extensions, &upgrade.item.sig, call);
@@ -158,7 +164,9 @@ fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter:
 /// The names of the parameters that are whole messages, if there are any.
 fn parameter(service: &Service) -> Option<TokenStream> {
     let arm = |method: &Method| {
-        let (cfgs, name, parameter) = (&method.cfgs, &method.wire_name.text, whole_message(method)?);
+        let cfgs = &method.cfgs;
+        let name = &method.wire_name.text;
+        let parameter = whole_message(method)?;
         Some(quote! { #(#cfgs)* #name => ::core::option::Option::Some(#parameter), })
     };
     let arms: Vec<_> = service.methods.iter().filter_map(arm).collect();
@@ -178,8 +186,11 @@ fn is_query(method: &Method) -> bool {
     method.idempotency == crate::Idempotency::ReadOnly
 }
 
+/// The match arm that checks the arguments of `method`.
 fn check(service: &Service, method: &Method) -> TokenStream {
-    let (runtime, stub, Method { cfgs, constant, .. }) = (&service.runtime, &service.names.stub, method);
+    let runtime = &service.runtime;
+    let stub = &service.names.stub;
+    let Method { cfgs, constant, .. } = method;
     let names = method.wire_names().map(|name| &name.text);
     let types = turbofish(service, method);
     let checks = checks(service, method);
@@ -217,6 +228,7 @@ fn value(method: &Method, parameter: &Parameter) -> TokenStream {
     }
 }
 
+/// The match arm that decodes the arguments of a command or a query and calls it on the state.
 fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
     let stub = &service.names.stub;
@@ -241,9 +253,12 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
         (false, None) => quote! { cx.replied(method, #call) },
         (false, Some(_)) => quote! { cx.replied_typed(method, #call) },
     };
-    let call = match is_query(method).then(|| checks(service, method)).filter(|checks| !checks.is_empty()) {
-        Some(checks) => quote! { |arguments| { #checks #call } },
-        None => quote! { |arguments| #call },
+    // A command was checked before it got into the log, so only a query is checked here.
+    let checks = if is_query(method) { checks(service, method) } else { TokenStream::new() };
+    let call = if checks.is_empty() {
+        quote! { |arguments| #call }
+    } else {
+        quote! { |arguments| { #checks #call } }
     };
     let types = turbofish(service, method);
     let (plain, typed) = if is_query(method) {
@@ -267,8 +282,7 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
 /// The node and the server without a log.
 fn nodes(service: &Service) -> TokenStream {
     let visibility = &service.visibility;
-    let (name, calls) = (&service.names.service, &service.names.calls);
-    let (replica, server) = (&service.names.replica, &service.names.server);
+    let Names { service: name, calls, replica, server, .. } = &service.names;
     let replica_docs =
         format!(" A node of the replicated service [`{name}`], opened with `{replica}::open(config, state)`.");
     let server_docs = format!(" Serves [`{name}`] from memory, without a log: `{server}::local(state)`.");
@@ -286,7 +300,8 @@ fn nodes(service: &Service) -> TokenStream {
 
 /// The client. Its methods are those of the trait, but `async`, and they can fail.
 fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
-    let (name, visibility) = (&service.names.service, &service.visibility);
+    let name = &service.names.service;
+    let visibility = &service.visibility;
     let docs = format!(" The client of [`{name}`]. Its methods are those of the trait, made as calls.");
     let methods = offered(service, extensions).map(|method| stub_method(service, method)).collect();
     let cluster = quote! {
@@ -302,7 +317,8 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
         }
     };
     let declaration = super::stub::declaration(service, extensions, &docs, &cluster, &methods);
-    let (stub, quiet) = (&service.names.stub, super::quiet());
+    let stub = &service.names.stub;
+    let quiet = super::quiet();
     quote! {
         #declaration
 
@@ -321,8 +337,10 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
 fn stub_method(service: &Service, method: &Method) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let Method { reply, constant, .. } = method;
-    let (ident, attributes) = (method.ident(), &method.item.attrs);
-    let (parameters, arguments) = (parameters(method), message(method));
+    let ident = method.ident();
+    let attributes = &method.item.attrs;
+    let parameters = parameters(method);
+    let arguments = message(method);
     let failed = quote! { #runtime::RpcError };
     let (ask, reply, error) = match (&method.stream, &method.error) {
         (Some(_), _) => (quote! { ask_for_stream }, quote! { #runtime::RpcStream<#reply> }, failed),

@@ -17,7 +17,8 @@ pub(super) fn server(service: &Service) -> TokenStream {
 
 fn adapter(service: &Service) -> TokenStream {
     let visibility = &service.visibility;
-    let (name, server) = (&service.names.service, &service.names.server);
+    let name = &service.names.service;
+    let server = &service.names.server;
     let docs = format!(" Serves an implementation of [`{name}`]: it turns calls by name into calls of the trait.");
     let quiet = super::quiet();
     quote! {
@@ -56,7 +57,8 @@ fn adapter(service: &Service) -> TokenStream {
 /// The dispatch: a `match` on the name.
 fn respond(service: &Service) -> TokenStream {
     let Service { ident, runtime, .. } = service;
-    let (server, descriptor) = (&service.names.server, &service.names.descriptor);
+    let server = &service.names.server;
+    let descriptor = &service.names.descriptor;
     let arms = service.methods.iter().map(|method| arm(service, method));
     let quiet = super::quiet();
     quote! {
@@ -77,6 +79,8 @@ fn respond(service: &Service) -> TokenStream {
     }
 }
 
+/// The match arm that answers a call of `method`. The runtime has one function for each combination of a stream of
+/// replies, a stream from the caller and a typed error, and the name of the function is put together here.
 fn arm(service: &Service, method: &Method) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
     let stub = &service.names.stub;
@@ -119,7 +123,8 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
 
 fn implementation(service: &Service) -> TokenStream {
     let Service { ident, runtime, .. } = service;
-    let (server, descriptor) = (&service.names.server, &service.names.descriptor);
+    let server = &service.names.server;
+    let descriptor = &service.names.descriptor;
     let text = future(service, &quote! { ::std::string::String });
     let bytes = quote! { #runtime::codegen::Bytes };
     let result = future(service, &quote! { ::core::result::Result<#bytes, #runtime::RpcError> });

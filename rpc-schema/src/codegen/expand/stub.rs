@@ -10,7 +10,8 @@ use crate::codegen::model::{Extensions, Method, Service};
 /// The stub with its constructors, the descriptors of the methods, and its implementation of the trait.
 pub(super) fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
-    let (name, stub) = (&service.names.service, &service.names.stub);
+    let name = &service.names.service;
+    let stub = &service.names.stub;
     let docs = format!(" The client of [`{name}`]: it calls the methods on a server.");
     let declaration = declaration(service, extensions, &docs, &TokenStream::new(), &TokenStream::new());
     let implementation = contract::implementation(service, stub, |method| body(service, method));
@@ -40,7 +41,8 @@ pub(super) fn declaration(
     constructors: &TokenStream,
     methods: &TokenStream,
 ) -> TokenStream {
-    let (Service { runtime, visibility, .. }, stub) = (service, &service.names.stub);
+    let Service { runtime, visibility, .. } = service;
+    let stub = &service.names.stub;
     let descriptors = service.methods.iter().map(|method| descriptor::method(service, extensions, method));
     let descriptor = &service.names.descriptor;
     let connect_grpc = extensions.grpc.name.as_ref().map(|_| {

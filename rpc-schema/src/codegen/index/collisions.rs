@@ -17,14 +17,14 @@ pub(super) fn check(services: &[IndexedService]) -> Vec<SchemaError> {
     let claims: Vec<Claim<'_>> = services.iter().flat_map(claims).collect();
     let mut errors = Vec::new();
     for (i, claim) in claims.iter().enumerate() {
-        let rival = claims[..i].iter().find(|earlier| earlier.collides_with(claim));
-        errors.extend(rival.map(|earlier| claim.error(&format!("is taken by {}", earlier.described()))));
+        if let Some(earlier) = claims[..i].iter().find(|earlier| earlier.collides_with(claim)) {
+            errors.push(claim.error(&format!("is taken by {}", earlier.described())));
+        }
         for other in services.iter().filter(|other| !std::ptr::eq(*other, claim.indexed)) {
-            let reserved = other.service.reserved.iter().find(|reserved| reserved.text == claim.name.text);
-            errors.extend(reserved.map(|reserved| {
+            if let Some(reserved) = other.service.reserved.iter().find(|reserved| reserved.text == claim.name.text) {
                 let place = other.place_of(reserved.span.start().line);
-                claim.error(&format!("is reserved by `{}` at {place}", other.service.names.service))
-            }));
+                errors.push(claim.error(&format!("is reserved by `{}` at {place}", other.service.names.service)));
+            }
         }
     }
     errors

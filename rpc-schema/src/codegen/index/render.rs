@@ -35,6 +35,7 @@ fn joined(others: &[String]) -> String {
     )
 }
 
+/// A compile-time assertion that the macro has computed the same fingerprint for the service as the scan.
 fn assertion(indexed: &IndexedService) -> String {
     let descriptor = descriptor(indexed);
     let fingerprint = fingerprint::fingerprint(&indexed.service, &indexed.extensions);
@@ -55,6 +56,7 @@ fn cfgs(indexed: &IndexedService, separator: &str) -> String {
 
 /// An attribute with the usual spacing.
 fn cfg_text(cfg: &Attribute) -> String {
+    // `prettyplease` only formats whole files, so the attribute goes on an item that is cut off again.
     let text = prettyplease::unparse(&parse_quote! { #cfg struct Item; });
     text.trim_end().trim_end_matches("struct Item;").trim_end().to_owned()
 }

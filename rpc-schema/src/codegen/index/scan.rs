@@ -41,9 +41,9 @@ struct Module {
     path: String,
     /// The conditions of the module and of those around it.
     cfgs: Vec<Attribute>,
-    /// The folder to which `#[path]`s in it are relative.
+    /// The directory to which `#[path]`s in it are relative.
     path_base: PathBuf,
-    /// The folder with the files of its modules.
+    /// The directory with the files of its modules.
     directory: PathBuf,
 }
 
@@ -81,6 +81,7 @@ impl Scan {
         }
     }
 
+    /// Scans an inline module, or finds the file of `mod name;` by the compiler's rules and scans that.
     fn module(&mut self, file: &Path, item: &ItemMod, parent_module: &Module) {
         let line = item.ident.span().start().line;
         if let Some(place) = item.attrs.iter().find_map(|attribute| conditional(attribute, "path")) {
@@ -121,6 +122,7 @@ impl Scan {
         }
     }
 
+    /// Adds a trait to the index if it has `#[service]`. One with errors is left out, since the macro reports them.
     fn service(&mut self, file: &Path, item: &ItemTrait, module: &Module) {
         let line = item.ident.span().start().line;
         if let Some(place) = item.attrs.iter().find_map(|attribute| conditional(attribute, "service")) {

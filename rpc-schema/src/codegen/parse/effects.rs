@@ -3,6 +3,7 @@
 use syn::{FnArg, Ident, ReturnType, Signature, Type};
 
 use super::Style;
+use super::method::Owner;
 use super::parameters::is_context;
 use crate::codegen::attributes::MethodAttributes;
 use crate::codegen::diagnostics::Diagnostics;
@@ -20,11 +21,11 @@ pub(in crate::codegen) fn takes_typed_context(signature: &Signature, typed: &Ide
 pub(super) fn check(
     signature: &Signature,
     attributes: &MethodAttributes,
-    (style, is_command): (Style, bool),
-    typed: Option<&Ident>,
+    owner: Owner<'_>,
+    is_command: bool,
     diagnostics: &mut Diagnostics,
 ) {
-    let is_replicated = style == Style::Replicated;
+    let is_replicated = owner.style == Style::Replicated;
     if let Some(timer) = &attributes.timer {
         let other = attributes.names.iter().find(|name| !TIMER_OPTIONS.iter().any(|option| *name == option));
         if !is_replicated {
@@ -39,12 +40,13 @@ pub(super) fn check(
     } else if let Some(live) = &attributes.live
         && (!is_replicated || is_command)
     {
-        let message = match is_replicated {
-            true => "only a query can be followed: take `&self`, or remove `live`",
-            false => "only a replicated service has live queries: return `RpcResult<RpcStream<T>>` instead",
+        let message = if is_replicated {
+            "only a query can be followed: take `&self`, or remove `live`"
+        } else {
+            "only a replicated service has live queries: return `RpcResult<RpcStream<T>>` instead"
         };
         diagnostics.report(live, message);
-    } else if !is_command && typed.is_some_and(|typed| takes_typed_context(signature, typed)) {
+    } else if !is_command && owner.context.is_some_and(|typed| takes_typed_context(signature, typed)) {
         diagnostics.report(&signature.inputs[1], "a query has no effects: take `&ApplyContext`");
     }
 }

@@ -24,12 +24,14 @@ pub(super) fn add_streams(
 ) {
     let events = events.and_then(|event| events_method(service, event, index, diagnostics));
     let queries = service.methods.iter().filter(|method| live.contains(method.ident()));
+    // The stream of events has `index`, and the live queries follow it. Each stream is paired with its option's name.
     let followed = queries.zip(index + 1..).map(|(query, index)| ("live", live_method(service, query, index)));
     let streams: Vec<_> = followed.chain(events.map(|method| ("events", method))).collect();
     let written = service.methods.len();
     for (option, stream) in streams {
         let name = &stream.wire_name.text;
-        let clashes = |it: &&Method| it.ident() == stream.ident() || it.wire_names().any(|it| it.text == *name);
+        let clashes =
+            |other: &&Method| other.ident() == stream.ident() || other.wire_names().any(|taken| taken.text == *name);
         match service.methods[..written].iter().find(clashes) {
             Some(other) => {
                 let message = format_args!("the option `{option}` generates `{}` for `{name}`", stream.ident());
@@ -40,6 +42,7 @@ pub(super) fn add_streams(
     }
 }
 
+/// The method `events`, which is parsed as if the user had written it.
 fn events_method(service: &Service, event: &Type, index: usize, diagnostics: &mut Diagnostics) -> Option<Method> {
     let mut item: TraitItemFn = parse_quote! {
         #[doc = " Reports the events after a revision, or from now on."]
@@ -61,6 +64,7 @@ fn events_method(service: &Service, event: &Type, index: usize, diagnostics: &mu
     Some(method)
 }
 
+/// The method that streams the answers of `query`: `get_live` with the wire name `get.live` for a query `get`.
 fn live_method(service: &Service, query: &Method, index: usize) -> Method {
     let mut method = query.clone();
     let ident = format_ident!("{}_live", query.ident().unraw(), span = query.ident().span());
@@ -72,12 +76,19 @@ fn live_method(service: &Service, query: &Method, index: usize) -> Method {
         parse_quote!(#[doc = ""]),
         parse_quote!(#[doc = " It may skip answers, but never the last one. An error of the query ends the stream."]),
     ]);
-    let live = |name: &WireName| WireName { text: format!("{}.live", name.text), span: name.span };
-    (method.wire_name, method.aliases) = (live(&query.wire_name), query.aliases.iter().map(live).collect());
+    method.wire_name = live_name(&query.wire_name);
+    method.aliases = query.aliases.iter().map(live_name).collect();
     method.index = Literal::usize_unsuffixed(index);
-    (method.docs, method.constant) = (docs(&method.item.attrs), names::constant(&ident));
+    method.docs = docs(&method.item.attrs);
+    method.constant = names::constant(&ident);
     method.parameters.arguments = method.parameters.arguments.map(|_| names::arguments(&service.ident, &ident));
     method.stream = Some(Stream { resume: None, heartbeat_ms: HEARTBEAT_MS });
-    (method.error, method.hedge_ms, method.item.sig.ident) = (None, None, ident);
+    method.error = None;
+    method.hedge_ms = None;
+    method.item.sig.ident = ident;
     method
+}
+
+fn live_name(name: &WireName) -> WireName {
+    WireName { text: format!("{}.live", name.text), span: name.span }
 }

@@ -42,9 +42,10 @@ pub(super) struct Flags {
 pub(super) fn parse(
     index: usize,
     item: &mut TraitItemFn,
-    Owner { name: service, prefix, style, context }: Owner<'_>,
+    owner: Owner<'_>,
     diagnostics: &mut Diagnostics,
 ) -> Option<(Method, Flags)> {
+    let Owner { name: service, prefix, style, context } = owner;
     reject_conditional(&mut item.attrs, diagnostics);
     let attributes = MethodAttributes::parse(&item.attrs, diagnostics);
     item.attrs.retain(|attribute| !is_rpc(attribute));
@@ -72,10 +73,11 @@ pub(super) fn parse(
     if diagnostics.count() > before {
         return None;
     }
-    effects::check(&item.sig, &attributes, (style, is_command), context, diagnostics);
+    effects::check(&item.sig, &attributes, owner, is_command, diagnostics);
     let is_valid = diagnostics.count() == before;
     let (reply, error) = output?;
     let arguments = (!is_message(&parameters, diagnostics)).then(|| names::arguments(service, &item.sig.ident));
+    // If the only parameter is the whole message, `resume` names a field of it, which only the compiler can check.
     if let Some(resume) = stream.as_ref().and_then(|stream| stream.resume.as_ref())
         && arguments.is_some()
         && !parameters.iter().any(|parameter| parameter.ident == resume.argument)
@@ -105,21 +107,39 @@ pub(super) fn parse(
         error,
         is_infallible,
     };
-    if let Some(option) = attributes.frees_space.as_ref().filter(|_| style == Style::Async || !is_command) {
+    if let Some(option) = &attributes.frees_space
+        && (style == Style::Async || !is_command)
+    {
         diagnostics.report(option, "`frees_space` is for the `&mut self` methods of replicated services: remove it");
     }
-    let flags = Flags {
-        frees_space: attributes.frees_space.is_some(),
-        is_timer: attributes.timer.is_some() && style == Style::Replicated,
-        is_live: attributes.live.is_some() && is_valid,
-        tool: attributes.tool.filter(|_| is_valid).map(|tool| check_tool(&method, tool, diagnostics)),
-        grpc: attributes.grpc,
-    };
+    let flags = flags(&method, attributes, style, is_valid, diagnostics);
     Some((method, flags))
 }
 
-/// Reports a method that cannot be a tool. Returns whether the tool is opt-in.
-fn check_tool(method: &Method, (option, is_opt_in): (Ident, bool), diagnostics: &mut Diagnostics) -> bool {
+/// The remaining options of `method`. Unless it `is_valid`, `live` and `tool` are ignored and cause no further errors.
+fn flags(
+    method: &Method,
+    attributes: MethodAttributes,
+    style: Style,
+    is_valid: bool,
+    diagnostics: &mut Diagnostics,
+) -> Flags {
+    let mut tool = None;
+    if is_valid && let Some((option, is_opt_in)) = attributes.tool {
+        check_tool(method, &option, diagnostics);
+        tool = Some(is_opt_in);
+    }
+    Flags {
+        frees_space: attributes.frees_space.is_some(),
+        is_timer: attributes.timer.is_some() && style == Style::Replicated,
+        is_live: attributes.live.is_some() && is_valid,
+        tool,
+        grpc: attributes.grpc,
+    }
+}
+
+/// Reports a method that cannot be a tool.
+fn check_tool(method: &Method, option: &Ident, diagnostics: &mut Diagnostics) {
     /// The limit of the common model APIs, which is below that of the protocol.
     const NAME_BYTES_MAX: usize = 64;
     if method.stream.is_some() || method.input_item().is_some() {
@@ -130,7 +150,6 @@ fn check_tool(method: &Method, (option, is_opt_in): (Ident, bool), diagnostics: 
         let message = format_args!("a tool's name has at most {NAME_BYTES_MAX} characters: set a shorter `name`");
         diagnostics.report(option, message);
     }
-    is_opt_in
 }
 
 /// Reports parameters of an implementation that are borrowed, which those of the trait never are. Only the methods of
@@ -196,7 +215,7 @@ fn deprecation(
 fn deprecation_note(attribute: &Attribute) -> String {
     let mut note = text_value(attribute, "deprecated");
     // The other two forms fail here, and the compiler reports syntax errors in its own attributes.
-    let _not_a_valid_list = attribute.parse_nested_meta(|meta| {
+    let _ = attribute.parse_nested_meta(|meta| {
         let text: LitStr = meta.value()?.parse()?;
         if meta.path.is_ident("note") {
             note = Some(text.value());

@@ -18,7 +18,8 @@ pub(super) fn output(signature: &Signature, diagnostics: &mut Diagnostics) -> Op
         (Some("RpcResult"), [reply]) | (Some("Result"), [reply, _]) => {
             let reply = stream_item(reply).unwrap_or(reply);
             check_owned(reply, Role::Reply, diagnostics);
-            let own = types.get(1).filter(|error| last_segment(error).is_none_or(|it| it.ident != "RpcError"));
+            let own =
+                types.get(1).filter(|error| last_segment(error).is_none_or(|segment| segment.ident != "RpcError"));
             if let Some(error) = own {
                 check_owned(error, Role::Error, diagnostics);
             }
@@ -44,21 +45,27 @@ pub(super) fn output(signature: &Signature, diagnostics: &mut Diagnostics) -> Op
 /// Whether the reply is a stream.
 pub(super) fn is_stream(signature: &Signature) -> bool {
     let ReturnType::Type(_, ty) = &signature.output else { return false };
-    result_types(ty).1.first().is_some_and(|reply| stream_item(reply).is_some())
+    let (_, types) = result_types(ty);
+    types.first().is_some_and(|reply| stream_item(reply).is_some())
 }
 
-/// The signature of a method of tonic, such as
-/// `async fn greet(&self, request: Request<Hello>) -> Result<Response<Greeting>, Status>`, as it is written here.
+/// The signature to suggest for a method in the style of tonic, such as
+/// `async fn greet(&self, request: Request<Hello>) -> Result<Response<Greeting>, Status>`. `None` for any other method.
 pub(super) fn without_tonic(signature: &Signature) -> Option<String> {
     let ReturnType::Type(_, output) = &signature.output else { return None };
-    let (Some("Result"), [reply, error]) = (result_types(output).0.as_deref(), &result_types(output).1[..]) else {
+    let (name, types) = result_types(output);
+    let (Some("Result"), [reply, error]) = (name.as_deref(), &types[..]) else { return None };
+    if last_segment(error)?.ident != "Status" {
         return None;
+    }
+    let unwrapped = |ty: &Type, wrapper: &str| {
+        let (name, types) = result_types(ty);
+        match (name.as_deref(), &types[..]) {
+            (Some(name), [inner]) if name == wrapper => Some(type_text(inner)),
+            _ => None,
+        }
     };
-    let unwrapped = |ty: &Type, wrapper: &str| match (result_types(ty).0.as_deref(), &result_types(ty).1[..]) {
-        (Some(name), [inner]) if name == wrapper => Some(type_text(inner)),
-        _ => None,
-    };
-    let reply = unwrapped(reply, "Response").filter(|_| last_segment(error).is_some_and(|it| it.ident == "Status"))?;
+    let reply = unwrapped(reply, "Response")?;
     let parameters = signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(PatType { pat, ty, .. }) => {
             let ty = unwrapped(ty, "Request").unwrap_or_else(|| type_text(ty));
@@ -79,7 +86,8 @@ pub(super) fn plain_output(
         diagnostics.report(ty, "a method of a replicated service returns at once, and cannot return a stream");
         return (None, false);
     }
-    if matches!(result_types(ty).0.as_deref(), Some("Result" | "RpcResult")) {
+    let (name, _) = result_types(ty);
+    if matches!(name.as_deref(), Some("Result" | "RpcResult")) {
         return (output(signature, diagnostics), false);
     }
     check_owned(ty, Role::Reply, diagnostics);

@@ -18,6 +18,7 @@ pub(super) fn parameters(
 ) -> (Vec<Parameter>, bool) {
     let mut parameters = Vec::new();
     let mut has_context = false;
+    // A stream from the caller must be the only parameter after `&self`.
     let may_be_stream = style == Style::Async && signature.inputs.len() == 2;
     for (place, input) in signature.inputs.iter_mut().enumerate() {
         let FnArg::Typed(input) = input else { continue };
@@ -28,7 +29,7 @@ pub(super) fn parameters(
             }
             continue;
         }
-        parameters.extend(parameter(input, has_body, (style, may_be_stream), diagnostics));
+        parameters.extend(parameter(input, has_body, style, may_be_stream, diagnostics));
     }
     (parameters, has_context)
 }
@@ -37,24 +38,27 @@ pub(super) fn parameters(
 /// `typed` is the name of the service's own context, if it has one.
 pub(super) fn is_context(ty: &Type, typed: Option<&Ident>) -> bool {
     let Type::Reference(reference) = ty else { return false };
-    last_segment(&reference.elem).is_some_and(|it| it.ident == "ApplyContext" || Some(&it.ident) == typed)
+    last_segment(&reference.elem)
+        .is_some_and(|segment| segment.ident == "ApplyContext" || Some(&segment.ident) == typed)
 }
 
 /// Types whose values differ from node to node.
-const SOURCES_OF_CHANCE: &[&str] = &["Instant", "Rng", "StdRng", "SmallRng", "ThreadRng"];
+const NONDETERMINISTIC_TYPES: &[&str] = &["Instant", "Rng", "StdRng", "SmallRng", "ThreadRng"];
 
 /// The name of a type whose values differ from node to node, also behind a reference.
-fn source_of_chance(ty: &Type) -> Option<&PathSegment> {
+fn nondeterministic_type(ty: &Type) -> Option<&PathSegment> {
     match ty {
-        Type::Reference(reference) => source_of_chance(&reference.elem),
-        _ => last_segment(ty).filter(|segment| SOURCES_OF_CHANCE.iter().any(|name| segment.ident == name)),
+        Type::Reference(reference) => nondeterministic_type(&reference.elem),
+        _ => last_segment(ty).filter(|segment| NONDETERMINISTIC_TYPES.iter().any(|name| segment.ident == name)),
     }
 }
 
+/// Parses one parameter and removes its attributes from the trait. `None` if it cannot be part of a message.
 fn parameter(
     input: &mut PatType,
     has_body: bool,
-    (style, may_be_stream): (Style, bool),
+    style: Style,
+    may_be_stream: bool,
     diagnostics: &mut Diagnostics,
 ) -> Option<Parameter> {
     let attributes = std::mem::take(&mut input.attrs);
@@ -72,7 +76,7 @@ fn parameter(
         written => written.clone(),
     };
     if style == Style::Replicated
-        && let Some(segment) = source_of_chance(&ty)
+        && let Some(segment) = nondeterministic_type(&ty)
     {
         let message = format_args!(
             "`{}` differs from node to node: take `cx: &ApplyContext`, which has the time and random numbers of the \
@@ -82,11 +86,14 @@ fn parameter(
         diagnostics.report(&ty, message);
         return None;
     }
-    let item = stream_item(&ty).filter(|_| may_be_stream);
-    if let (Some(_), Some(attribute)) = (item, attributes.first()) {
+    let item = if may_be_stream { stream_item(&ty) } else { None };
+    if item.is_some()
+        && let Some(attribute) = attributes.first()
+    {
         diagnostics.report(attribute, "each item of this stream is a whole message: describe the type of the items");
     }
     check_owned(item.unwrap_or(&ty), Role::Argument, diagnostics);
+    // An unsized type has been reported. It is replaced, or the compiler would report it again.
     let sized = sized_form(&ty);
     if let Some(sized) = &sized {
         *input.ty = sized.clone();
@@ -95,6 +102,7 @@ fn parameter(
         Pat::Ident(pattern)
             if pattern.by_ref.is_none() && pattern.subpat.is_none() && (has_body || pattern.mutability.is_none()) =>
         {
+            let computed_docs = attributes.iter().filter(|attribute| is_computed_doc(attribute)).cloned();
             Some(Parameter {
                 mutability: pattern.mutability,
                 ident: pattern.ident.clone(),
@@ -104,7 +112,7 @@ fn parameter(
                 name,
                 default,
                 check,
-                schema: schema.into_iter().chain(attributes.iter().filter(|it| is_computed_doc(it)).cloned()).collect(),
+                schema: schema.into_iter().chain(computed_docs).collect(),
             })
         }
         pattern => {

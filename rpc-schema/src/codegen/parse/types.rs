@@ -137,13 +137,16 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn use_instead(&mut self, better: &Type, wrong: &impl ToTokens) {
-        let (role, better, text) = (self.role.as_str(), type_text(better), type_text(wrong));
+        let role = self.role.as_str();
+        let better = type_text(better);
+        let text = type_text(wrong);
         let message = format_args!("an RPC {role} must be owned: use `{better}` instead of `{text}`");
         self.diagnostics.report(wrong, message);
     }
 
     fn not_concrete(&mut self, ty: &impl ToTokens) {
-        let (role, text) = (self.role.as_str(), type_text(ty));
+        let role = self.role.as_str();
+        let text = type_text(ty);
         let message =
             format_args!("an RPC {role} must have a concrete type, which its schema describes: `{text}` is not");
         self.diagnostics.report(ty, message);
@@ -230,6 +233,7 @@ pub(super) fn owned(borrowed: &Type) -> Type {
     owned
 }
 
+/// Whether the arguments of a type include a lifetime other than `'static`.
 fn borrows(arguments: &PathArguments) -> bool {
     let PathArguments::AngleBracketed(arguments) = arguments else { return false };
     arguments

@@ -29,7 +29,8 @@ impl UpgradeSearch {
         reject_conditional(&mut item.attrs, diagnostics);
         item.attrs.retain(|attribute| !is_rpc(attribute));
         let attribute = take_parameter_attributes(&mut item.sig);
-        let (name, before) = (&item.sig.ident, diagnostics.count());
+        let name = &item.sig.ident;
+        let before = diagnostics.count();
         if owner.style == Style::Async {
             let message =
                 "only a replicated service has versions: remove `upgrade`, or add `replicated` to `#[service]`";
@@ -63,8 +64,9 @@ impl UpgradeSearch {
 
 /// Removes the options and doc comments of parameters, which the compiler would report again, and returns the first.
 fn take_parameter_attributes(signature: &mut Signature) -> Option<syn::Attribute> {
-    let is_for_messages =
-        |it: &mut syn::Attribute| is_rpc(it) || it.path().is_ident("doc") || it.path().is_ident("schemars");
+    let is_for_messages = |attribute: &mut syn::Attribute| {
+        is_rpc(attribute) || attribute.path().is_ident("doc") || attribute.path().is_ident("schemars")
+    };
     let mut taken = Vec::new();
     for input in &mut signature.inputs {
         if let FnArg::Typed(input) = input {
@@ -85,16 +87,16 @@ fn wrong_part<'a>(signature: &'a Signature, typed: Option<&Ident>) -> Option<&'a
     });
     let parameters_fit = match types.collect::<Vec<_>>()[..] {
         [to] => is_u32(to),
-        [cx, to] => is_context(cx, typed) && matches!(cx, Type::Reference(it) if it.mutability.is_none()) && is_u32(to),
+        [cx, to] => {
+            let is_shared = matches!(cx, Type::Reference(reference) if reference.mutability.is_none());
+            is_context(cx, typed) && is_shared && is_u32(to)
+        }
         _ => false,
     };
-    let is_plain = constness.is_none()
-        && asyncness.is_none()
-        && !matches!(safety, Safety::Unsafe(_))
-        && abi.is_none()
-        && generics.params.is_empty()
-        && generics.where_clause.is_none()
-        && variadic.is_none();
+    let is_const_or_async = constness.is_some() || asyncness.is_some();
+    let is_low_level = matches!(safety, Safety::Unsafe(_)) || abi.is_some() || variadic.is_some();
+    let is_generic = !generics.params.is_empty() || generics.where_clause.is_some();
+    let is_plain = !is_const_or_async && !is_low_level && !is_generic;
     if !is_plain || inputs.is_empty() {
         Some(signature)
     } else if !takes_mut_self || !parameters_fit {
