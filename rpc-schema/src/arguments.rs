@@ -39,7 +39,10 @@ impl ArgumentRules {
     /// The first rule that the arguments break.
     pub fn violation(&self, arguments: &Value) -> Option<String> {
         match check_definition(ROOT, &self.0, arguments) {
-            Ok(found) => found.iter().find(|it| it.kind == ViolationKind::Invalid).map(ToString::to_string),
+            Ok(violations) => {
+                let first = violations.iter().find(|violation| violation.kind == ViolationKind::Invalid);
+                first.map(ToString::to_string)
+            }
             Err(_) => Some("they are too large or too deep to be checked".to_owned()),
         }
     }
@@ -73,12 +76,17 @@ impl<'a> Fields<'a> {
         }
         let parts = schema.parts(definitions);
         let objects = || parts.iter().map(|part| &part.object);
+        let properties = objects().flat_map(|object| &object.properties);
         let fields = Self {
-            properties: objects().flat_map(|it| &it.properties).map(|(name, it)| (name.as_str(), it)).collect(),
+            properties: properties.map(|(name, schema)| (name.as_str(), schema)).collect(),
             required: objects().flat_map(|object| &object.required).map(String::as_str).collect(),
             is_open: parts.iter().any(|part| !part.alternatives.is_empty() || part.object.is_open()),
         };
-        (!fields.properties.is_empty() || !fields.is_open).then_some(fields)
+        // A map or an enum has keys, but none of them is a named field.
+        if fields.properties.is_empty() && fields.is_open {
+            return None;
+        }
+        Some(fields)
     }
 
     pub(crate) fn names(&self) -> Vec<String> {

@@ -94,17 +94,21 @@ impl fmt::Display for SchemaTooComplex {
 
 impl std::error::Error for SchemaTooComplex {}
 
+/// Walks a schema and a value together.
 struct Checker<'a> {
     definitions: &'a Definitions,
+    /// How many pairs of a schema and a value have been checked.
     steps: usize,
+    /// How many schemas enclose the current one.
     depth: usize,
+    /// Whether [`STEPS_MAX`] or [`DEPTH_MAX`] was reached. The violations are incomplete then.
     is_exhausted: bool,
 }
 
 /// The result of one schema for a value. Which fields are unknown is only decided once the results of all schemas that
 /// apply to the value are together.
 #[derive(Default)]
-struct Verdict<'a> {
+struct Outcome<'a> {
     violations: Vec<SchemaViolation>,
     /// The fields that the schema names.
     names: BTreeSet<&'a str>,
@@ -114,7 +118,8 @@ struct Verdict<'a> {
     is_closed: bool,
 }
 
-impl Verdict<'_> {
+impl Outcome<'_> {
+    /// A result without violations, which makes no field unknown.
     fn open() -> Self {
         Self { is_open: true, ..Self::default() }
     }
@@ -139,13 +144,13 @@ impl Verdict<'_> {
 impl<'a> Checker<'a> {
     /// All that is wrong with `value`, unknown fields included.
     fn whole(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Vec<SchemaViolation> {
-        let verdict = self.part(schema, value, path);
-        let mut violations = verdict.violations;
-        let has_known_fields = !verdict.is_open && (verdict.is_closed || !verdict.names.is_empty());
-        if let Some(object) = value.as_object().filter(|_| has_known_fields) {
-            let kind = if verdict.is_closed { ViolationKind::Invalid } else { ViolationKind::UnknownField };
-            for name in object.keys().filter(|name| !verdict.names.contains(name.as_str())) {
-                let message = unknown_field(name, object, verdict.names.iter().copied());
+        let outcome = self.part(schema, value, path);
+        let mut violations = outcome.violations;
+        let has_known_fields = !outcome.is_open && (outcome.is_closed || !outcome.names.is_empty());
+        if has_known_fields && let Some(object) = value.as_object() {
+            let kind = if outcome.is_closed { ViolationKind::Invalid } else { ViolationKind::UnknownField };
+            for name in object.keys().filter(|name| !outcome.names.contains(name.as_str())) {
+                let message = unknown_field(name, object, outcome.names.iter().copied());
                 violations.push(SchemaViolation { path: field(path, name), kind, message });
             }
         }
@@ -153,91 +158,94 @@ impl<'a> Checker<'a> {
     }
 
     /// What `schema` alone says of `value`.
-    fn part(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Verdict<'a> {
+    fn part(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Outcome<'a> {
         self.steps += 1;
         if self.steps > STEPS_MAX || self.depth >= DEPTH_MAX {
             self.is_exhausted = true;
-            return Verdict::open();
+            return Outcome::open();
         }
         let refusal = if schema.is_false { Some("must be absent".to_owned()) } else { values::refusal(schema, value) };
         if let Some(message) = refusal {
-            let mut verdict = Verdict::open();
-            verdict.refuse(path, message);
-            return verdict;
+            // The value is wrong as a whole, so its fields are not reported too.
+            let mut outcome = Outcome::open();
+            outcome.refuse(path, message);
+            return outcome;
         }
         self.depth += 1;
-        let mut verdict = self.combined(schema, value, path);
+        let mut outcome = self.combined(schema, value, path);
         match value {
-            Value::Object(object) => self.object(schema, object, path, &mut verdict),
-            Value::Array(array) => self.array(schema, array, path, &mut verdict),
+            Value::Object(object) => self.object(schema, object, path, &mut outcome),
+            Value::Array(array) => self.array(schema, array, path, &mut outcome),
             _ => {}
         }
         self.depth -= 1;
-        verdict
+        outcome
     }
 
-    /// The verdict of the schemas that `schema` refers to or combines.
-    fn combined(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Verdict<'a> {
-        let mut verdict = Verdict::default();
+    /// The outcome of the schemas that `schema` refers to or combines.
+    fn combined(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Outcome<'a> {
+        let mut outcome = Outcome::default();
         if let Some(name) = &schema.reference {
             match self.definitions.get(name) {
-                Some(target) => verdict.add(self.part(target, value, path)),
-                None => verdict.is_open = true,
+                Some(target) => outcome.add(self.part(target, value, path)),
+                None => outcome.is_open = true,
             }
         }
         for part in &schema.all_of {
-            verdict.add(self.part(part, value, path));
+            outcome.add(self.part(part, value, path));
         }
         for alternatives in &schema.alternatives {
-            verdict.add(self.alternatives(alternatives, value, path));
+            outcome.add(self.alternatives(alternatives, value, path));
         }
         if let Some(not) = &schema.not
             && self.part(not, value, path).is_valid()
         {
-            verdict.refuse(path, format!("must not be {}", values::short(value)));
+            outcome.refuse(path, format!("must not be {}", values::short(value)));
         }
         // Unsupported keywords may name further fields.
-        verdict.is_open |= schema.is_anything() || schema.unsupported.keys().any(|keyword| keyword != "not");
-        verdict
+        outcome.is_open |= schema.is_anything() || schema.unsupported.keys().any(|keyword| keyword != "not");
+        outcome
     }
 
-    fn object(&mut self, schema: &'a Schema, object: &Map<String, Value>, path: &str, verdict: &mut Verdict<'a>) {
+    /// Checks the fields of an object, and records which names `schema` knows.
+    fn object(&mut self, schema: &'a Schema, object: &Map<String, Value>, path: &str, outcome: &mut Outcome<'a>) {
         let rules = &schema.object;
         let known = || rules.properties.iter().map(|(name, _)| name.as_str());
         let others = rules.additional_properties.as_deref();
         for (name, value) in object {
             let here = field(path, name);
-            let pattern = || rules.pattern_properties.iter().find(|(it, _)| values::matches(it, name));
-            let schema = rules.property(name).or_else(|| Some(&pattern()?.1));
+            let by_pattern = || rules.pattern_properties.iter().find(|(pattern, _)| values::matches(pattern, name));
+            let schema = rules.property(name).or_else(|| by_pattern().map(|(_, schema)| schema));
             match schema.or(others) {
                 Some(schema) if !schema.is_false => {
-                    verdict.violations.extend(self.whole(schema, value, &here));
+                    outcome.violations.extend(self.whole(schema, value, &here));
                 }
+                // The field is forbidden. In a map the key is at fault, and in a struct the name is unknown.
                 Some(_) => match &rules.pattern_properties[..] {
                     [(pattern, _), ..] if rules.properties.is_empty() => {
-                        verdict.refuse(&here, format!("has an invalid key: keys must match `{pattern}`"));
+                        outcome.refuse(&here, format!("has an invalid key: keys must match `{pattern}`"));
                     }
-                    _ => verdict.refuse(&here, unknown_field(name, object, known())),
+                    _ => outcome.refuse(&here, unknown_field(name, object, known())),
                 },
                 None => {}
             }
         }
         for name in rules.required.iter().filter(|name| !object.contains_key(*name)) {
-            verdict.refuse(&field(path, name), "is missing".to_owned());
+            outcome.refuse(&field(path, name), "is missing".to_owned());
         }
-        verdict.names.extend(known());
+        outcome.names.extend(known());
         let rest = rules.unevaluated_properties.as_deref();
-        verdict.is_closed |= rest.is_some_and(|schema| schema.is_false);
+        outcome.is_closed |= rest.is_some_and(|schema| schema.is_false);
         // Where this schema alone is closed, it has refused unknown fields already.
-        verdict.is_open |=
+        outcome.is_open |=
             others.is_some() || rest.is_some_and(|schema| !schema.is_false) || !rules.pattern_properties.is_empty();
     }
 
-    fn array(&mut self, schema: &'a Schema, array: &[Value], path: &str, verdict: &mut Verdict<'a>) {
+    fn array(&mut self, schema: &'a Schema, array: &[Value], path: &str, outcome: &mut Outcome<'a>) {
         let rules = &schema.array;
         for (index, value) in array.iter().enumerate() {
             if let Some(schema) = rules.prefix_items.get(index).or(rules.items.as_deref()) {
-                verdict.violations.extend(self.whole(schema, value, &format!("{path}[{index}]")));
+                outcome.violations.extend(self.whole(schema, value, &format!("{path}[{index}]")));
             }
         }
     }
@@ -260,6 +268,7 @@ fn unknown_field<'a>(name: &str, object: &Map<String, Value>, known: impl Iterat
     }
 }
 
+/// The path of the field `name` of the value at `path`.
 fn field(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }

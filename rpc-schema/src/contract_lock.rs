@@ -18,7 +18,7 @@ use crate::documents::proto::{record_numbers, undocumented_files};
 /// The format of a lock file, unless its contract has format 2. Then the lock has format 2 too.
 pub const CONTRACT_LOCK_FORMAT: u32 = 1;
 
-/// The lock file of a program. New versions are compared with the contract in it.
+/// The lock file of an application. New versions are compared with the contract in it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ContractLock {
     /// The format of the file.
@@ -77,7 +77,7 @@ pub enum BlessError {
 }
 
 impl ContractLock {
-    /// The first lock of a program.
+    /// The first lock of an application.
     pub fn new(contract: Contract, release: &str) -> Self {
         let mut lock = Self {
             format: CONTRACT_LOCK_FORMAT,
@@ -98,7 +98,7 @@ impl ContractLock {
     pub fn default_path() -> PathBuf {
         const NAMES: [&str; 2] = ["rpc.lock.json", "rpc-schema/rpc.lock.json"];
         let current = std::env::current_dir().unwrap_or_default();
-        let mut paths = current.ancestors().flat_map(|folder| NAMES.map(|name| folder.join(name)));
+        let mut paths = current.ancestors().flat_map(|directory| NAMES.map(|name| directory.join(name)));
         let Some(found) = paths.find(|path| path.exists()) else { return NAMES[0].into() };
         // The relative path is shorter in messages.
         found.strip_prefix(&current).map(Path::to_owned).unwrap_or(found)
@@ -111,6 +111,7 @@ impl ContractLock {
     pub fn from_json(document: &Value) -> Result<Self, SchemaError> {
         check_format(document, "lock")?;
         let contract = document.get("contract").unwrap_or(&Value::Null);
+        // The contract has a format and checks of its own.
         Contract::from_json(contract)?;
         let lock = Self::deserialize(document);
         let lock = lock.map_err(|error| SchemaError::Document(format!("it is not a valid lock: {error}")))?;
@@ -193,10 +194,12 @@ impl ContractLock {
         self.contract = contract;
     }
 
+    /// What a comparison needs beyond the two contracts: the reserved names, and for each deprecated method the number
+    /// of releases in which it has been deprecated.
     fn history(&self) -> History {
-        let releases_since = |since: &String| {
-            let first = self.releases.iter().position(|release| release == since);
-            self.releases.len() - first.unwrap_or(self.releases.len())
+        let releases_since = |since: &String| match self.releases.iter().position(|release| release == since) {
+            Some(first) => self.releases.len() - first,
+            None => 0,
         };
         let releases = self.deprecated.iter().map(|(name, since)| (name.clone(), releases_since(since)));
         History { deprecated_releases: releases.collect(), reserved: self.reserved.clone() }
@@ -242,7 +245,9 @@ impl fmt::Display for BlessError {
                 write!(f, "the contract has breaking changes; to accept them, add")?;
                 let mut listed = BTreeSet::new();
                 for finding in findings {
-                    if listed.insert((finding.rule, &finding.path)) {
+                    // One allowance covers all findings with the same rule and path.
+                    let is_first = listed.insert((finding.rule, &finding.path));
+                    if is_first {
                         write!(f, "\n  --allow '{}:{}' --reason \"...\"", finding.rule, finding.path)?;
                     }
                 }
@@ -250,7 +255,10 @@ impl fmt::Display for BlessError {
             }
             Self::Unused(allowances) => {
                 write!(f, "no breaking change needs")?;
-                allowances.iter().try_for_each(|allowance| write!(f, "\n  --allow '{allowance}'"))
+                for allowance in allowances {
+                    write!(f, "\n  --allow '{allowance}'")?;
+                }
+                Ok(())
             }
             Self::NoReason(allowance) => write!(f, "`--allow '{allowance}'` needs a `--reason`"),
         }

@@ -1,4 +1,7 @@
-//! Descriptors: what a service is, as static data. The attribute macro generates them.
+//! Descriptors: what a service is, as static data. The attribute macro generates them, and everything else reads them.
+//!
+//! Applications can build descriptors with struct literals, so these types cannot get more fields. Further properties
+//! of a service, such as its versions, are in [`ServiceExtensions`](crate::ServiceExtensions).
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};

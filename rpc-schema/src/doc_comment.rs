@@ -80,6 +80,7 @@ fn code_span_bytes(text: &str) -> usize {
     }
 }
 
+/// Whether the last word is an initial ("J"), dotted letters ("e.g") or a known abbreviation, without its full stop.
 fn ends_with_abbreviation(text: &str) -> bool {
     let word = text.rsplit(' ').next().unwrap_or_default();
     let is_one_letter = |part: &str| part.chars().count() == 1 && part.starts_with(char::is_alphabetic);
@@ -93,14 +94,17 @@ fn begins_sentence(text: &str) -> bool {
     text.starts_with(' ') && !text.trim_start().starts_with(char::is_lowercase)
 }
 
+/// The fence of a code block, if the line begins with one.
 fn fence(line: &str) -> Option<&'static str> {
     ["```", "~~~"].into_iter().find(|fence| line.starts_with(fence))
 }
 
+/// The text of a heading, without its `#`s.
 fn heading(line: &str) -> Option<&str> {
     line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')
 }
 
+/// The text of a list item, without its bullet or number.
 fn list_item(line: &str) -> Option<&str> {
     let (marker, item) = line.split_once(' ')?;
     let is_numbered = marker.strip_suffix('.').is_some_and(|number| number.parse::<u32>().is_ok());

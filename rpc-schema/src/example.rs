@@ -79,7 +79,9 @@ pub(crate) fn heights(definitions: &Definitions) -> Heights {
     loop {
         let known = heights.clone();
         for (name, schema) in definitions {
-            heights.extend(height(schema, &known).map(|height| (name.clone(), height + 1)));
+            if let Some(height) = height(schema, &known) {
+                heights.insert(name.clone(), height + 1);
+            }
         }
         if heights == known {
             return heights;
@@ -87,7 +89,8 @@ pub(crate) fn heights(definitions: &Definitions) -> Heights {
     }
 }
 
-/// How many references deep the smallest values of `schema` are.
+/// How many references deep the smallest values of `schema` are. `None` if it has no finite value, as far as `heights`
+/// shows.
 fn height(schema: &Schema, heights: &Heights) -> Option<usize> {
     if schema.is_false {
         return None;
@@ -95,23 +98,37 @@ fn height(schema: &Schema, heights: &Heights) -> Option<usize> {
     if proposed(schema).is_some() {
         return Some(0);
     }
-    let of = |schema: &Schema| height(schema, heights);
-    let mut all = Vec::new();
-    all.extend(schema.reference.as_ref().map(|name| heights.get(name).copied()));
-    all.extend(schema.all_of.iter().map(of));
-    all.extend(schema.alternatives.iter().map(|alternatives| alternatives.schemas.iter().filter_map(of).min()));
+    // A value needs all of these parts, so it is as high as the highest one, and impossible if one of them is.
+    let mut highest = 0;
+    if let Some(name) = &schema.reference {
+        highest = *heights.get(name)?;
+    }
+    for part in &schema.all_of {
+        highest = highest.max(height(part, heights)?);
+    }
+    for alternatives in &schema.alternatives {
+        let lowest = alternatives.schemas.iter().filter_map(|branch| height(branch, heights)).min()?;
+        highest = highest.max(lowest);
+    }
     match schema.implied_types().into_iter().find(|name| *name != Type::Null) {
         Some(Type::Object) => {
-            let required = schema.object.required.iter().filter_map(|name| schema.object.property(name));
-            all.extend(required.map(of));
+            for required in schema.object.required.iter().filter_map(|name| schema.object.property(name)) {
+                highest = highest.max(height(required, heights)?);
+            }
         }
         Some(Type::Array) => {
             let items = schema.array.prefix_items.iter().chain(schema.array.items.as_deref());
-            all.extend(items.take(usize::try_from(schema.array.count.min).unwrap_or(usize::MAX)).map(of));
+            for required in items.take(saturating_usize(schema.array.count.min)) {
+                highest = highest.max(height(required, heights)?);
+            }
         }
         _ => {}
     }
-    all.into_iter().try_fold(0, |highest, height| Some(highest.max(height?)))
+    Some(highest)
+}
+
+fn saturating_usize(count: u64) -> usize {
+    usize::try_from(count).unwrap_or(usize::MAX)
 }
 
 /// What the schema itself proposes as a value.
@@ -123,6 +140,7 @@ fn proposed(schema: &Schema) -> Option<&Value> {
     }
 }
 
+/// Builds one example.
 struct Examples<'a> {
     definitions: &'a Definitions,
     heights: &'a Heights,
@@ -131,7 +149,7 @@ struct Examples<'a> {
 }
 
 impl<'a> Examples<'a> {
-    /// Whether only required fields are shown.
+    /// Whether only required fields are shown, because the nesting is deep or the current type contains itself.
     fn is_minimal(&self) -> bool {
         let Some((last, before)) = self.path.split_last() else { return false };
         self.path.len() > REFERENCES_MAX || before.contains(last)
@@ -173,18 +191,20 @@ impl<'a> Examples<'a> {
         }
     }
 
+    /// Enters the definition `name`, unless it has no finite value. [`Self::value`] leaves it again.
     fn follow(&mut self, name: &str) -> Option<&'a Schema> {
         let (name, _) = self.heights.get_key_value(name)?;
         self.path.push(name);
         self.definitions.get(name)
     }
 
-    /// The alternative to show: the first that is not just null; the smallest where space is short.
+    /// The alternative to show: the first that is not just null; the smallest if the example must be minimal.
     fn choose<'s>(&self, alternatives: &'s Alternatives) -> Option<&'s Schema> {
-        let possible = || alternatives.schemas.iter().filter_map(|it| Some((height(it, self.heights)?, it)));
-        let telling = || possible().find(|(_, schema)| schema.types != [Type::Null]);
+        let possible =
+            || alternatives.schemas.iter().filter_map(|schema| Some((height(schema, self.heights)?, schema)));
+        let not_null = || possible().find(|(_, schema)| schema.types != [Type::Null]);
         let smallest = || possible().min_by_key(|(height, _)| *height);
-        let chosen = if self.is_minimal() { smallest() } else { telling().or_else(smallest) };
+        let chosen = if self.is_minimal() { smallest() } else { not_null().or_else(smallest) };
         chosen.map(|(_, schema)| schema)
     }
 
@@ -205,6 +225,7 @@ impl<'a> Examples<'a> {
         merged
     }
 
+    /// A value made from the rules of a merged schema.
     fn make(&mut self, schema: &Schema) -> Value {
         match schema.implied_types().into_iter().find(|name| *name != Type::Null) {
             Some(Type::Object) => self.object(schema),
@@ -228,18 +249,24 @@ impl<'a> Examples<'a> {
                 object.insert(name.clone(), self.value(property));
             }
         }
-        if schema.object.properties.is_empty() && !self.is_minimal() {
-            let entry = map_entry(schema).filter(|(_, values)| self.has_value(values));
-            object.extend(entry.map(|(key, values)| (key.to_owned(), self.value(values))));
+        // A map shows one entry.
+        if schema.object.properties.is_empty()
+            && !self.is_minimal()
+            && let Some((key, values)) = map_entry(schema)
+            && self.has_value(values)
+        {
+            object.insert(key.to_owned(), self.value(values));
         }
         Value::Object(object)
     }
 
     fn array(&mut self, schema: &Schema) -> Value {
         let rules = &schema.array;
-        let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+        let min = saturating_usize(rules.count.min);
+        let max = rules.count.max.map_or(usize::MAX, saturating_usize);
+        // A tuple shows all its items and a list shows one, unless the bounds demand more or fewer.
         let shown = if self.is_minimal() { 0 } else { rules.prefix_items.len().max(1) };
-        let wanted = shown.max(size(rules.count.min)).min(rules.count.max.map_or(usize::MAX, size));
+        let wanted = shown.max(min).min(max);
         let rest = rules.items.as_deref().into_iter().cycle();
         let items = rules.prefix_items.iter().chain(rest).take(wanted);
         let possible: Vec<&Schema> = items.take_while(|item| self.has_value(item)).collect();
@@ -258,9 +285,10 @@ fn map_entry(schema: &Schema) -> Option<(&'static str, &Schema)> {
     integers.map(|(_, values)| ("0", values))
 }
 
+/// A string in the encoding or the format of the schema. The latter is repeated or cut to an allowed length.
 fn text(schema: &Schema) -> String {
     let length = schema.string.length;
-    let min = usize::try_from(length.min).unwrap_or(usize::MAX);
+    let min = saturating_usize(length.min);
     match schema.string.content_encoding.as_deref() {
         Some("base64") => return "AAAA".to_owned(),
         Some("base16") => return "0".repeat(if min == 0 { 2 } else { min }),
@@ -281,7 +309,7 @@ fn text(schema: &Schema) -> String {
         Some("uuid") => "67e55044-10b1-426f-9247-bb680e5fe0c8",
         _ => "string",
     };
-    let max = length.max.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX));
+    let max = length.max.map_or(usize::MAX, saturating_usize);
     text.chars().cycle().take(text.len().max(min).min(max)).collect()
 }
 
@@ -296,8 +324,12 @@ fn integer(schema: &Schema) -> Value {
         Some(Exact::Integer(step)) if step > 0 => step,
         _ => 1,
     };
-    let start = 0.max(end(range.low).unwrap_or(0)).min(end(range.high).unwrap_or(i128::MAX));
-    let start = if start < 0 { start.div_euclid(step) * step } else { (start + step - 1) / step * step };
+    let low = end(range.low).unwrap_or(0);
+    let high = end(range.high).unwrap_or(i128::MAX);
+    let nearest = low.max(0).min(high);
+    // Rounding away from zero leads into the range: with a step of 5, a minimum of 7 gives 10 and a maximum of -7
+    // gives -10.
+    let start = if nearest < 0 { nearest.div_euclid(step) * step } else { (nearest + step - 1) / step * step };
     let value = |number: i128| Number::from_i128(number).map_or(Value::Null, Value::Number);
     let is_forbidden = schema.not.as_ref().is_some_and(|not| not.values.contains(&value(start)));
     value(if is_forbidden { start + step } else { start })
@@ -306,10 +338,14 @@ fn integer(schema: &Schema) -> Value {
 /// The number nearest to zero that is allowed.
 fn number(schema: &Schema) -> Value {
     let range = schema.range(false);
-    let ends = [range.low, range.high].map(|edge| edge.map(|edge| edge.value.real()));
-    let beyond = [ends[0].map(|low| low + 1.0), ends[1].map(|high| high - 1.0)];
-    let middle = ends[0].zip(ends[1]).map(|(low, high)| (low + high) / 2.0);
-    let candidates = [Some(0.0)].into_iter().chain(ends).chain(beyond).chain([middle]).flatten();
-    let allowed = candidates.into_iter().find(|number| range.contains(Exact::Real(*number)));
+    let low = range.low.map(|edge| edge.value.real());
+    let high = range.high.map(|edge| edge.value.real());
+    // An excluded end is not allowed itself. A step of 1 inwards is, unless the range is so narrow that it takes the
+    // middle.
+    let above_low = low.map(|low| low + 1.0);
+    let below_high = high.map(|high| high - 1.0);
+    let middle = low.zip(high).map(|(low, high)| (low + high) / 2.0);
+    let candidates = [Some(0.0), low, high, above_low, below_high, middle];
+    let allowed = candidates.into_iter().flatten().find(|number| range.contains(Exact::Real(*number)));
     json!(allowed.unwrap_or(0.0))
 }

@@ -1,6 +1,6 @@
 //! Extensions: what a service declares beyond the fields of its descriptor.
 //!
-//! Programs build descriptors with struct literals, so descriptors cannot get more fields. Instead, the function that
+//! Users build descriptors with struct literals, so descriptors cannot get more fields. Instead, the function that
 //! returns the schema of a method's arguments also offers the extensions of its service. It puts them into a slot that
 //! only the generator of [`ServiceDescriptor::extensions`] has, so no schema ever contains them. Every method makes the
 //! offer, because a `#[cfg]` can remove any of them.
@@ -58,6 +58,7 @@ impl ServiceDescriptor {
         let slot = Slot { service: self.name, extensions: OnceLock::new() };
         let mut generator = SchemaSettings::default().with_transform(slot).into_generator();
         if let Some(method) = self.methods.first() {
+            // The schema is not needed. Deriving it fills the slot.
             (method.arguments)(&mut generator);
         }
         Slot::find(&generator).and_then(|slot| slot.extensions.get().cloned()).unwrap_or_default()
@@ -70,12 +71,12 @@ impl ServiceDescriptor {
 }
 
 impl ServiceExtensions {
-    /// The newest version of a replicated service whose rules the program has: the option `version`, or 1.
+    /// The newest version of a replicated service whose rules this binary has: the option `version`, or 1.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// The oldest version whose rules the program still has: the option `oldest`, or 1.
+    /// The oldest version whose rules this binary still has: the option `oldest`, or 1.
     pub fn oldest(&self) -> u32 {
         self.oldest
     }

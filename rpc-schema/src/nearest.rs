@@ -16,19 +16,22 @@ const CANDIDATES_MAX: usize = 1_024;
 /// ```
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = compared(name)?;
-    let bound = (name.len() / 3).max(1);
-    candidates
-        .into_iter()
-        .take(CANDIDATES_MAX)
-        .filter_map(|candidate| {
-            let letters = compared(candidate)?;
-            // The distance is at least the difference of the lengths.
-            let is_far = letters.len().abs_diff(name.len()) > bound;
-            (!is_far).then(|| (distance(&name, &letters), candidate))
-        })
-        .filter(|&(distance, _)| distance <= bound)
-        .min_by_key(|&(distance, _)| distance)
-        .map(|(_, candidate)| candidate)
+    let edits_max = (name.len() / 3).max(1);
+    let mut best = None;
+    let mut best_edits = edits_max + 1;
+    for candidate in candidates.into_iter().take(CANDIDATES_MAX) {
+        let Some(letters) = compared(candidate) else { continue };
+        // The distance is at least the difference of the lengths.
+        if letters.len().abs_diff(name.len()) > edits_max {
+            continue;
+        }
+        let edits = distance(&name, &letters);
+        if edits < best_edits {
+            best = Some(candidate);
+            best_edits = edits;
+        }
+    }
+    best
 }
 
 /// Like [`nearest`] for the wire name of a method, whose prefix may have been forgotten.
@@ -43,14 +46,16 @@ pub fn nearest_method<'a>(name: &str, candidates: impl Iterator<Item = &'a str> 
 }
 
 /// Whether `name` is probably a misspelling of `known`: they are the same but for case, underscores and hyphens, begin
-/// with the same four letters, or are within two edits. For short names, of which too many are, one edit counts.
+/// with the same four letters, or are within two edits. A name of under four letters may differ by only one edit.
 pub fn resembles(name: &str, known: &str) -> bool {
     const SHARED_LETTERS: usize = 4;
     let letters = |name: &str| {
         let letters = compared(name)?.into_iter().filter(|letter| !matches!(letter, '_' | '-'));
         Some(letters.map(|letter| letter.to_ascii_lowercase()).collect::<Vec<_>>())
     };
-    let (Some(name), Some(known)) = (letters(name), letters(known)) else { return false };
+    let Some(name) = letters(name) else { return false };
+    let Some(known) = letters(known) else { return false };
+    // Too many short names are within two edits of each other.
     let edits_max = if name.len().min(known.len()) < SHARED_LETTERS { 1 } else { 2 };
     name.get(..SHARED_LETTERS).is_some_and(|first| known.starts_with(first)) || distance(&name, &known) <= edits_max
 }
@@ -58,19 +63,25 @@ pub fn resembles(name: &str, known: &str) -> bool {
 /// The letters of a name, unless it is too long.
 fn compared(name: &str) -> Option<Vec<char>> {
     let letters: Vec<char> = name.chars().take(COMPARED_CHARS_MAX + 1).collect();
-    (letters.len() <= COMPARED_CHARS_MAX).then_some(letters)
+    if letters.len() <= COMPARED_CHARS_MAX { Some(letters) } else { None }
 }
 
 /// How many letters must be inserted, removed, replaced or swapped with a neighbour (Damerau, 1964), each at most once.
 fn distance(from: &[char], to: &[char]) -> usize {
+    // In round `i`, `row[j]` is the distance from the first `i` letters of `from` to the first `j` letters of `to`.
+    // `before` and `next` hold the same for `i - 1` and `i + 1` letters.
     let mut before: Vec<usize> = Vec::new();
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for i in 0..from.len() {
         let mut next = vec![i + 1];
         for j in 0..to.len() {
             let replaced = row[j] + usize::from(from[i] != to[j]);
-            let mut least = replaced.min(row[j + 1] + 1).min(next[j] + 1);
-            if i > 0 && j > 0 && from[i] == to[j - 1] && from[i - 1] == to[j] {
+            let removed = row[j + 1] + 1;
+            let inserted = next[j] + 1;
+            let mut least = replaced.min(removed).min(inserted);
+            let have_neighbours = i > 0 && j > 0;
+            let is_swapped = have_neighbours && from[i] == to[j - 1] && from[i - 1] == to[j];
+            if is_swapped {
                 least = least.min(before[j - 1] + 1);
             }
             next.push(least);

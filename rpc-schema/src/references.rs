@@ -83,7 +83,9 @@ pub(crate) fn with_references(mut schema: Value, target: &dyn Fn(&str) -> String
     if let Some(reference) = self::target(&schema).map(target) {
         schema["$ref"] = Value::String(reference);
     }
-    subschemas_mut(&mut schema).into_iter().for_each(|part| *part = with_references(part.take(), target));
+    for part in subschemas_mut(&mut schema) {
+        *part = with_references(part.take(), target);
+    }
     schema
 }
 
@@ -95,8 +97,12 @@ pub(crate) fn reachable<'a>(
     let mut names = BTreeSet::new();
     let mut open: Vec<&Value> = schemas.into_iter().collect();
     while let Some(schema) = open.pop() {
-        let new = references(schema).into_iter().filter(|name| names.insert(*name));
-        open.extend(new.filter_map(|name| definitions.get(name)));
+        for name in references(schema) {
+            let is_new = names.insert(name);
+            if is_new && let Some(definition) = definitions.get(name) {
+                open.push(definition);
+            }
+        }
     }
     names
 }

@@ -153,7 +153,7 @@ impl Schema {
     /// The name of the definition that this schema is, if it is a reference and nothing else.
     pub(crate) fn alias(&self) -> Option<&str> {
         let alias = Self { reference: self.reference.clone(), ..Self::default() };
-        self.reference.as_deref().filter(|_| *self == alias)
+        if *self == alias { self.reference.as_deref() } else { None }
     }
 
     /// This schema, or the definition that it is an alias of.
@@ -185,16 +185,13 @@ impl Schema {
 
     /// Whether it says something of values itself, and not only through `$ref`, `allOf`, `anyOf` or `oneOf`.
     pub(crate) fn has_own_rules(&self) -> bool {
-        self.is_false
-            || !self.types.is_empty()
-            || !self.values.is_empty()
-            || self.not.is_some()
-            || self.format.is_some()
-            || self.number != NumberValidation::default()
-            || self.string != StringValidation::default()
-            || self.array != ArrayValidation::default()
-            || self.object != ObjectValidation::default()
-            || !self.unsupported.is_empty()
+        let lists_allowed = !self.types.is_empty() || !self.values.is_empty() || self.format.is_some();
+        let may_forbid = self.is_false || self.not.is_some() || !self.unsupported.is_empty();
+        if lists_allowed || may_forbid {
+            return true;
+        }
+        let bounds_scalars = self.number != NumberValidation::default() || self.string != StringValidation::default();
+        bounds_scalars || self.array != ArrayValidation::default() || self.object != ObjectValidation::default()
     }
 
     /// The types that it names, or else the one that its keywords are about. Strictly, `properties` without a `type`
@@ -203,13 +200,17 @@ impl Schema {
         if !self.types.is_empty() {
             return self.types.clone();
         }
-        let implied = [
-            (self.object != ObjectValidation::default(), Type::Object),
-            (self.array != ArrayValidation::default(), Type::Array),
-            (self.string != StringValidation::default(), Type::String),
-            (self.number != NumberValidation::default(), Type::Number),
-        ];
-        implied.into_iter().find(|(is_implied, _)| *is_implied).map(|(_, name)| name).into_iter().collect()
+        if self.object != ObjectValidation::default() {
+            vec![Type::Object]
+        } else if self.array != ArrayValidation::default() {
+            vec![Type::Array]
+        } else if self.string != StringValidation::default() {
+            vec![Type::String]
+        } else if self.number != NumberValidation::default() {
+            vec![Type::Number]
+        } else {
+            Vec::new()
+        }
     }
 
     /// Whether it allows everything, as `true` and `{}` do.

@@ -57,6 +57,7 @@ pub const fn assert_distinct_names(services: &[&'static ServiceDescriptor]) {
     }
 }
 
+/// Checks every wire name and alias of `second` against `first`.
 const fn check_pair(first: &'static ServiceDescriptor, second: &'static ServiceDescriptor) {
     let mut method = 0;
     while method < second.methods.len() {
@@ -71,6 +72,7 @@ const fn check_pair(first: &'static ServiceDescriptor, second: &'static ServiceD
     }
 }
 
+/// Panics if `first` claims or reserves `name`, which is a wire name of `second`.
 const fn check_name(first: &ServiceDescriptor, second: &ServiceDescriptor, name: &str) {
     let mut method = 0;
     while method < first.methods.len() {
@@ -101,7 +103,8 @@ const fn contains(names: &[&str], name: &str) -> bool {
 
 /// `==` of strings cannot run at compile time.
 const fn is_same(a: &str, b: &str) -> bool {
-    let (a, b) = (a.as_bytes(), b.as_bytes());
+    let a = a.as_bytes();
+    let b = b.as_bytes();
     if a.len() != b.len() {
         return false;
     }
@@ -128,13 +131,15 @@ const fn fail(mut parts: &[&str]) -> ! {
     let mut len = 0;
     while let [part, rest @ ..] = parts {
         // A part that does not fit is left out.
-        if let Some((place, _)) = bytes.split_at_mut(len).1.split_at_mut_checked(part.len()) {
+        let (_, free) = bytes.split_at_mut(len);
+        if let Some((place, _)) = free.split_at_mut_checked(part.len()) {
             place.copy_from_slice(part.as_bytes());
             len += part.len();
         }
         parts = rest;
     }
-    match std::str::from_utf8(bytes.split_at(len).0) {
+    let (written, _) = bytes.split_at(len);
+    match std::str::from_utf8(written) {
         Ok(message) => panic!("{}", message),
         Err(_) => panic!("two services claim one wire name"),
     }

@@ -28,15 +28,15 @@ use crate::{BlessError, Catalogue, Contract, ContractLock};
 /// The command that fixes what an assertion reports.
 const COMMAND: &str = "cargo run -- schema";
 
-/// Checks that `folder` contains the current documents of the services, as `schema export DIR` writes them, and no
+/// Checks that `directory` contains the current documents of the services, as `schema export DIR` writes them, and no
 /// documents of methods and types that no longer exist. The fields in `.proto` files have the numbers of the lock at
 /// [`ContractLock::default_path`], if there is one.
 ///
 /// # Panics
 /// Panics if a document is missing, differs, or describes nothing anymore, or if the lock cannot be read.
 #[track_caller]
-pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Display>, folder: impl AsRef<Path>) {
-    assert_documents_are_fresh_except(services, folder, &[]);
+pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Display>, directory: impl AsRef<Path>) {
+    assert_documents_are_fresh_except(services, directory, &[]);
 }
 
 /// Like [`assert_documents_are_fresh`], but the `ignored` files may be missing, out of date, or written by hand. For
@@ -45,10 +45,10 @@ pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Displ
 #[track_caller]
 pub fn assert_documents_are_fresh_except(
     services: impl TryInto<Catalogue, Error: Display>,
-    folder: impl AsRef<Path>,
+    directory: impl AsRef<Path>,
     ignored: &[&str],
 ) {
-    let folder = folder.as_ref();
+    let directory = directory.as_ref();
     let lock = ContractLock::default_path();
     let catalogue = catalogue(services);
     let files = if lock.exists() {
@@ -56,22 +56,25 @@ pub fn assert_documents_are_fresh_except(
     } else {
         catalogue.files()
     };
-    let is_stale =
-        |(path, text): &&(String, String)| fs::read_to_string(folder.join(path)).ok().as_deref() != Some(text.as_str());
+    let is_stale = |(path, text): &&(String, String)| {
+        fs::read_to_string(directory.join(path)).ok().as_deref() != Some(text.as_str())
+    };
     let checked = files.iter().filter(|(path, _)| !ignored.contains(&path.as_str()));
-    let stale: Vec<_> = checked.filter(is_stale).map(|(path, _)| folder.join(path)).collect();
+    let stale: Vec<_> = checked.filter(is_stale).map(|(path, _)| directory.join(path)).collect();
     assert!(
         stale.is_empty(),
         "these API descriptions are missing or out of date:{}\nrun `{COMMAND} export {}`",
         list(&stale),
-        folder.display()
+        directory.display()
     );
-    let fresh: BTreeSet<_> = files.iter().map(|(path, _)| folder.join(path)).collect();
-    let others = fs::read_dir(folder).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
-    let found = others.filter(|path| path.is_file()).chain(files_below(&folder.join("types")));
-    let found = found.chain(files_below(&folder.join("proto"))).chain(files_below(&folder.join("grpc")));
-    let is_ignored = |path: &PathBuf| ignored.iter().any(|name| *path == folder.join(name));
-    let obsolete: Vec<_> = found.filter(|path| !fresh.contains(path) && !is_ignored(path)).collect();
+    let fresh: BTreeSet<_> = files.iter().map(|(path, _)| directory.join(path)).collect();
+    // Only these subdirectories are searched, since an export writes no others.
+    let mut found: Vec<_> = entries(directory).filter(|path| path.is_file()).collect();
+    for subdirectory in ["types", "proto", "grpc"] {
+        found.extend(files_below(&directory.join(subdirectory)));
+    }
+    let is_ignored = |path: &PathBuf| ignored.iter().any(|name| *path == directory.join(name));
+    let obsolete: Vec<_> = found.into_iter().filter(|path| !fresh.contains(path) && !is_ignored(path)).collect();
     assert!(obsolete.is_empty(), "these files describe no method or type of the services: delete{}", list(&obsolete));
 }
 
@@ -88,6 +91,7 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
     let catalogue = catalogue(services);
     let own = Contract::new(&catalogue);
     let has_changed = lock.contract != own;
+    // This only changes the lock in memory. Without allowances, it fails if any change is breaking.
     if let Err(refusal) = lock.bless(own, "", &[]) {
         let report = match &refusal {
             BlessError::Breaking(findings) => Report::new(findings).text(Style::Plain),
@@ -115,12 +119,18 @@ fn read_lock(path: &Path) -> ContractLock {
     ContractLock::from_json(&document).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-/// All files in a folder and in those inside it.
-fn files_below(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
-    let (folders, mut files): (Vec<_>, Vec<_>) = entries.partition(|path| path.is_dir());
-    files.extend(folders.iter().flat_map(|folder| files_below(folder)));
+/// All files in a directory and in those inside it.
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let (subdirectories, mut files): (Vec<_>, Vec<_>) = entries(directory).partition(|path| path.is_dir());
+    for subdirectory in &subdirectories {
+        files.extend(files_below(subdirectory));
+    }
     files
+}
+
+/// The paths in a directory, without those that cannot be read. A missing directory has none.
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(directory).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()))
 }
 
 #[track_caller]

@@ -24,8 +24,11 @@ pub fn decode(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes.as_chunks();
         let text: Option<String> = char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok).collect();
-        let text = text.filter(|text| rest.is_empty() && !text.contains('\0'));
-        text.map(Cow::Owned).ok_or_else(|| invalid("this is UTF-32, or damaged UTF-16"))
+        match text {
+            // UTF-32 can begin with the same byte order mark, and then decodes to a text with zeros.
+            Some(text) if rest.is_empty() && !text.contains('\0') => Ok(Cow::Owned(text)),
+            _ => Err(invalid("this is UTF-32, or damaged UTF-16")),
+        }
     };
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
@@ -43,6 +46,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
 
 /// Whether a text begins as UTF-16 does: with its byte order mark, or with two ASCII characters of two bytes each.
 pub fn is_utf16(bytes: &[u8]) -> bool {
+    // 9 is the tab and 126 the tilde: the range has all ASCII characters that a text uses.
     matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [9..=126, 0, 9..=126, 0, ..] | [0, 9..=126, 0, 9..=126, ..])
 }
 

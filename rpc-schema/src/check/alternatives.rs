@@ -1,31 +1,31 @@
 //! Values that must match one of several schemas: which one was meant, so that the messages are about that one.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::values::short;
-use super::{Checker, Verdict, ViolationKind};
+use super::{Checker, Outcome, ViolationKind};
 use crate::nearest;
 use crate::schema::{Alternatives, Schema, Type, type_text};
 
 impl<'a> Checker<'a> {
     /// What the schemas of `anyOf` or `oneOf` say of `value`.
-    pub(super) fn alternatives(&mut self, alternatives: &'a Alternatives, value: &Value, path: &str) -> Verdict<'a> {
+    pub(super) fn alternatives(&mut self, alternatives: &'a Alternatives, value: &Value, path: &str) -> Outcome<'a> {
         let schemas = &alternatives.schemas;
-        let verdicts: Vec<Verdict<'a>> = schemas.iter().map(|schema| self.part(schema, value, path)).collect();
-        let matching = verdicts.iter().filter(|verdict| verdict.is_valid()).count();
+        let outcomes: Vec<Outcome<'a>> = schemas.iter().map(|schema| self.part(schema, value, path)).collect();
+        let matching = outcomes.iter().filter(|outcome| outcome.is_valid()).count();
         if matching == 0 {
-            return self.refused(schemas, verdicts, value, path);
+            return self.refused(schemas, outcomes, value, path);
         }
         // A field that any matching schema names is known. Of their warnings, the shortest list counts.
-        let mut valid = verdicts.into_iter().filter(Verdict::is_valid);
+        let mut valid = outcomes.into_iter().filter(Outcome::is_valid);
         let mut merged = valid.next().unwrap_or_default();
-        for mut verdict in valid {
-            if verdict.violations.len() < merged.violations.len() {
+        for mut outcome in valid {
+            if outcome.violations.len() < merged.violations.len() {
                 merged.violations.clear();
             } else {
-                verdict.violations.clear();
+                outcome.violations.clear();
             }
-            merged.add(verdict);
+            merged.add(outcome);
         }
         if alternatives.is_exclusive && matching > 1 {
             merged.refuse(path, format!("matches {matching} alternatives but must match only one: {}", words(schemas)));
@@ -33,30 +33,32 @@ impl<'a> Checker<'a> {
         merged
     }
 
-    /// The verdict if no schema matches.
-    fn refused(&self, schemas: &'a [Schema], verdicts: Vec<Verdict<'a>>, value: &Value, path: &str) -> Verdict<'a> {
-        let mut verdict = match self.meant(schemas, value) {
-            Some(index) => verdicts.into_iter().nth(index).unwrap_or_default(),
+    /// The outcome if no schema matches.
+    fn refused(&self, schemas: &'a [Schema], outcomes: Vec<Outcome<'a>>, value: &Value, path: &str) -> Outcome<'a> {
+        let mut outcome = match self.meant(schemas, value) {
+            Some(index) => outcomes.into_iter().nth(index).unwrap_or_default(),
             None => {
-                let mut verdict = Verdict::default();
+                let mut outcome = Outcome::default();
                 let message = format!("must be {}, not {}", words(schemas), short(value));
-                verdict.refuse(path, message + &self.hint(schemas, value));
-                verdict
+                outcome.refuse(path, message + &self.hint(schemas, value));
+                outcome
             }
         };
         // As long as the alternative is not certain, neither are the fields.
-        verdict.violations.retain(|violation| violation.kind == ViolationKind::Invalid);
-        verdict.is_open = true;
-        verdict
+        outcome.violations.retain(|violation| violation.kind == ViolationKind::Invalid);
+        outcome.is_open = true;
+        outcome
     }
 
     /// Which schema was meant: the one whose tag the value has, the one whose only field it has, the only one of its
     /// type that does not list its values, or the only one that allows more than null.
     fn meant(&self, schemas: &'a [Schema], value: &Value) -> Option<usize> {
+        // The index of the schema that passes a test, unless none or several do.
         let only = |is_meant: &dyn Fn(&'a Schema) -> bool| {
             let mut meant = schemas.iter().enumerate().filter(|(_, schema)| is_meant(self.resolved(schema)));
             let (index, _) = meant.next()?;
-            meant.next().is_none().then_some(index)
+            let is_ambiguous = meant.next().is_some();
+            if is_ambiguous { None } else { Some(index) }
         };
         let has_its_tags = |schema: &'a Schema| {
             let mut tags = tags(schema).peekable();
@@ -75,23 +77,13 @@ impl<'a> Checker<'a> {
 
     /// What was probably meant, as words to be added to a message.
     fn hint(&self, schemas: &'a [Schema], value: &Value) -> String {
-        let schemas = || schemas.iter().map(|schema| self.resolved(schema));
+        let resolved = || schemas.iter().map(|schema| self.resolved(schema));
         let near = match value {
             Value::String(text) => {
-                let named = schemas().flat_map(|schema| &schema.values).filter_map(Value::as_str);
+                let named = resolved().flat_map(|schema| &schema.values).filter_map(Value::as_str);
                 nearest(text, named).map(|near| format!("\"{near}\""))
             }
-            Value::Object(object) => {
-                let tagged = schemas()
-                    .flat_map(|schema| tags(schema).find(|(name, _)| value.get(name).is_some_and(Value::is_string)));
-                let near_tag = tagged.clone().next().and_then(|(name, _)| {
-                    let tags = tagged.filter_map(|(_, tag)| tag.as_str());
-                    nearest(value[name].as_str()?, tags).map(|near| format!("\"{near}\" as its `{name}`"))
-                });
-                let name = object.keys().next().filter(|_| object.len() == 1);
-                let near_field = || nearest(name?, schemas().filter_map(only_field)).map(|near| format!("`{near}`"));
-                near_tag.or_else(near_field)
-            }
+            Value::Object(object) => near_tag(resolved(), object).or_else(|| near_field(resolved(), object)),
             _ => None,
         };
         near.map(|near| format!("; did you mean {near}?")).unwrap_or_default()
@@ -100,12 +92,33 @@ impl<'a> Checker<'a> {
     /// `schema`, or the definition that it refers to if it has no fields of its own.
     fn resolved(&self, mut schema: &'a Schema) -> &'a Schema {
         for _ in 0..super::DEPTH_MAX {
-            let name = schema.reference.as_ref().filter(|_| schema.object.properties.is_empty());
-            let Some(target) = name.and_then(|name| self.definitions.get(name)) else { break };
+            if !schema.object.properties.is_empty() {
+                break;
+            }
+            let Some(target) = schema.reference.as_ref().and_then(|name| self.definitions.get(name)) else { break };
             schema = target;
         }
         schema
     }
+}
+
+/// The tag that was probably meant by an object such as `{"type": "cirlce"}`.
+fn near_tag<'a>(schemas: impl Iterator<Item = &'a Schema> + Clone, object: &Map<String, Value>) -> Option<String> {
+    let is_text_field = |name: &str| object.get(name).is_some_and(Value::is_string);
+    let candidates = schemas.filter_map(|schema| tags(schema).find(|(name, _)| is_text_field(name)));
+    let (name, _) = candidates.clone().next()?;
+    let near = nearest(object[name].as_str()?, candidates.filter_map(|(_, tag)| tag.as_str()))?;
+    Some(format!("\"{near}\" as its `{name}`"))
+}
+
+/// The variant that was probably meant by an object with a single field, such as `{"Cirlce": 1}`.
+fn near_field<'a>(schemas: impl Iterator<Item = &'a Schema>, object: &Map<String, Value>) -> Option<String> {
+    if object.len() != 1 {
+        return None;
+    }
+    let name = object.keys().next()?;
+    let near = nearest(name, schemas.filter_map(only_field))?;
+    Some(format!("`{near}`"))
 }
 
 /// The fields that must have one certain value.
@@ -119,9 +132,10 @@ fn tags(schema: &Schema) -> impl Iterator<Item = (&str, &Value)> + Clone {
 /// The field of an object that has only this one, if the field may have several values.
 fn only_field(schema: &Schema) -> Option<&str> {
     let [name] = &schema.object.required[..] else { return None };
-    (schema.object.properties.len() == 1 && tags(schema).next().is_none()).then_some(name)
+    if schema.object.properties.len() == 1 && tags(schema).next().is_none() { Some(name) } else { None }
 }
 
+/// The alternatives as a message shows them: `string | null`.
 fn words(schemas: &[Schema]) -> String {
     schemas.iter().map(type_text).collect::<Vec<_>>().join(" | ")
 }

@@ -62,28 +62,36 @@ pub(super) fn short(value: &Value) -> String {
     }
 }
 
+/// A type as it reads after "must be": `a string`, or `an integer from 0 to 255`.
 fn with_article(name: Type, schema: &Schema) -> String {
     match name {
         Type::Null => "null".to_owned(),
         Type::Boolean => "true or false".to_owned(),
-        Type::Integer => format!("an integer{}", span(schema.range(true))),
-        Type::Number => format!("a number{}", span(schema.range(false))),
+        Type::Integer => format!("an integer{}", bounds_text(schema.range(true))),
+        Type::Number => format!("a number{}", bounds_text(schema.range(false))),
         Type::String => "a string".to_owned(),
         Type::Array => "a list".to_owned(),
         Type::Object => "an object".to_owned(),
     }
 }
 
-fn span(range: Range) -> String {
+/// The bounds as they read after "a number": ` from 0 to 9`, ` of at least 1`, or nothing.
+fn bounds_text(range: Range) -> String {
     if let Range { low: Some(low), high: Some(high) } = range
         && !low.is_excluded
         && !high.is_excluded
     {
         return format!(" from {} to {}", low.value, high.value);
     }
-    let low = range.low.map(|low| (if low.is_excluded { "more than" } else { "at least" }, low.value));
-    let high = range.high.map(|high| (if high.is_excluded { "less than" } else { "at most" }, high.value));
-    let ends: Vec<String> = low.into_iter().chain(high).map(|(words, end)| format!("{words} {end}")).collect();
+    let mut ends = Vec::new();
+    if let Some(low) = range.low {
+        let relation = if low.is_excluded { "more than" } else { "at least" };
+        ends.push(format!("{relation} {}", low.value));
+    }
+    if let Some(high) = range.high {
+        let relation = if high.is_excluded { "less than" } else { "at most" };
+        ends.push(format!("{relation} {}", high.value));
+    }
     if ends.is_empty() { String::new() } else { format!(" of {}", ends.join(" and ")) }
 }
 
@@ -94,7 +102,8 @@ fn number_refusal(schema: &Schema, number: &Number) -> Option<String> {
         let name = if is_integer { Type::Integer } else { Type::Number };
         return Some(format!("must be {}, not {number}", with_article(name, schema)));
     }
-    match (exact, schema.number.multiple_of.as_ref().map(Exact::new)?) {
+    let step = Exact::new(schema.number.multiple_of.as_ref()?);
+    match (exact, step) {
         (Exact::Integer(number), Exact::Integer(step)) if step != 0 && number % step != 0 => {
             Some(format!("must be a multiple of {step}, not {number}"))
         }
@@ -108,8 +117,11 @@ fn string_refusal(rules: &StringValidation, text: &str) -> Option<String> {
         Some("base16") if !is_base16(text) => return Some("must be pairs of hexadecimal digits".to_owned()),
         Some(_) | None => {}
     }
-    let (length, unit) = if rules.counts_bytes { (text.len(), "bytes") } else { (text.chars().count(), "characters") };
-    count_refusal(rules.length, length, unit)
+    if rules.counts_bytes {
+        count_refusal(rules.length, text.len(), "bytes")
+    } else {
+        count_refusal(rules.length, text.chars().count(), "characters")
+    }
 }
 
 /// Whether a text has the letters and the length of base64 (RFC 4648, section 4).
@@ -126,5 +138,5 @@ fn is_base16(text: &str) -> bool {
 
 fn count_refusal(allowed: Count, count: usize, unit: &str) -> Option<String> {
     let is_allowed = count as u64 >= allowed.min && allowed.max.is_none_or(|max| count as u64 <= max);
-    (!is_allowed).then(|| format!("must have {allowed} {unit}, not {count}"))
+    if is_allowed { None } else { Some(format!("must have {allowed} {unit}, not {count}")) }
 }

@@ -32,7 +32,8 @@ impl Number {
     /// The numbers of the type `name` that `schema` allows.
     pub(crate) fn new(name: Type, schema: &Schema) -> Self {
         let is_integer = name == Type::Integer;
-        let (format, multiple_of) = (schema.format.clone(), schema.number.multiple_of.clone());
+        let format = schema.format.clone();
+        let multiple_of = schema.number.multiple_of.clone();
         Self { is_integer, format, range: schema.range(is_integer), multiple_of }
     }
 
@@ -41,6 +42,7 @@ impl Number {
         self.is_integer != other.is_integer || self.format != other.format
     }
 
+    /// Whether `new` allows fewer numbers, further numbers, or both.
     pub(crate) fn moved_to(&self, new: &Self) -> Moved {
         let low = compare_ends(self.range.low, new.range.low, Edge::compare_low, Ordering::Less);
         let high = compare_ends(self.range.high, new.range.high, Edge::compare_high, Ordering::Greater);
@@ -68,7 +70,8 @@ fn compare_ends(
 
 /// How the range of allowed counts changed.
 pub(crate) fn count_moved(old: Count, new: Count) -> Moved {
-    let (old_max, new_max) = (old.max.unwrap_or(u64::MAX), new.max.unwrap_or(u64::MAX));
+    let old_max = old.max.unwrap_or(u64::MAX);
+    let new_max = new.max.unwrap_or(u64::MAX);
     Moved { narrowed: new.min > old.min || new_max < old_max, widened: new.min < old.min || new_max > old_max }
 }
 

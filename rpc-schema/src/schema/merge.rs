@@ -13,7 +13,9 @@ type Unsupported = BTreeMap<String, Value>;
 impl Schema {
     /// Adds the constraints of `other`. Its `$ref` and its `allOf` are ignored: callers merge the parts one by one.
     pub(crate) fn merge(&mut self, other: Self) {
-        self.default = self.default.take().filter(|default| !default.is_null()).or(other.default);
+        if self.default.as_ref().is_none_or(Value::is_null) {
+            self.default = other.default;
+        }
         self.aliases.extend(other.aliases);
         self.is_open_enum |= other.is_open_enum;
         self.protobuf.denies_unknown |= other.protobuf.denies_unknown;
@@ -27,32 +29,41 @@ impl Schema {
         let types = intersection(&self.types, other.types, common_type);
         let values = intersection(&self.values, other.values, |one, other| (one == other).then(|| one.clone()));
         self.is_false |= types.is_none() || values.is_none();
-        (self.types, self.values) = (types.unwrap_or_default(), values.unwrap_or_default());
+        self.types = types.unwrap_or_default();
+        self.values = values.unwrap_or_default();
 
         let unsupported = &mut self.unsupported;
         for (keyword, value) in other.unsupported {
-            let own = unsupported.remove(&keyword).filter(|own| *own != value);
-            unsupported.insert(keyword, own.map_or(value.clone(), |own| json!([own, value])));
+            // Two different values cannot be combined, so both are kept.
+            let merged = match unsupported.remove(&keyword) {
+                Some(own) if own != value => json!([own, value]),
+                _ => value,
+            };
+            unsupported.insert(keyword, merged);
         }
-        same(&mut self.format, other.format, "format", unsupported);
+        merge_identical(&mut self.format, other.format, "format", unsupported);
         self.number.merge(other.number, unsupported);
-        let (own, string) = (&mut self.string, other.string);
+        let own = &mut self.string;
+        let string = other.string;
         own.length.merge(string.length);
         own.counts_bytes |= string.counts_bytes;
-        same(&mut own.pattern, string.pattern, "pattern", unsupported);
-        same(&mut own.content_encoding, string.content_encoding, "contentEncoding", unsupported);
-        same(&mut own.content_media_type, string.content_media_type, "contentMediaType", unsupported);
+        merge_identical(&mut own.pattern, string.pattern, "pattern", unsupported);
+        merge_identical(&mut own.content_encoding, string.content_encoding, "contentEncoding", unsupported);
+        merge_identical(&mut own.content_media_type, string.content_media_type, "contentMediaType", unsupported);
         self.array.merge(other.array);
         self.object.merge(other.object);
     }
 
     /// A schema that allows what both allow.
     fn all_of(one: Self, other: Self) -> Self {
-        match (one.is_anything(), other.is_anything() || one == other) {
-            (true, _) => other,
-            (_, true) => one,
-            _ if one.is_false || other.is_false => Self { is_false: true, ..Self::default() },
-            _ => Self { all_of: vec![one, other], ..Self::default() },
+        if one.is_anything() {
+            other
+        } else if other.is_anything() || one == other {
+            one
+        } else if one.is_false || other.is_false {
+            Self { is_false: true, ..Self::default() }
+        } else {
+            Self { all_of: vec![one, other], ..Self::default() }
         }
     }
 }
@@ -63,20 +74,18 @@ impl NumberValidation {
         tighten(&mut self.exclusive_minimum, other.exclusive_minimum, Ordering::is_gt);
         tighten(&mut self.maximum, other.maximum, Ordering::is_lt);
         tighten(&mut self.exclusive_maximum, other.exclusive_maximum, Ordering::is_lt);
-        same(&mut self.multiple_of, other.multiple_of, "multipleOf", unsupported);
+        merge_identical(&mut self.multiple_of, other.multiple_of, "multipleOf", unsupported);
     }
 }
 
 impl ArrayValidation {
     fn merge(&mut self, other: Self) {
-        let mut more = other.prefix_items.into_iter();
-        let own = std::mem::take(&mut self.prefix_items);
-        let both = own.into_iter().map(|own| match more.next() {
-            Some(other) => Schema::all_of(own, other),
-            None => own,
-        });
-        self.prefix_items = both.collect();
-        self.prefix_items.extend(more);
+        for (index, item) in other.prefix_items.into_iter().enumerate() {
+            match self.prefix_items.get_mut(index) {
+                Some(own) => *own = Schema::all_of(std::mem::take(own), item),
+                None => self.prefix_items.push(item),
+            }
+        }
         merge_schemas(&mut self.items, other.items);
         self.count.merge(other.count);
         self.has_unique_items |= other.has_unique_items;
@@ -112,11 +121,14 @@ fn intersection<T: Clone + PartialEq>(
     other: Vec<T>,
     common: impl Fn(&T, &T) -> Option<T>,
 ) -> Option<Vec<T>> {
-    if own.is_empty() || other.is_empty() {
-        return Some(if own.is_empty() { other } else { own.to_vec() });
+    if own.is_empty() {
+        return Some(other);
+    }
+    if other.is_empty() {
+        return Some(own.to_vec());
     }
     let both: Vec<T> = own.iter().filter_map(|own| other.iter().find_map(|other| common(own, other))).collect();
-    (!both.is_empty()).then_some(both)
+    if both.is_empty() { None } else { Some(both) }
 }
 
 fn common_type(one: &Type, other: &Type) -> Option<Type> {
@@ -137,8 +149,9 @@ fn tighten(own: &mut Option<Number>, other: Option<Number>, is_tighter: fn(Order
     }
 }
 
-/// Merges constraints that must be identical: two different patterns, for example, cannot be combined.
-fn same<T: PartialEq + Into<Value> + Clone>(
+/// Merges constraints that must be identical: two different patterns, for example, cannot be combined. They are
+/// recorded in `unsupported` instead.
+fn merge_identical<T: PartialEq + Into<Value> + Clone>(
     own: &mut Option<T>,
     other: Option<T>,
     keyword: &str,

@@ -30,14 +30,14 @@ pub(crate) struct Edge {
 
 impl Schema {
     /// The numbers that the schema allows, by its bounds and by its format: a `uint32` is at most 4,294,967,295 without
-    /// saying so. The ends of a range of integers are integers, and inside.
+    /// saying so. The ends of a range of integers are integers, and included.
     pub(crate) fn range(&self, is_integer: bool) -> Range {
         let edge = |bound: &Option<Number>, is_excluded| {
             bound.as_ref().map(|bound| Edge { value: Exact::new(bound), is_excluded })
         };
         let whole = |edge: Edge, inwards| if is_integer { edge.whole(inwards) } else { edge };
         let bounds = &self.number;
-        let (least, most) = self.format.as_deref().map_or((None, None), format_range);
+        let (least, most) = self.format.as_deref().map(format_range).unwrap_or_default();
         let lows = [edge(&bounds.minimum, false), edge(&bounds.exclusive_minimum, true), least.map(Edge::at)];
         let highs = [edge(&bounds.maximum, false), edge(&bounds.exclusive_maximum, true), most.map(Edge::at)];
         Range {
@@ -79,7 +79,8 @@ impl Edge {
         Self { value: Exact::Integer(value), is_excluded: false }
     }
 
-    /// The last integer inside, `inwards` being the step that leads there.
+    /// The outermost integer inside the range. `inwards` is 1 for a lower end and -1 for an upper end: a minimum of 1.5
+    /// becomes 2, and an excluded maximum of 5 becomes 4.
     fn whole(self, inwards: i128) -> Self {
         let (value, is_excluded) = match self.value {
             Exact::Integer(value) => (value, self.is_excluded),

@@ -23,6 +23,7 @@ impl Schema {
         definitions.into_iter().chain([(ROOT.to_owned(), Self::parse(document))]).collect()
     }
 
+    /// Parses `depth` levels of schemas. What is deeper, or not a schema, is kept as an unsupported keyword.
     fn parse_within(schema: &Value, depth: usize) -> Self {
         let is_schema = schema.is_boolean() || (schema.is_object() && depth > 0);
         if !is_schema {
@@ -36,6 +37,7 @@ impl Schema {
         });
         let not = keywords.schema("not");
         let allows_nothing = not.as_ref().is_some_and(|not| not.is_anything());
+        // A reference into the document and `not: {}` are fully understood, unlike other uses of these keywords.
         let mut unsupported = keywords.unsupported();
         unsupported.retain(|keyword, _| match keyword.as_str() {
             "$ref" => reference.is_none(),
@@ -58,7 +60,7 @@ impl Schema {
             reference,
             all_of: keywords.schemas("allOf"),
             alternatives: keywords.alternatives(),
-            not: not.filter(|_| !allows_nothing),
+            not: if allows_nothing { None } else { not },
             types: keywords.types(),
             values: keywords.get("const").into_iter().chain(keywords.list("enum")).cloned().collect(),
             format: keywords.text("format"),
@@ -100,6 +102,7 @@ impl<'a> Keywords<'a> {
     }
 
     fn types(&self) -> Vec<Type> {
+        // The keyword has one name or a list of names.
         let names = self.get("type").filter(|name| name.is_string()).into_iter().chain(self.list("type"));
         names.filter_map(|name| Type::ALL.into_iter().find(|known| name == known.as_str())).collect()
     }

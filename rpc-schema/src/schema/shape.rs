@@ -76,12 +76,15 @@ pub(crate) fn flatten(schema: &Schema, definitions: &Definitions) -> Schema {
             part.alternatives.iter().partition(|alternatives| alternatives.schemas.len() == 1);
         let alternatives = several.into_iter().cloned().collect();
         flat.merge(Schema { reference: None, all_of: Vec::new(), alternatives, ..part.clone() });
-        let target = part.reference.as_ref().map(|name| (name, definitions.get(name)));
-        if let Some((name, None)) = target {
-            flat.unsupported.insert("$ref".to_owned(), name.as_str().into());
+        let mut target = None;
+        if let Some(name) = &part.reference {
+            target = definitions.get(name);
+            if target.is_none() {
+                flat.unsupported.insert("$ref".to_owned(), name.as_str().into());
+            }
         }
         let single = single.into_iter().flat_map(|alternatives| &alternatives.schemas);
-        for more in target.and_then(|(_, target)| target).into_iter().chain(&part.all_of).chain(single) {
+        for more in target.into_iter().chain(&part.all_of).chain(single) {
             if !parts.iter().any(|known| std::ptr::eq(*known, more)) {
                 parts.push(more);
             }
@@ -100,11 +103,14 @@ impl Shape {
     /// What a schema without indirection allows.
     pub(crate) fn from_flat(flat: Schema, definitions: &Definitions) -> Self {
         let mut shape = Self::default();
-        shape.add(flat, definitions, ALTERNATIVES_DEPTH_MAX, &mut { ALTERNATIVES_MAX });
+        let mut budget = ALTERNATIVES_MAX;
+        shape.add(flat, definitions, ALTERNATIVES_DEPTH_MAX, &mut budget);
         shape.simplify();
         shape
     }
 
+    /// Adds what `flat` allows, alternative by alternative. `depth` is how many more groups of alternatives may be
+    /// nested, and `budget` is how many more alternatives may be expanded in all.
     fn add(&mut self, mut flat: Schema, definitions: &Definitions, depth: usize, budget: &mut usize) {
         self.unsupported.extend(std::mem::take(&mut flat.unsupported));
         self.open |= flat.is_open_enum;
@@ -114,6 +120,7 @@ impl Shape {
         let has_fields = flat.object != ObjectValidation { count: flat.object.count, ..Default::default() };
         match flat.alternatives.as_slice() {
             [] => self.add_simple(flat),
+            // Beside fields, the alternatives are a flattened enum, which stays a part of the object.
             _ if has_fields => self.add_simple(flat),
             [group, rest @ ..] if depth > 0 && *budget >= group.schemas.len() => {
                 *budget -= group.schemas.len();
@@ -174,7 +181,9 @@ impl Shape {
         dedup(&mut self.arrays);
         dedup(&mut self.objects);
         self.boolean |= self.values.contains_key("true") && self.values.contains_key("false");
-        let (boolean, texts, numbers) = (self.boolean, &self.texts, &self.numbers);
+        let boolean = self.boolean;
+        let texts = &self.texts;
+        let numbers = &self.numbers;
         self.values.retain(|_, value| match value {
             Value::Bool(_) => !boolean,
             Value::String(_) => !texts.contains(&Text::default()),
@@ -262,25 +271,33 @@ impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         /// How many alternatives are listed.
         const LISTED_MAX: usize = 6;
-        let any = self.any.then(|| "anything".to_owned());
-        let values = self.values.keys().cloned();
-        let boolean = self.boolean.then(|| "boolean".to_owned());
-        let numbers = self.numbers.iter().map(ToString::to_string);
-        let texts = self.texts.iter().map(|text| match &text.format {
-            Some(format) => format!("string ({format})"),
-            None => "string".to_owned(),
-        });
-        let arrays = self.arrays.iter().map(|array| {
-            let is_list = array.prefix_items.is_empty();
-            if is_list { "list" } else { "tuple" }.to_owned()
-        });
-        let objects = self.objects.iter().map(|object| {
+        let mut words = Vec::new();
+        if self.any {
+            words.push("anything".to_owned());
+        }
+        words.extend(self.values.keys().cloned());
+        if self.boolean {
+            words.push("boolean".to_owned());
+        }
+        words.extend(self.numbers.iter().map(ToString::to_string));
+        for text in &self.texts {
+            words.push(match &text.format {
+                Some(format) => format!("string ({format})"),
+                None => "string".to_owned(),
+            });
+        }
+        for array in &self.arrays {
+            let word = if array.prefix_items.is_empty() { "list" } else { "tuple" };
+            words.push(word.to_owned());
+        }
+        for object in &self.objects {
             let is_map = object.properties.is_empty() && matches!(object.more, More::Map { .. });
-            if is_map { "map" } else { "object" }.to_owned()
-        });
-        let null = self.null.then(|| "null".to_owned());
-        let kinds = numbers.chain(texts).chain(arrays).chain(objects);
-        let mut words: Vec<String> = any.into_iter().chain(values).chain(boolean).chain(kinds).chain(null).collect();
+            let word = if is_map { "map" } else { "object" };
+            words.push(word.to_owned());
+        }
+        if self.null {
+            words.push("null".to_owned());
+        }
         dedup(&mut words);
         match words.len() {
             0 => f.write_str("nothing"),

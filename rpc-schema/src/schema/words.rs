@@ -93,13 +93,13 @@ impl<'a> Words<'a> {
     fn object(&mut self, object: &'a ObjectValidation) {
         let others = object.others();
         if object.properties.is_empty() {
-            return match others {
-                Some(values) => {
-                    self.text("map of ");
-                    self.schema(values);
-                }
-                None => self.text("object"),
-            };
+            if let Some(values) = others {
+                self.text("map of ");
+                self.schema(values);
+            } else {
+                self.text("object");
+            }
+            return;
         }
         self.text("{ ");
         self.join(&object.properties, ", ", |words, (name, property)| {
