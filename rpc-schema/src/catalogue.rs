@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use conflict::wire_name_conflicts;
-use derive::{Root, derive};
+use derive::{READ, Root, WRITE, derive};
 pub use field_numbers::FieldNumbers;
 pub(crate) use field_numbers::MessageNumbers;
 use identity::{Types, retargeted};
@@ -73,8 +73,11 @@ pub struct Catalogue {
     types: JsonDefinitions,
     /// The schemas of all documents, parsed: those of `types`, and those of messages whose types have no name.
     definitions: Definitions,
+    /// What keeps the examples of recursive types finite.
     heights: Heights,
+    /// By the wire names of the methods.
     messages: BTreeMap<&'static str, Messages>,
+    /// The wire names of the methods whose callers send a stream.
     client_streams: Vec<&'static str>,
     /// The tools that documents show. The contract has all.
     pub(crate) offered_tools: Vec<tools::MarkedTool>,
@@ -117,16 +120,24 @@ impl Catalogue {
             return Err(SchemaError::Names(conflicts));
         }
         let (types, messages) = types_and_messages(services);
-        let unnamed = messages.values().flat_map(Messages::iter).map(|message| (&message.document, &message.schema));
-        let documents = unnamed.filter(|(name, _)| !types.contains_key(*name)).chain(&types);
-        let definitions = documents.map(|(name, schema)| (name.clone(), Schema::parse(schema))).collect();
+        let mut definitions = Definitions::new();
+        for message in messages.values().flat_map(Messages::iter) {
+            if !types.contains_key(&message.document) {
+                definitions.insert(message.document.clone(), Schema::parse(&message.schema));
+            }
+        }
+        for (name, schema) in &types {
+            definitions.insert(name.clone(), Schema::parse(schema));
+        }
         // Readers look for the services that people call. The sort is stable.
         let mut services = services.to_vec();
         services.sort_by_key(|service| service.is_internal);
         let heights = heights(&definitions);
-        let client_streams = services.iter().flat_map(|it| it.extensions().client_streams()).copied().collect();
-        let (offered_tools, info) = (tools::marked(&services), DocumentInfo::default());
+        let client_streams = services.iter().flat_map(|service| service.extensions().client_streams());
+        let client_streams = client_streams.copied().collect();
+        let offered_tools = tools::marked(&services);
         tools::check(&offered_tools, &services)?;
+        let info = DocumentInfo::default();
         Ok(Self { services, types, heights, definitions, messages, client_streams, offered_tools, info })
     }
 
@@ -200,11 +211,13 @@ impl Catalogue {
 
     /// The schema of the type document `name`, without the definitions that it refers to.
     pub(crate) fn json_schema(&self, name: &str) -> Option<&Value> {
-        let of_message = || {
-            let (method, _) = name.rsplit_once('.')?;
-            self.messages.get(method)?.iter().find(|message| message.document == name)
-        };
-        self.types.get(name).or_else(|| Some(&of_message()?.schema))
+        if let Some(schema) = self.types.get(name) {
+            return Some(schema);
+        }
+        // A message whose type has no name is called after its method, as in `get.reply`.
+        let (method, _role) = name.rsplit_once('.')?;
+        let message = self.messages.get(method)?.iter().find(|message| message.document == name)?;
+        Some(&message.schema)
     }
 
     /// The schema of `message` as a document of its own, as [`Catalogue::type_document`] gives it.
@@ -222,7 +235,9 @@ impl Catalogue {
         let object = document.as_object_mut().expect("it was just made as an object");
         match retargeted(schema) {
             Value::Object(schema) => object.extend(schema),
-            Value::Bool(false) => _ = object.insert("not".to_owned(), json!({})),
+            Value::Bool(false) => {
+                object.insert("not".to_owned(), json!({}));
+            }
             // The schema `true` allows everything, and so does a document that says nothing more.
             _ => {}
         }
@@ -264,18 +279,18 @@ fn types_and_messages(services: &[&'static ServiceDescriptor]) -> (JsonDefinitio
     let derived = derive(&roots);
     let types = Types::new(&derived.occurrences);
     let names = names::type_names(&roots, &derived.occurrences, &types);
-    let [read, written] = [0, 1].map(|contract| Schemas {
-        messages: derived
-            .messages
-            .iter()
-            .map(|schemas| retargeted(schemas[contract].clone(), &|at| names[types.numbers[at]].clone()))
-            .collect(),
-        definitions: names
-            .iter()
-            .zip(&types.forms)
-            .filter_map(|(name, forms)| Some((name, forms[contract].clone()?)))
-            .map(|(name, schema)| (name.clone(), retargeted(schema, &|number| names[number].clone())))
-            .collect(),
-    });
-    merge::merge(&roots, read, written)
+    // So far, references in messages lead to the indexes of occurrences, and those in types to the numbers of types.
+    let name_of_occurrence = |occurrence: usize| names[types.numbers[occurrence]].clone();
+    let name_of_type = |number: usize| names[number].clone();
+    let named_schemas = |contract: usize| {
+        let messages = derived.messages.iter().map(|forms| retargeted(forms[contract].clone(), &name_of_occurrence));
+        let mut definitions = JsonDefinitions::new();
+        for (name, forms) in names.iter().zip(&types.forms) {
+            if let Some(schema) = &forms[contract] {
+                definitions.insert(name.clone(), retargeted(schema.clone(), &name_of_type));
+            }
+        }
+        Schemas { messages: messages.collect(), definitions }
+    };
+    merge::merge(&roots, named_schemas(READ), named_schemas(WRITE))
 }

@@ -13,8 +13,9 @@ pub(super) fn wire_name_conflicts(services: &[&'static ServiceDescriptor]) -> Ve
         if !name.split('.').all(is_usable_name) {
             conflicts.push(NameConflict::UnusableName { name: name.to_owned(), place: place.to_owned() });
         } else if let Some(first) = owners.get(name) {
-            let (name, first, second) = (name.to_owned(), first.clone(), place.to_owned());
-            conflicts.push(NameConflict::WireName { name, first, second });
+            let conflict =
+                NameConflict::WireName { name: name.to_owned(), first: first.clone(), second: place.to_owned() };
+            conflicts.push(conflict);
         } else {
             owners.insert(name, place.to_owned());
         }
@@ -22,10 +23,15 @@ pub(super) fn wire_name_conflicts(services: &[&'static ServiceDescriptor]) -> Ve
     for service in services {
         for method in service.methods {
             let place = method_place(service, method);
-            std::iter::once(&method.name).chain(method.aliases).for_each(|name| claim(name, &place));
+            claim(method.name, &place);
+            for alias in method.aliases {
+                claim(alias, &place);
+            }
         }
         let place = format!("`reserved` of service `{}` ({}:{})", service.name, service.file, service.line);
-        service.reserved.iter().for_each(|name| claim(name, &place));
+        for name in service.reserved {
+            claim(name, &place);
+        }
     }
     conflicts
 }

@@ -17,8 +17,14 @@ use crate::references::with_references;
 use crate::schema::DEFINITIONS;
 use crate::{MethodDescriptor, SchemaOf, ServiceDescriptor};
 
-/// The contracts of a type: how it is read, and how it is written.
+/// The contracts of a type, as schemars calls them: how it is read, and how it is written.
 const CONTRACTS: [Contract; 2] = [Contract::Deserialize, Contract::Serialize];
+
+/// The index of the contract for reading, in every array that has an element for each contract.
+pub(super) const READ: usize = 0;
+
+/// The index of the contract for writing.
+pub(super) const WRITE: usize = 1;
 
 /// What a message is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,14 +60,17 @@ pub(super) struct Root {
 impl Root {
     /// All messages of `services`, in the order of declaration.
     pub(super) fn all(services: &[&'static ServiceDescriptor]) -> Vec<Self> {
-        let methods = services.iter().flat_map(|service| service.methods.iter().map(move |m| (*service, *m)));
-        let roots = methods.flat_map(|(service, method)| {
-            let error = method.error.map(|error| (Role::Error, error.schema));
-            let messages = [(Role::Arguments, method.arguments), (Role::Reply, method.reply)];
-            let messages = messages.into_iter().chain(error);
-            messages.map(move |(role, schema)| Self { service, method, role, schema })
-        });
-        roots.collect()
+        let mut roots = Vec::new();
+        for &service in services {
+            for &method in service.methods {
+                roots.push(Self { service, method, role: Role::Arguments, schema: method.arguments });
+                roots.push(Self { service, method, role: Role::Reply, schema: method.reply });
+                if let Some(error) = method.error {
+                    roots.push(Self { service, method, role: Role::Error, schema: error.schema });
+                }
+            }
+        }
+        roots
     }
 
     /// The name of the message's document if its type has no name.
@@ -94,8 +103,9 @@ pub(super) fn derive(roots: &[Root]) -> Derived {
     let mut derived = Derived::default();
     for (index, root) in roots.iter().enumerate() {
         let first = derived.occurrences.len();
-        let schemas = [0, 1].map(|contract| derived.add(index, root, contract, first));
-        derived.messages.push(schemas);
+        let read = derived.add(index, root, READ, first);
+        let written = derived.add(index, root, WRITE, first);
+        derived.messages.push([read, written]);
     }
     derived
 }
@@ -105,6 +115,7 @@ impl Derived {
     fn add(&mut self, index: usize, root: &Root, contract: usize, first: usize) -> Value {
         let (schema, definitions) = run(root, &CONTRACTS[contract], &[]);
         let real_names = real_names(root, &CONTRACTS[contract], &definitions);
+        // The index of each occurrence, by the name that the generator of this message has given the type.
         let mut occurrences: BTreeMap<String, usize> = BTreeMap::new();
         for local in definitions.keys() {
             let name = real_names.get(local).unwrap_or(local);
@@ -112,15 +123,21 @@ impl Derived {
             let is_same =
                 |at: &usize| self.occurrences[*at].name == *name && !occurrences.values().any(|taken| taken == at);
             let known = (first..self.occurrences.len()).find(is_same);
-            let at = known.unwrap_or_else(|| {
-                self.occurrences.push(Occurrence { root: index, name: name.clone(), forms: [None, None] });
-                self.occurrences.len() - 1
-            });
+            let at = match known {
+                Some(at) => at,
+                None => {
+                    self.occurrences.push(Occurrence { root: index, name: name.clone(), forms: [None, None] });
+                    self.occurrences.len() - 1
+                }
+            };
             occurrences.insert(local.clone(), at);
         }
         let target = |name: &str| {
             let name = decoded(name);
-            occurrences.get(&name).map_or_else(|| format!("{DEFINITIONS}{name}"), |at| format!("{DEFINITIONS}{at}"))
+            match occurrences.get(&name) {
+                Some(at) => format!("{DEFINITIONS}{at}"),
+                None => format!("{DEFINITIONS}{name}"),
+            }
         };
         for (local, definition) in definitions {
             self.occurrences[occurrences[&local]].forms[contract] = Some(with_references(definition, &target));
@@ -139,7 +156,9 @@ fn run(root: &Root, contract: &Contract, reserved: &[&String]) -> (Value, Map<St
         generator.subschema_for::<Reserved>();
     }
     let schema = (root.schema)(&mut generator).to_value();
-    (schema, generator.take_definitions(false).into_iter().skip(reserved.len()).collect())
+    // The first definitions are the placeholders that reserve the names.
+    let definitions = generator.take_definitions(false).into_iter().skip(reserved.len()).collect();
+    (schema, definitions)
 }
 
 /// The real names of types to which schemars has added a number.
@@ -153,13 +172,19 @@ fn real_names(root: &Root, contract: &Contract, definitions: &Map<String, Value>
     if suspects.is_empty() {
         return BTreeMap::new();
     }
-    let (_, again) = run(root, contract, &suspects);
-    let both = definitions.keys().zip(again.keys()).filter(|(name, _)| suspects.contains(name));
-    let renamed = both.filter(|(name, again)| !again.starts_with(name.as_str())).filter_map(|(name, again)| {
-        let real = bases(name).filter(|base| bases(again).any(|other| other == *base)).filter(is_defined).last()?;
-        Some((name.clone(), real.to_owned()))
-    });
-    renamed.collect()
+    let (_, second_run) = run(root, contract, &suspects);
+    let mut real_names = BTreeMap::new();
+    // Both runs define the same types in the same order.
+    for (name, second_name) in definitions.keys().zip(second_run.keys()) {
+        if !suspects.contains(&name) || second_name.starts_with(name.as_str()) {
+            continue;
+        }
+        let common_bases = bases(name).filter(|base| bases(second_name).any(|other| other == *base));
+        if let Some(longest) = common_bases.filter(is_defined).last() {
+            real_names.insert(name.clone(), longest.to_owned());
+        }
+    }
+    real_names
 }
 
 /// Decodes a name from a reference: a JSON pointer (RFC 6901, section 3) in a URL fragment (RFC 3986, section 3.5).
@@ -167,15 +192,27 @@ pub(super) fn decoded(name: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = name.as_bytes();
     while let [first, tail @ ..] = rest {
-        let digits = tail.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
-        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.unwrap_or(*first));
-        rest = if byte.is_some() { &tail[2..] } else { tail };
+        if *first == b'%'
+            && let Some(byte) = leading_hex_byte(tail)
+        {
+            bytes.push(byte);
+            rest = &tail[2..];
+        } else {
+            bytes.push(*first);
+            rest = tail;
+        }
     }
     String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
 }
 
-/// The names from which schemars may have made `name` by adding a number, the shortest first.
+/// The byte that the first two characters of `text` spell, if they are hexadecimal digits.
+fn leading_hex_byte(text: &[u8]) -> Option<u8> {
+    let digits = std::str::from_utf8(text.get(..2)?).ok()?;
+    u8::from_str_radix(digits, 16).ok()
+}
+
+/// The names from which schemars may have made `name` by adding a number, the shortest first: `Reply` and `Reply2` for
+/// `Reply23`. Such a number never begins with 0.
 fn bases(name: &str) -> impl Iterator<Item = &str> {
     let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
     (stem.len()..name.len()).filter(|&split| !name[split..].starts_with('0')).map(|split| &name[..split])

@@ -18,7 +18,9 @@ use crate::{Catalogue, MethodDescriptor, SchemaOf, ServiceDescriptor};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RecordedExtensions {
+    /// The newest version whose rules the binary has.
     pub(crate) version: u32,
+    /// The oldest version whose rules it still has.
     pub(crate) oldest: u32,
     /// The codes of the commands' own errors, by wire name and variant.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -34,7 +36,7 @@ pub(crate) struct RecordedExtensions {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct State {
-    /// What the program accepts in a snapshot.
+    /// What the binary accepts in a snapshot.
     pub(crate) read: StateSchema,
     /// What it writes, if that differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,11 +66,13 @@ impl RecordedExtensions {
 
 impl State {
     fn new(schema: SchemaOf) -> Self {
-        let [read, written] = [Contract::Deserialize, Contract::Serialize].map(|it| StateSchema::new(schema, it));
-        Self { written: Some(written).filter(|written| *written != read), read }
+        let read = StateSchema::new(schema, Contract::Deserialize);
+        let written = StateSchema::new(schema, Contract::Serialize);
+        let written = if written == read { None } else { Some(written) };
+        Self { read, written }
     }
 
-    /// What the program writes to a snapshot.
+    /// What the binary writes to a snapshot.
     pub(crate) fn written(&self) -> &StateSchema {
         self.written.as_ref().unwrap_or(&self.read)
     }
@@ -79,7 +83,8 @@ impl StateSchema {
         let mut settings = SchemaSettings::draft2020_12();
         settings.contract = contract;
         let mut generator = settings.into_generator();
-        let plain = |schema| ordered(&with_references(schema, &|name| format!("{DEFINITIONS}{}", decoded(name))));
+        let decoded_reference = |name: &str| format!("{DEFINITIONS}{}", decoded(name));
+        let plain = |schema| ordered(&with_references(schema, &decoded_reference));
         let schema = plain(schema(&mut generator).to_value());
         let types = generator.take_definitions(false).into_iter().map(|(name, schema)| (name, plain(schema)));
         Self { schema, types: types.collect() }
@@ -87,31 +92,41 @@ impl StateSchema {
 }
 
 impl Catalogue {
-    /// The extensions of the services that have any, by their keys.
+    /// What a contract records beside its types, by key: the extensions and the protocols of the services that have
+    /// any, and the tools.
     pub(crate) fn recorded_extensions(&self) -> BTreeMap<String, Value> {
-        let recorded = self.services().iter().filter_map(|service| {
-            let extensions = serde_json::to_value(self.record(service)?).expect("all keys are strings");
-            Some((RecordedExtensions::key(service.prefix, service.name), extensions))
-        });
-        let tools = tools::marked(self.services()).into_iter().map(|tool| (tool.name, tool.method.name));
-        let tools = Some(tools.collect::<BTreeMap<_, _>>()).filter(|tools| !tools.is_empty());
-        let tools = tools.map(|tools| (tools::CONTRACT_KEY.to_owned(), serde_json::json!({ "methods": tools })));
-        recorded.chain(self.recorded_protocols()).chain(tools).collect()
+        let mut recorded = BTreeMap::new();
+        for service in self.services() {
+            if let Some(extensions) = self.record(service) {
+                let extensions = serde_json::to_value(extensions).expect("all keys are strings");
+                recorded.insert(RecordedExtensions::key(service.prefix, service.name), extensions);
+            }
+        }
+        recorded.extend(self.recorded_protocols());
+        let marked = tools::marked(self.services());
+        let wire_names: BTreeMap<_, _> = marked.into_iter().map(|tool| (tool.name, tool.method.name)).collect();
+        if !wire_names.is_empty() {
+            recorded.insert(tools::CONTRACT_KEY.to_owned(), serde_json::json!({ "methods": wire_names }));
+        }
+        recorded
     }
 
+    /// `None` if the service uses no extension. It has no entry then, so that its contract can keep format 1.
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {
         let extensions = service.extensions();
         if extensions.version() == 1 && extensions.state().is_none() && extensions.timers().is_empty() {
             return None;
         }
+        let mut timers = BTreeMap::new();
+        for timer in extensions.timers() {
+            for name in timer.aliases.iter().chain([&timer.name]) {
+                timers.insert((*name).to_owned(), State::new(timer.arguments));
+            }
+        }
         let commands = service.methods.iter().filter(|method| !method.is_read_only());
         let codes = commands.map(|method| (method.name.to_owned(), self.codes_by_variant(method)));
-        let timers = extensions.timers().iter().flat_map(|timer| {
-            let names = timer.aliases.iter().chain([&timer.name]);
-            names.map(|name| ((*name).to_owned(), State::new(timer.arguments)))
-        });
         Some(RecordedExtensions {
-            timers: timers.collect(),
+            timers,
             version: extensions.version(),
             oldest: extensions.oldest(),
             codes: codes.filter(|(_, codes)| !codes.is_empty()).collect(),
@@ -121,31 +136,45 @@ impl Catalogue {
 
     /// The code of each variant of the method's own error. An error that is not an enum has one variant without a name.
     fn codes_by_variant(&self, method: &MethodDescriptor) -> BTreeMap<String, String> {
-        let (Some(error), Some(message)) = (method.error, &self.messages(method).error) else { return BTreeMap::new() };
+        let mut codes = BTreeMap::new();
+        let Some(error) = method.error else { return codes };
+        let Some(message) = &self.messages(method).error else { return codes };
         let examples = self.examples(&message.document);
-        let (tag, chosen) = (tag(&examples), (error.codes)());
-        let codes = examples.iter().filter_map(|example| {
-            let response = (error.response)(method, example)?;
-            // A variant for failed calls takes the code of the error inside.
-            let is_chosen = |code: &&str| chosen.is_empty() || chosen.iter().any(|it| it.as_str() == *code);
-            let code = response["code"].as_str().filter(is_chosen)?;
-            Some((variant_name(example, tag).unwrap_or_default().to_owned(), code.to_owned()))
-        });
-        codes.collect()
+        let tag = tag(&examples);
+        let declared_codes = (error.codes)();
+        for example in &examples {
+            let Some(response) = (error.response)(method, example) else { continue };
+            let Some(code) = response["code"].as_str() else { continue };
+            // A variant that wraps a failed call has no code of its own, but takes that of the error inside.
+            let is_own_code = declared_codes.is_empty() || declared_codes.iter().any(|own| own.as_str() == code);
+            if is_own_code {
+                codes.insert(variant_name(example, tag).unwrap_or_default().to_owned(), code.to_owned());
+            }
+        }
+        codes
     }
 }
 
-/// The field that has another text in each of several `variants`, if they are objects.
+/// The tag of an enum, given an example of each variant: the field that has a different string in each of them.
 fn tag(variants: &[Value]) -> Option<&str> {
-    let mut fields = variants.first()?.as_object().filter(|_| variants.len() > 1)?.keys();
-    let texts = |field: &str| variants.iter().filter_map(|it| it.get(field)?.as_str()).collect::<BTreeSet<_>>().len();
-    fields.find(|field| texts(field) == variants.len()).map(String::as_str)
+    // With a single variant, every string field would pass for the tag.
+    if variants.len() < 2 {
+        return None;
+    }
+    let differs_in_each = |field: &&String| {
+        let texts: BTreeSet<&str> = variants.iter().filter_map(|variant| variant.get(*field)?.as_str()).collect();
+        texts.len() == variants.len()
+    };
+    variants[0].as_object()?.keys().find(differs_in_each).map(String::as_str)
 }
 
+/// The name in an example of a variant: `{"tag": "Name", ..}`, `{"Name": ..}` or `"Name"`.
 fn variant_name<'a>(variant: &'a Value, tag: Option<&str>) -> Option<&'a str> {
-    match (variant, tag) {
-        (_, Some(tag)) => variant[tag].as_str(),
-        (Value::Object(fields), None) if fields.len() == 1 => fields.keys().next().map(String::as_str),
+    if let Some(tag) = tag {
+        return variant[tag].as_str();
+    }
+    match variant {
+        Value::Object(fields) if fields.len() == 1 => fields.keys().next().map(String::as_str),
         _ => variant.as_str(),
     }
 }

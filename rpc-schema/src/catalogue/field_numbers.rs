@@ -67,11 +67,12 @@ impl FieldNumbers {
         for (message, numbers) in &self.messages {
             let mut all: Vec<u32> = numbers.numbers().collect();
             all.sort_unstable();
-            let twice = all.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
-            let problem = match (twice, all.iter().find(|number| !is_valid(**number))) {
-                (Some(number), _) => format!("two fields have the number {number}"),
-                (None, Some(number)) => format!("{number} is not a valid number of a field"),
-                (None, None) => continue,
+            let problem = if let Some(pair) = all.windows(2).find(|pair| pair[0] == pair[1]) {
+                format!("two fields have the number {}", pair[0])
+            } else if let Some(number) = all.iter().find(|number| !is_valid(**number)) {
+                format!("{number} is not a valid number of a field")
+            } else {
+                continue;
             };
             return Err(SchemaError::Document(format!("it has wrong numbers for {message}: {problem}")));
         }

@@ -65,7 +65,9 @@ pub(crate) fn ordered(schema: &Value) -> Value {
 
 /// Removes explanations, and sorts keywords and sets. Fields that have a name like `title` are left as they are.
 fn simplify(schema: &mut Value) {
-    subschemas_mut(schema).into_iter().for_each(simplify);
+    for subschema in subschemas_mut(schema) {
+        simplify(subschema);
+    }
     let Some(keywords) = schema.as_object_mut() else { return };
     keywords.retain(|keyword, _| !EXPLANATIONS.contains(&keyword.as_str()));
     keywords.sort_keys();

@@ -24,39 +24,46 @@ pub(super) struct Types {
 impl Types {
     /// Finds out which of `occurrences` are the same type.
     pub(super) fn new(occurrences: &[Occurrence]) -> Self {
-        let mut names: BTreeMap<&str, usize> = BTreeMap::new();
-        let by_name = occurrences.iter().map(|occurrence| {
-            let next = names.len();
-            *names.entry(&occurrence.name).or_insert(next)
-        });
-        let mut types = Self::split(occurrences, &by_name.collect::<Vec<_>>());
-        let mut count = names.len();
-        while types.forms.len() != count {
-            count = types.forms.len();
+        let mut groups: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut numbers_by_name = Vec::new();
+        for occurrence in occurrences {
+            let next_number = groups.len();
+            numbers_by_name.push(*groups.entry(&occurrence.name).or_insert(next_number));
+        }
+        let mut count_before = groups.len();
+        let mut types = Self::split(occurrences, &numbers_by_name);
+        while types.forms.len() != count_before {
+            count_before = types.forms.len();
             types = Self::split(occurrences, &types.numbers);
         }
         types
     }
 
-    /// Splits the types `numbers` by their schemas, in which references lead to `numbers`.
-    fn split(occurrences: &[Occurrence], numbers: &[usize]) -> Self {
+    /// Splits groups of occurrences by their schemas. `groups` has the group of each occurrence. Two references count
+    /// as equal if they lead into the same group.
+    fn split(occurrences: &[Occurrence], groups: &[usize]) -> Self {
+        let mut numbers = Vec::new();
         let mut forms: Vec<[Option<Value>; 2]> = Vec::new();
-        let mut parts: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-        let target = |at: usize| numbers[at].to_string();
-        let part_of = |(occurrence, number): (&Occurrence, &usize)| {
-            let own = occurrence.forms.clone().map(|form| form.map(|schema| retargeted(schema, &target)));
-            let parts = parts.entry(*number).or_default();
-            let Some(part) = parts.iter().copied().find(|part| agree(&forms[*part], &own)) else {
-                parts.push(forms.len());
-                forms.push(own);
-                return forms.len() - 1;
-            };
-            for (known, own) in forms[part].iter_mut().zip(own) {
-                *known = known.take().or(own);
+        let mut types_by_group: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        let group_of = |occurrence: usize| groups[occurrence].to_string();
+        for (occurrence, group) in occurrences.iter().zip(groups) {
+            let own_forms = occurrence.forms.clone().map(|form| form.map(|schema| retargeted(schema, &group_of)));
+            let candidates = types_by_group.entry(*group).or_default();
+            if let Some(number) = candidates.iter().copied().find(|number| agree(&forms[*number], &own_forms)) {
+                // This occurrence may have a form that the earlier ones lack.
+                for (known, own) in forms[number].iter_mut().zip(own_forms) {
+                    if known.is_none() {
+                        *known = own;
+                    }
+                }
+                numbers.push(number);
+            } else {
+                let number = forms.len();
+                forms.push(own_forms);
+                candidates.push(number);
+                numbers.push(number);
             }
-            part
-        };
-        let numbers = occurrences.iter().zip(numbers).map(part_of).collect();
+        }
         Self { numbers, forms }
     }
 }

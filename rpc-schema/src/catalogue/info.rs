@@ -95,8 +95,12 @@ impl DocumentInfo {
 
     /// The security that every call needs, and the definition of the scheme, for an OpenAPI document.
     pub(crate) fn security(&self) -> Option<(Value, Value)> {
+        if !self.has_bearer_security {
+            return None;
+        }
+        let requirement = json!([{ BEARER: [] }]);
         let scheme = json!({ BEARER: { "type": "http", "scheme": "bearer" } });
-        self.has_bearer_security.then(|| (json!([{ BEARER: [] }]), scheme))
+        Some((requirement, scheme))
     }
 }
 

@@ -19,18 +19,23 @@ pub(super) struct Schemas {
     pub(super) definitions: JsonDefinitions,
 }
 
+impl Schemas {
+    /// The names of the types that are reachable from the messages whose role `is_wanted`.
+    fn types_used(&self, roots: &[Root], is_wanted: fn(Role) -> bool) -> BTreeSet<String> {
+        let wanted = roots.iter().zip(&self.messages).filter(|(root, _)| is_wanted(root.role));
+        let schemas = wanted.map(|(_, schema)| schema);
+        reachable(schemas, &self.definitions).into_iter().map(str::to_owned).collect()
+    }
+}
+
 /// The types that `roots` need, by the names of their documents, and the messages of each method.
 pub(super) fn merge(
     roots: &[Root],
     read: Schemas,
     written: Schemas,
 ) -> (JsonDefinitions, BTreeMap<&'static str, Messages>) {
-    let used = |schemas: &[Value], definitions: &JsonDefinitions, is_used: fn(Role) -> bool| {
-        let schemas = roots.iter().zip(schemas).filter(|(root, _)| is_used(root.role)).map(|(_, schema)| schema);
-        reachable(schemas, definitions).into_iter().map(str::to_owned).collect::<BTreeSet<String>>()
-    };
-    let read_names = used(&read.messages, &read.definitions, Role::is_read);
-    let written_names = used(&written.messages, &written.definitions, |role| !role.is_read());
+    let read_names = read.types_used(roots, Role::is_read);
+    let written_names = written.types_used(roots, |role| !role.is_read());
     let both = read_names.intersection(&written_names);
     let differ = differing(both, &read.definitions, &written.definitions);
     let written_name = |name: &str| {
@@ -61,7 +66,8 @@ fn differing<'a>(
     written: &JsonDefinitions,
 ) -> BTreeSet<&'a str> {
     let (mut same, mut differ): (BTreeSet<&str>, _) =
-        both.map(String::as_str).partition(|it| read[*it] == written[*it]);
+        both.map(String::as_str).partition(|name| read[*name] == written[*name]);
+    // Each round follows the references one step further.
     loop {
         let refers_to_one = |name: &&str| references(&read[*name]).iter().any(|name| differ.contains(name));
         let (more, rest): (BTreeSet<&str>, _) = same.into_iter().partition(refers_to_one);
@@ -77,7 +83,8 @@ fn differing<'a>(
 fn by_method<'a>(messages: impl Iterator<Item = (&'a Root, Message)>) -> BTreeMap<&'static str, Messages> {
     let mut methods = BTreeMap::new();
     let mut messages = messages.peekable();
-    while let (Some((root, arguments)), Some((_, reply))) = (messages.next(), messages.next()) {
+    while let Some((root, arguments)) = messages.next() {
+        let Some((_, reply)) = messages.next() else { break };
         let error = messages.next_if(|(root, _)| root.role == Role::Error).map(|(_, error)| error);
         methods.insert(root.method.name, Messages { arguments, reply, error });
     }

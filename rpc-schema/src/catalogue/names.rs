@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::conflict::{is_usable, is_usable_name};
-use super::derive::{Occurrence, Root};
+use super::derive::{Occurrence, READ, Root, WRITE};
 use super::identity::Types;
 use crate::references::{alias, subschemas, subschemas_mut};
 use crate::schema::dedup;
@@ -34,13 +34,13 @@ pub(super) fn type_names(roots: &[Root], occurrences: &[Occurrence], types: &Typ
     for (occurrence, number) in occurrences.iter().zip(&types.numbers) {
         places[*number].push(occurrence);
     }
-    let mut sharing: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    let mut numbers_by_name: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (number, places) in places.iter().enumerate() {
-        sharing.entry(&places[0].name).or_default().push(number);
+        numbers_by_name.entry(&places[0].name).or_default().push(number);
     }
     // A type whose name is unique and valid keeps it, whatever the others are called.
     let (unique, others): (Vec<_>, Vec<_>) =
-        sharing.into_iter().partition(|(name, numbers)| numbers.len() == 1 && is_usable_name(name));
+        numbers_by_name.into_iter().partition(|(name, numbers)| numbers.len() == 1 && is_usable_name(name));
     let names = vec![String::new(); places.len()];
     let mut namer = Namer { roots, types, places, taken: BTreeSet::new(), names };
     for (name, numbers) in unique.into_iter().chain(others) {
@@ -54,20 +54,23 @@ struct Namer<'a> {
     types: &'a Types,
     /// The occurrences of each type.
     places: Vec<Vec<&'a Occurrence>>,
+    /// The names that are assigned so far.
     taken: BTreeSet<String>,
+    /// The name of each type, which is empty until it is assigned.
     names: Vec<String>,
 }
 
 impl Namer<'_> {
-    /// Names the types `numbers`. They are called `name`, as far as the qualifiers before `qualifiers` can tell.
+    /// Names the types `numbers`, which are all called `name` so far. Tries `qualifiers` in turn to tell them apart.
     fn assign(&mut self, numbers: &[usize], name: &str, qualifiers: &[Qualifier]) {
-        let Some((qualifier, rest)) = qualifiers.split_first().filter(|_| numbers.len() > 1) else {
+        if numbers.len() <= 1 || qualifiers.is_empty() {
             for number in numbers {
                 self.names[*number] = self.claim(name);
             }
             return;
-        };
-        let qualified = self.qualified(*qualifier, numbers, name).unwrap_or_default();
+        }
+        let remaining = &qualifiers[1..];
+        let qualified = self.qualified(qualifiers[0], numbers, name).unwrap_or_default();
         let mut groups: Vec<(String, Vec<usize>)> = Vec::new();
         for (number, name) in numbers.iter().zip(qualified) {
             match groups.iter_mut().find(|(known, _)| *known == name) {
@@ -75,35 +78,32 @@ impl Namer<'_> {
                 None => groups.push((name, vec![*number])),
             }
         }
+        // A qualifier that distinguishes nothing would only make the names longer.
         if groups.len() < 2 {
-            return self.assign(numbers, name, rest);
+            self.assign(numbers, name, remaining);
+            return;
         }
         for (name, group) in groups {
-            self.assign(&group, &name, rest);
+            self.assign(&group, &name, remaining);
         }
     }
 
     /// `name` with `qualifier` for each of the types `numbers`, if that applies to them.
     fn qualified(&self, qualifier: Qualifier, numbers: &[usize], name: &str) -> Option<Vec<String>> {
-        let prefixed = |number: &usize| {
-            let root = self.root(self.places[*number][0]);
-            let qualifier = match qualifier {
-                Qualifier::Service => root.service.name,
-                Qualifier::Prefix => root.service.prefix,
-                Qualifier::Method => root.method.name.rsplit('.').next().unwrap_or_default(),
-                Qualifier::Role => root.role.as_str(),
-                Qualifier::TypeArguments => return None,
-            };
-            Some(format!("{}{name}", pascal(qualifier)))
-        };
-        match qualifier {
+        let each_has_one_service = || numbers.iter().all(|number| self.is_in_one_service(*number));
+        let word: fn(&Root) -> &'static str = match qualifier {
             Qualifier::TypeArguments => {
                 let arguments = self.type_arguments(numbers)?;
-                Some(arguments.iter().map(|arguments| format!("{name}_of_{arguments}")).collect())
+                return Some(arguments.iter().map(|arguments| format!("{name}_of_{arguments}")).collect());
             }
-            Qualifier::Service | Qualifier::Prefix if !numbers.iter().all(|it| self.is_in_one_service(*it)) => None,
-            _ => numbers.iter().map(prefixed).collect(),
-        }
+            Qualifier::Service | Qualifier::Prefix if !each_has_one_service() => return None,
+            Qualifier::Service => |root| root.service.name,
+            Qualifier::Prefix => |root| root.service.prefix,
+            Qualifier::Method => |root| root.method.name.rsplit('.').next().unwrap_or_default(),
+            Qualifier::Role => |root| root.role.as_str(),
+        };
+        let first_uses = numbers.iter().map(|number| self.root(self.places[*number][0]));
+        Some(first_uses.map(|root| format!("{}{name}", pascal(word(root)))).collect())
     }
 
     fn root(&self, place: &Occurrence) -> &Root {
@@ -122,8 +122,10 @@ impl Namer<'_> {
             let schemas = numbers.iter().map(|number| self.types.forms[*number][contract].as_ref());
             schemas.collect::<Option<Vec<&Value>>>()
         };
+        let instances = schemas(READ).or_else(|| schemas(WRITE))?;
+        // Instances of a generic type have one shape, and differ where they use their type arguments.
         let mut found = Vec::new();
-        if !differences(&schemas(0).or_else(|| schemas(1))?, &mut found) {
+        if !differences(&instances, &mut found) {
             return None;
         }
         let arguments = |index: usize| {
@@ -136,15 +138,17 @@ impl Namer<'_> {
 
     /// A type argument as a part of a name, such as `string` or `Array_of_Entry`.
     fn type_word(&self, schema: &Value) -> Option<String> {
-        if let Some(number) = alias(schema) {
-            return Some(self.places.get(number.parse::<usize>().ok()?)?[0].name.clone());
+        if let Some(reference) = alias(schema) {
+            let number: usize = reference.parse().ok()?;
+            return Some(self.places.get(number)?[0].name.clone());
         }
         // A nullable type is named after its non-null part.
         if let Some(first) = schema.get("anyOf").and_then(|schemas| schemas.get(0)) {
             return self.type_word(first);
         }
         let kind = schema.get("type")?;
-        match kind.as_str().or_else(|| kind.get(0)?.as_str())? {
+        let first_kind = kind.as_str().or_else(|| kind.get(0)?.as_str())?;
+        match first_kind {
             "array" => Some(format!("Array_of_{}", self.type_word(schema.get("items")?)?)),
             kind => Some(schema.get("format").and_then(Value::as_str).unwrap_or(kind).to_owned()),
         }
@@ -163,10 +167,14 @@ impl Namer<'_> {
 }
 
 /// Collects the parts in which schemas of the same shape differ. False if they have different shapes.
+///
+/// The shape of a schema is all of it but its subschemas. An entry of `found` has one part from each of `schemas`.
 fn differences<'a>(schemas: &[&'a Value], found: &mut Vec<Vec<&'a Value>>) -> bool {
     let shape = |schema: &Value| {
         let mut shape = schema.clone();
-        subschemas_mut(&mut shape).into_iter().for_each(|part| *part = Value::Null);
+        for part in subschemas_mut(&mut shape) {
+            *part = Value::Null;
+        }
         shape
     };
     let first = shape(schemas[0]);
@@ -176,7 +184,11 @@ fn differences<'a>(schemas: &[&'a Value], found: &mut Vec<Vec<&'a Value>>) -> bo
     let parts: Vec<Vec<&Value>> = schemas.iter().map(|schema| subschemas(schema)).collect();
     for index in 0..parts[0].len() {
         let part: Vec<&Value> = parts.iter().map(|parts| parts[index]).collect();
-        if part.iter().any(|schema| *schema != part[0]) && !differences(&part, found) {
+        if part.iter().all(|schema| *schema == part[0]) {
+            continue;
+        }
+        let have_same_shape = differences(&part, found);
+        if !have_same_shape {
             found.push(part);
         }
     }
@@ -189,6 +201,9 @@ pub(crate) fn pascal(name: &str) -> String {
 }
 
 fn capitalized(word: &str) -> String {
-    let mut letters = word.chars();
-    letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
+    let mut capitalized = word.to_owned();
+    if let Some(first) = capitalized.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    capitalized
 }

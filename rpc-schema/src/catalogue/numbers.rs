@@ -29,6 +29,7 @@ pub(crate) struct NumbersFile {
     pub(crate) services: BTreeMap<String, ServiceNumbers>,
 }
 
+/// The Protobuf messages and enums of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ServiceNumbers {
@@ -79,6 +80,7 @@ impl Protocols {
 impl NumbersFile {
     /// Reads the text of the file `name`. An empty one has no numbers yet.
     pub(crate) fn parse(name: &str, text: &str) -> Result<Self, SchemaError> {
+        // Some editors begin a file with a byte order mark.
         let text = text.trim_start_matches('\u{feff}').trim();
         if text.is_empty() {
             return Ok(Self { format: FORMAT, services: BTreeMap::new() });
@@ -88,8 +90,11 @@ impl NumbersFile {
                 "{name} is not a valid file of numbers: {error}; restore it from its history"
             ))
         };
-        let format = serde_json::from_str::<Value>(text).map_err(invalid)?.get("format").and_then(Value::as_u64);
-        if let Some(found) = format.filter(|found| *found != u64::from(FORMAT)) {
+        // The format is checked first, because a file of another format may not parse.
+        let document: Value = serde_json::from_str(text).map_err(invalid)?;
+        if let Some(found) = document.get("format").and_then(Value::as_u64)
+            && found != u64::from(FORMAT)
+        {
             return Err(SchemaError::Document(format!("{name} has format {found}; this binary reads format {FORMAT}")));
         }
         serde_json::from_str(text).map_err(invalid)

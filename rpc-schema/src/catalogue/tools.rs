@@ -16,17 +16,21 @@ pub(crate) struct MarkedTool {
     pub(crate) name: String,
     pub(crate) service: &'static ServiceDescriptor,
     pub(crate) method: &'static MethodDescriptor,
+    /// Whether a server offers the tool only on request.
     pub(crate) is_opt_in: bool,
 }
 
 /// The tools of `services`, in the order of their declaration.
 pub(super) fn marked(services: &[&'static ServiceDescriptor]) -> Vec<MarkedTool> {
-    let of_service = |&service: &&'static ServiceDescriptor| {
-        service.extensions().tools().iter().filter_map(move |&(name, is_opt_in)| {
-            Some(MarkedTool { name: name.replace('.', "_"), service, method: service.method(name)?, is_opt_in })
-        })
-    };
-    services.iter().flat_map(of_service).collect()
+    let mut tools = Vec::new();
+    for &service in services {
+        for &(wire_name, is_opt_in) in service.extensions().tools() {
+            if let Some(method) = service.method(wire_name) {
+                tools.push(MarkedTool { name: wire_name.replace('.', "_"), service, method, is_opt_in });
+            }
+        }
+    }
+    tools
 }
 
 /// Fails if two tools have one name, or if a method has the path of the tools.
@@ -34,12 +38,19 @@ pub(super) fn check(tools: &[MarkedTool], services: &[&'static ServiceDescriptor
     let clash = |what: String| Err(SchemaError::Document(format!("{what}: set another `name` or `prefix`")));
     let mut places = BTreeMap::new();
     for MarkedTool { name, service, method, .. } in tools {
-        if let Some(first) = places.insert(name, method_place(service, method)) {
-            return clash(format!("{first} and {} would both be the tool `{name}`", places[name]));
+        let place = method_place(service, method);
+        if let Some(first) = places.get(name) {
+            return clash(format!("{first} and {place} would both be the tool `{name}`"));
+        }
+        places.insert(name, place);
+    }
+    if tools.iter().all(|tool| tool.is_opt_in) {
+        return Ok(());
+    }
+    for service in services {
+        if let Some(method) = service.method("mcp") {
+            return clash(format!("{} hides the tools at /mcp", method_place(service, method)));
         }
     }
-    match services.iter().find_map(|service| Some(method_place(service, service.method("mcp")?))) {
-        Some(place) if tools.iter().any(|tool| !tool.is_opt_in) => clash(format!("{place} hides the tools at /mcp")),
-        Some(_) | None => Ok(()),
-    }
+    Ok(())
 }
