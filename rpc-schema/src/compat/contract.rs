@@ -140,19 +140,26 @@ impl Contract {
 
     /// The wire name of each tool, by its name.
     pub(super) fn tools(&self) -> serde_json::Result<BTreeMap<&str, &str>> {
-        self.types.get(tools::CONTRACT_KEY).map_or(Ok(BTreeMap::new()), |it| BTreeMap::deserialize(&it["methods"]))
+        match self.types.get(tools::CONTRACT_KEY) {
+            Some(recorded) => BTreeMap::deserialize(&recorded["methods"]),
+            None => Ok(BTreeMap::new()),
+        }
     }
 
     /// The extensions of one of the services.
     pub(super) fn extensions(&self, service: &ServiceContract) -> serde_json::Result<RecordedExtensions> {
-        let recorded = self.types.get(&RecordedExtensions::key(&service.prefix, &service.name));
-        recorded.map_or_else(|| Ok(RecordedExtensions::default()), RecordedExtensions::deserialize)
+        match self.types.get(&RecordedExtensions::key(&service.prefix, &service.name)) {
+            Some(recorded) => RecordedExtensions::deserialize(recorded),
+            None => Ok(RecordedExtensions::default()),
+        }
     }
 
     /// What one of the services uses beyond JSON.
     pub(crate) fn protocols(&self, service: &ServiceContract) -> serde_json::Result<Protocols> {
-        let recorded = self.types.get(&Protocols::key(&service.prefix, &service.name));
-        recorded.map_or_else(|| Ok(Protocols::default()), Protocols::deserialize)
+        match self.types.get(&Protocols::key(&service.prefix, &service.name)) {
+            Some(recorded) => Protocols::deserialize(recorded),
+            None => Ok(Protocols::default()),
+        }
     }
 
     /// Whether the callers of one of the methods send a stream.
@@ -169,14 +176,16 @@ impl Contract {
     /// The service that is `service` in this contract. Versions of one trait have the same name, and differ in their
     /// prefixes.
     pub(super) fn counterpart(&self, service: &ServiceContract) -> Option<&ServiceContract> {
-        let is_same = |other: &&ServiceContract| (&other.name, &other.prefix) == (&service.name, &service.prefix);
+        let is_same = |other: &&ServiceContract| other.name == service.name && other.prefix == service.prefix;
         self.services.iter().find(is_same).or_else(|| self.service(&service.name))
     }
 
     /// The service and the method with the wire name or alias `name`.
     pub fn method(&self, name: &str) -> Option<(&ServiceContract, &MethodContract)> {
-        let find = |service: &'_ ServiceContract| service.methods.iter().position(|m| m.answers_to(name));
-        self.services.iter().find_map(|service| Some((service, &service.methods[find(service)?])))
+        self.services.iter().find_map(|service| {
+            let method = service.methods.iter().find(|method| method.answers_to(name))?;
+            Some((service, method))
+        })
     }
 }
 
@@ -222,7 +231,7 @@ impl Exchange {
 /// Fails unless `document` has a known format, before its content is parsed.
 pub(crate) fn check_format(document: &Value, kind: &str) -> Result<(), SchemaError> {
     match document.get("format").and_then(Value::as_u64) {
-        Some(found) if [CONTRACT_FORMAT, EXTENDED_FORMAT].map(u64::from).contains(&found) => Ok(()),
+        Some(found) if found == u64::from(CONTRACT_FORMAT) || found == u64::from(EXTENDED_FORMAT) => Ok(()),
         Some(found) => Err(SchemaError::Document(format!(
             "the {kind} has format {found}; this binary reads format {CONTRACT_FORMAT} or {EXTENDED_FORMAT}"
         ))),

@@ -124,6 +124,7 @@ impl Effect {
         }
     }
 
+    /// How severe the effect is for a service that has promised `level`.
     fn severity(self, level: Compat) -> Severity {
         let breaks = self.breaks();
         match (level, self) {

@@ -1,11 +1,11 @@
 //! What a change of a command does to a cluster.
 //!
-//! The new program replays the calls that the old one has logged, and during an upgrade both apply every new call. So
+//! The new binary replays the calls that the old one has logged, and during an upgrade both apply every new call. So
 //! both must read the same arguments. Nodes also compare the replies of commands, and one that differs stops. They
 //! ignore texts in errors, the widths of integers, and fields that only one of them has.
 
 use super::message::{Change, Detail};
-use super::versions::{Step, Verdict};
+use super::versions::{ClusterImpact, Upgrade};
 use super::{Effect, Rule, Severity};
 use crate::compat::contract::{MethodContract, ServiceContract};
 
@@ -22,11 +22,11 @@ pub(super) enum Part {
 const UNREADABLE_LOG: &str = "a node of the new version cannot read such calls in its log";
 const NEW_COMMAND: &str = "keep this command as it was, and add a new command";
 
-impl Step<'_> {
-    /// The verdict on a change of a command. `None` if the nodes do not mind.
-    pub(super) fn judge(&self, part: Part, change: &Change) -> Option<Verdict> {
+impl Upgrade<'_> {
+    /// What a change of a command does to a cluster. `None` if the nodes are not affected.
+    pub(super) fn command_impact(&self, part: Part, change: &Change) -> Option<ClusterImpact> {
         match part {
-            Part::Name => Some(Verdict::error(format!(
+            Part::Name => Some(ClusterImpact::error(format!(
                 "{UNREADABLE_LOG}: keep it for as long as a log can hold them, and mark it `deprecated`"
             ))),
             Part::Arguments => self.arguments(change),
@@ -36,9 +36,10 @@ impl Step<'_> {
         }
     }
 
-    fn arguments(&self, change: &Change) -> Option<Verdict> {
+    /// The impact of a change of the arguments. The first arm that matches counts.
+    fn arguments(&self, change: &Change) -> Option<ClusterImpact> {
         let breaks = change.effect.breaks();
-        let needs_new_command = |harm: &str| Verdict::error(format!("{harm}: {NEW_COMMAND}"));
+        let needs_new_command = |harm: &str| ClusterImpact::error(format!("{harm}: {NEW_COMMAND}"));
         Some(match change.rule {
             _ if breaks.backward => needs_new_command(UNREADABLE_LOG),
             // Most bounds are only documented, and parsing does not enforce them.
@@ -59,7 +60,8 @@ impl Step<'_> {
         })
     }
 
-    fn reply(&self, change: &Change) -> Option<Verdict> {
+    /// The impact of a change of the reply or of the method's own error.
+    fn reply(&self, change: &Change) -> Option<ClusterImpact> {
         const DIFFERS: &str = "a node stops if it answers an entry otherwise than the others";
         if matches!(change.detail, Detail::Range | Detail::Presence) {
             return None;
@@ -78,7 +80,7 @@ impl Step<'_> {
                 self.needs_version(Severity::Warning, DIFFERS)
             }
             Rule::VariantRemoved | Rule::ErrorChanged => self.needs_oldest("old entries must still give it"),
-            _ => Verdict::error(format!("{DIFFERS}, and old entries must give the old reply: {NEW_COMMAND}")),
+            _ => ClusterImpact::error(format!("{DIFFERS}, and old entries must give the old reply: {NEW_COMMAND}")),
         })
     }
 
@@ -88,27 +90,30 @@ impl Step<'_> {
         old: &MethodContract,
         new: &MethodContract,
         service: &ServiceContract,
-    ) -> Vec<(Change, Verdict)> {
+    ) -> Vec<(Change, ClusterImpact)> {
         let mut changes = self.codes(old, new);
         changes.extend(self.moved(&old.name, service));
         changes
     }
 
     /// The variants of a command's own error that have another code.
-    fn codes(&self, old: &MethodContract, new: &MethodContract) -> Vec<(Change, Verdict)> {
-        let (Some(before), Some(after)) = (self.old.codes.get(&old.name), self.new.codes.get(&new.name)) else {
-            return Vec::new();
-        };
-        let changed = before.iter().filter_map(|(variant, code)| {
-            let new_code = after.get(variant).filter(|new_code| *new_code != code)?;
+    fn codes(&self, old: &MethodContract, new: &MethodContract) -> Vec<(Change, ClusterImpact)> {
+        let mut changes = Vec::new();
+        let Some(old_codes) = self.old.codes.get(&old.name) else { return changes };
+        let Some(new_codes) = self.new.codes.get(&new.name) else { return changes };
+        for (variant, old_code) in old_codes {
+            let Some(new_code) = new_codes.get(variant) else { continue };
+            if new_code == old_code {
+                continue;
+            }
             let slash = if variant.is_empty() { "" } else { "/" };
             let path = format!("{}.error{slash}{variant}", old.name);
             let change = Change::new(Rule::ErrorChanged, Effect::Warns, &path, "the error has another code");
             let text = "nodes compare the codes of errors, also of old entries: keep the code, and add a variant for a \
                 new `version`";
-            Some((change.was(code).became(new_code), Verdict::error(text)))
-        });
-        changed.collect()
+            changes.push((change.was(old_code).became(new_code), ClusterImpact::error(text)));
+        }
+        changes
     }
 }
 

@@ -9,7 +9,7 @@ use super::{Breaks, Effect, Rule};
 use crate::schema::shape::{More, Object, Shape, flatten};
 use crate::schema::{Definitions, Schema};
 
-/// One field of one side.
+/// A field of the old or of the new object.
 struct Field {
     schema: Schema,
     shape: Shape,
@@ -34,7 +34,8 @@ impl Field {
         match (&self.default, &other.default) {
             // The default of a struct shows every field, so it changes whenever the struct gains one.
             (Some(own), Some(other)) => {
-                self.shape.objects.iter().any(|object| !object.properties.is_empty()) && agree(own, other)
+                let is_struct = self.shape.objects.iter().any(|object| !object.properties.is_empty());
+                is_struct && agree(own, other)
             }
             // A schema omits a default that `skip_serializing_if` skips, which is usually an empty value.
             (Some(shown), None) | (None, Some(shown)) => {
@@ -61,8 +62,8 @@ fn agree(one: &Value, other: &Value) -> bool {
 impl MessageDiff<'_> {
     /// Compares two objects.
     pub(super) fn objects(&mut self, path: &str, old: &Object, new: &Object) {
-        let (old_names, new_names): (BTreeSet<&String>, BTreeSet<&String>) =
-            (old.properties.keys().collect(), new.properties.keys().collect());
+        let old_names: BTreeSet<&String> = old.properties.keys().collect();
+        let new_names: BTreeSet<&String> = new.properties.keys().collect();
         let mut removed: Vec<&String> = old_names.difference(&new_names).copied().collect();
         let mut added: Vec<&String> = new_names.difference(&old_names).copied().collect();
         for (before, after) in self.renames(path, (&removed, old), (&added, new)) {
@@ -77,7 +78,8 @@ impl MessageDiff<'_> {
             self.added(path, name, old, new);
         }
         for name in old_names.intersection(&new_names) {
-            let (before, after) = (Field::new(old, name, self.old), Field::new(new, name, self.new));
+            let before = Field::new(old, name, self.old);
+            let after = Field::new(new, name, self.new);
             self.field(&format!("{path}.{name}"), name, before, after);
         }
         self.unknown_fields(path, old, new);
@@ -91,6 +93,7 @@ impl MessageDiff<'_> {
         }
     }
 
+    /// Reports a new field. An old writer fails if it is required, and an old reader if it refuses unknown fields.
     fn added(&mut self, path: &str, name: &str, old: &Object, new: &Object) {
         let required = new.required.contains(name);
         let breaks = match self.role {
@@ -106,6 +109,7 @@ impl MessageDiff<'_> {
         self.report(Change::new(rule, breaks, &format!("{path}.{name}"), what).became(shape));
     }
 
+    /// Reports a removed field. An old reader fails if it requires the field, and a new one if it refuses unknown ones.
     fn removed(&mut self, path: &str, name: &str, old: &Object, new: &Object) {
         let required = old.required.contains(name);
         let breaks = match self.role {
@@ -119,8 +123,8 @@ impl MessageDiff<'_> {
         self.report(Change::new(Rule::FieldRemoved, effect, &format!("{path}.{name}"), what).was(shape));
     }
 
-    /// Which fields have new names: the new one lists the old name as an alias, or they are the only two of equal
-    /// meaning.
+    /// The old and the new name of each renamed field. A removed and an added field are the same if the added one lists
+    /// the old name as an alias, or if they mean the same and no other field does.
     fn renames<'o>(
         &mut self,
         path: &str,
@@ -129,25 +133,31 @@ impl MessageDiff<'_> {
     ) -> Vec<(&'o String, &'o String)> {
         let before: Vec<Field> = removed.iter().map(|name| Field::new(old, name, self.old)).collect();
         let after: Vec<Field> = added.iter().map(|name| Field::new(new, name, self.new)).collect();
-        let mut same: Vec<(usize, usize)> = Vec::new();
-        for (i, one) in before.iter().enumerate() {
-            if let Some(j) = after.iter().position(|other| other.aliases.contains(removed[i])) {
-                same.push((i, j));
+        // Each candidate is an index into `removed` and one into `added`.
+        let mut candidates: Vec<(usize, usize)> = Vec::new();
+        for (from, old_field) in before.iter().enumerate() {
+            if let Some(to) = after.iter().position(|new_field| new_field.aliases.contains(removed[from])) {
+                candidates.push((from, to));
                 continue;
             }
-            for (j, other) in after.iter().enumerate() {
+            for (to, new_field) in after.iter().enumerate() {
                 self.spend(1);
-                let equal = one.required == other.required
-                    && one.default == other.default
-                    && self.finds_nothing(|diff| diff.schemas(path, &one.schema, &other.schema));
-                if equal {
-                    same.push((i, j));
+                if old_field.required != new_field.required || old_field.default != new_field.default {
+                    continue;
+                }
+                if self.finds_nothing(|diff| diff.schemas(path, &old_field.schema, &new_field.schema)) {
+                    candidates.push((from, to));
                 }
             }
         }
-        let is_only =
-            |pair: &&(usize, usize)| same.iter().filter(|other| other.0 == pair.0 || other.1 == pair.1).count() == 1;
-        same.iter().filter(is_only).map(|(i, j)| (removed[*i], added[*j])).collect()
+        let mut renames = Vec::new();
+        for &(from, to) in &candidates {
+            let overlapping = candidates.iter().filter(|(other_from, other_to)| *other_from == from || *other_to == to);
+            if overlapping.count() == 1 {
+                renames.push((removed[from], added[to]));
+            }
+        }
+        renames
     }
 
     fn renamed(&mut self, path: &str, (before, old): (&str, &Object), (after, new): (&str, &Object)) {
@@ -170,33 +180,32 @@ impl MessageDiff<'_> {
 
     /// Compares a field that is on both sides.
     fn field(&mut self, path: &str, name: &str, mut old: Field, mut new: Field) {
-        let (narrowed, widened) = (self.role.breaks(NARROWED), self.role.breaks(WIDENED));
         // Where anything is allowed, null is nothing special.
-        let typed = !old.shape.any && !new.shape.any;
-        let null_lost = typed && old.shape.null && !new.shape.null;
-        let null_gained = typed && !old.shape.null && new.shape.null;
+        let are_typed = !old.shape.any && !new.shape.any;
+        let null_lost = are_typed && old.shape.null && !new.shape.null;
+        let null_gained = are_typed && !old.shape.null && new.shape.null;
+        let stays_required = old.required && new.required;
+        let stays_optional = !old.required && !new.required;
         let detail = if null_lost || null_gained { Detail::None } else { Detail::Presence };
-        let mut say = |rule, breaks: Breaks, what: String| {
+        let mut report = |rule, moved, what: String| {
             let describe = |field: &Field| format!("{}{}", if field.required { "" } else { "optional " }, field.shape);
-            let change = Change::new(rule, breaks, path, what).with_detail(detail);
+            let change = Change::new(rule, self.role.breaks(moved), path, what).with_detail(detail);
             self.report(change.was(describe(&old)).became(describe(&new)));
         };
         // An `Option` may be absent and null: both at once are one change.
-        match (old.required, new.required) {
-            (false, true) => say(Rule::MadeRequired, narrowed, format!("`{name}` must be there")),
-            (true, true) if null_lost => {
-                say(Rule::MadeRequired, narrowed, format!("`{name}` may not be null"));
-            }
-            _ if null_lost => say(Rule::TypeNarrowed, narrowed, format!("`{name}` may not be null")),
-            _ => {}
+        if !old.required && new.required {
+            report(Rule::MadeRequired, NARROWED, format!("`{name}` must be there"));
+        } else if null_lost {
+            let rule = if stays_required { Rule::MadeRequired } else { Rule::TypeNarrowed };
+            report(rule, NARROWED, format!("`{name}` may not be null"));
         }
-        match (old.required, new.required) {
-            (true, false) => say(Rule::MadeOptional, widened, format!("`{name}` may be absent")),
-            (true, true) if null_gained => say(Rule::MadeOptional, widened, format!("`{name}` may be null")),
-            _ if null_gained => say(Rule::TypeWidened, widened, format!("`{name}` may be null")),
-            _ => {}
+        if old.required && !new.required {
+            report(Rule::MadeOptional, WIDENED, format!("`{name}` may be absent"));
+        } else if null_gained {
+            let rule = if stays_required { Rule::MadeOptional } else { Rule::TypeWidened };
+            report(rule, WIDENED, format!("`{name}` may be null"));
         }
-        if self.role == Role::Request && !old.required && !new.required && old.default != new.default {
+        if self.role == Role::Request && stays_optional && old.default != new.default {
             let what = format!("the absent field `{name}` means something else");
             let detail = if old.has_default_like(&new) { Detail::Presence } else { Detail::None };
             let mut change = Change::new(Rule::DefaultChanged, Effect::Warns, path, what).with_detail(detail);
@@ -204,12 +213,12 @@ impl MessageDiff<'_> {
             change.new = new.default.as_ref().map(ToString::to_string);
             self.report(change);
         }
-        if typed {
-            (old.shape.null, new.shape.null) = (false, false);
+        // Null is compared above, and must not be reported a second time.
+        if are_typed {
+            old.shape.null = false;
+            new.shape.null = false;
         }
-        self.once((&old.schema, &new.schema, Nulls::Settled), |diff| {
-            diff.shapes(path, &old.shape, &new.shape);
-        });
+        self.once(&old.schema, &new.schema, Nulls::Settled, |diff| diff.shapes(path, &old.shape, &new.shape));
     }
 
     /// Compares what happens to fields that are not named.
@@ -242,21 +251,23 @@ impl MessageDiff<'_> {
                 (Rule::TypeWidened, self.role.breaks(WIDENED), "its further keys may have any value")
             }
         };
-        let is_map = [&old.more, &new.more].iter().any(|more| matches!(more, More::Map { .. }));
+        let is_map = matches!(old.more, More::Map { .. }) || matches!(new.more, More::Map { .. });
         let detail = if is_map { Detail::None } else { Detail::Presence };
         self.report(Change::new(rule, breaks, path, what).with_detail(detail));
     }
 
     /// Compares what the keys of two maps must match.
     fn keys(&mut self, path: &str, old: Option<&str>, new: Option<&str>) {
-        /// The derived patterns for unsigned and signed integer keys, the stricter first.
-        const NUMBERS: [&str; 2] = [r"^\d+$", r"^-?\d+$"];
+        /// The pattern that schemars derives for keys that are unsigned integers.
+        const UNSIGNED: &str = r"^\d+$";
+        /// The pattern for signed integers, which allows more.
+        const SIGNED: &str = r"^-?\d+$";
+        if old == new {
+            return;
+        }
         let (rule, moved) = match (old, new) {
-            _ if old == new => return,
-            (None, _) => (Rule::TypeNarrowed, NARROWED),
-            (_, None) => (Rule::TypeWidened, WIDENED),
-            _ if [old, new] == NUMBERS.map(Some) => (Rule::TypeWidened, WIDENED),
-            _ if [new, old] == NUMBERS.map(Some) => (Rule::TypeNarrowed, NARROWED),
+            (None, _) | (Some(SIGNED), Some(UNSIGNED)) => (Rule::TypeNarrowed, NARROWED),
+            (_, None) | (Some(UNSIGNED), Some(SIGNED)) => (Rule::TypeWidened, WIDENED),
             _ => return self.undecided(path, "its keys must match another pattern"),
         };
         let what = format!("{} keys are allowed", if moved.narrowed { "fewer" } else { "more" });

@@ -56,8 +56,8 @@ pub(super) enum Detail {
 
 impl Change {
     pub(super) fn new(rule: Rule, effect: impl Into<Effect>, path: &str, what: impl Into<String>) -> Self {
-        let (effect, path, what) = (effect.into(), path.to_owned(), what.into());
-        Self { rule, effect, detail: Detail::None, path, old: None, new: None, what }
+        let effect = effect.into();
+        Self { rule, effect, detail: Detail::None, path: path.to_owned(), old: None, new: None, what: what.into() }
     }
 
     pub(super) fn with_detail(self, detail: Detail) -> Self {
@@ -93,8 +93,11 @@ pub(super) struct MessageDiff<'a> {
     seen: HashSet<Rc<Pair>>,
     /// The same in the order in which they came.
     order: Vec<Rc<Pair>>,
+    /// How many comparisons enclose the current one.
     depth: usize,
+    /// How many comparisons the message has taken so far.
     steps: usize,
+    /// Whether [`DEPTH_MAX`] or [`STEPS_MAX`] has ended the comparison.
     gave_up: bool,
 }
 
@@ -110,7 +113,8 @@ pub(super) enum Nulls {
 
 impl<'a> Types<'a> {
     pub(super) fn new(json: &'a JsonDefinitions) -> Self {
-        Self { json, definitions: json.iter().map(|(name, it)| (name.clone(), Schema::parse(it))).collect() }
+        let definitions = json.iter().map(|(name, schema)| (name.clone(), Schema::parse(schema))).collect();
+        Self { json, definitions }
     }
 }
 
@@ -159,14 +163,15 @@ impl<'a> MessageDiff<'a> {
 
     /// Compares two schemas, once.
     pub(super) fn schemas(&mut self, path: &str, old: &Schema, new: &Schema) {
-        self.once((old, new, Nulls::Compared), |diff| {
-            let (old, new) = (Shape::new(old, diff.old), Shape::new(new, diff.new));
+        self.once(old, new, Nulls::Compared, |diff| {
+            let old = Shape::new(old, diff.old);
+            let new = Shape::new(new, diff.new);
             diff.shapes(path, &old, &new);
         });
     }
 
     /// Runs `compare` unless it has run for this pair of schemas, or the bounds are reached.
-    pub(super) fn once(&mut self, (old, new, nulls): (&Schema, &Schema, Nulls), compare: impl FnOnce(&mut Self)) {
+    pub(super) fn once(&mut self, old: &Schema, new: &Schema, nulls: Nulls, compare: impl FnOnce(&mut Self)) {
         let pair = Rc::new((old.clone(), new.clone(), nulls));
         if self.gave_up || self.seen.contains(&pair) {
             return;
@@ -185,12 +190,13 @@ impl<'a> MessageDiff<'a> {
 
     /// Whether `compare` finds nothing. What it does find is not reported.
     pub(super) fn finds_nothing(&mut self, compare: impl FnOnce(&mut Self)) -> bool {
-        let (changes, seen) = (std::mem::take(&mut self.changes), self.order.len());
+        let earlier_changes = std::mem::take(&mut self.changes);
+        let earlier_pairs = self.order.len();
         compare(self);
-        let found = std::mem::replace(&mut self.changes, changes);
+        let found = std::mem::replace(&mut self.changes, earlier_changes);
         if !found.is_empty() {
             // A comparison that failed proves nothing about the pairs in it.
-            for pair in self.order.drain(seen..) {
+            for pair in self.order.drain(earlier_pairs..) {
                 self.seen.remove(&pair);
             }
         }
@@ -223,7 +229,8 @@ impl<'a> MessageDiff<'a> {
             (false, false) => {}
         }
         let is_enum = self.variants(path, old, new);
-        let (old_kinds, new_kinds) = (old.kinds(), new.kinds());
+        let old_kinds = old.kinds();
+        let new_kinds = new.kinds();
         let is_disjoint = !old_kinds.is_empty() && !new_kinds.is_empty() && old_kinds.is_disjoint(&new_kinds);
         if is_disjoint && !is_enum {
             let only_list = |kinds: &BTreeSet<Type>| kinds.iter().eq([&Type::Array]);
@@ -232,11 +239,11 @@ impl<'a> MessageDiff<'a> {
             return self.typed(path, rule, Moved { narrowed: true, widened: true }, old, new);
         }
         // The variants of an enum may be of several kinds, and are reported already.
-        let is_news = |kind: &Type| !is_enum || *kind == Type::Null;
-        if old_kinds.difference(&new_kinds).any(is_news) {
+        let is_unreported = |kind: &Type| !is_enum || *kind == Type::Null;
+        if old_kinds.difference(&new_kinds).any(is_unreported) {
             self.typed(path, Rule::TypeNarrowed, NARROWED, old, new);
         }
-        if new_kinds.difference(&old_kinds).any(is_news) {
+        if new_kinds.difference(&old_kinds).any(is_unreported) {
             self.typed(path, Rule::TypeWidened, WIDENED, old, new);
         }
         if is_enum {
@@ -251,7 +258,8 @@ impl<'a> MessageDiff<'a> {
     fn unsupported(&mut self, path: &str, old: &Shape, new: &Shape) {
         let keywords: BTreeSet<&String> = old.unsupported.keys().chain(new.unsupported.keys()).collect();
         for keyword in keywords {
-            let (old_value, new_value) = (old.unsupported.get(keyword), new.unsupported.get(keyword));
+            let old_value = old.unsupported.get(keyword);
+            let new_value = new.unsupported.get(keyword);
             let schema = Value::from_iter([(keyword.clone(), old_value.cloned().unwrap_or_default())]);
             let mut needed = reachable([&schema], self.old_json).into_iter();
             let has_changed = |name: &str| self.old_json.get(name) != self.new_json.get(name);
@@ -281,7 +289,9 @@ impl<'a> MessageDiff<'a> {
     pub(super) fn detailed(&mut self, detail: Detail, compare: impl FnOnce(&mut Self)) {
         let first = self.changes.len();
         compare(self);
-        self.changes[first..].iter_mut().for_each(|change| change.detail = detail);
+        for change in &mut self.changes[first..] {
+            change.detail = detail;
+        }
     }
 
     pub(super) fn report(&mut self, change: Change) {

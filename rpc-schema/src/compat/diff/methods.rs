@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::commands::{NO_ERROR, Part};
 use super::message::{Change, MessageDiff, Role, Types};
-use super::versions::{Step, Verdict};
+use super::versions::{ClusterImpact, Upgrade};
 use super::{Breaks, Effect, Finding, History, Rule};
 use crate::Compat;
 use crate::compat::contract::{Contract, MethodContract, ServiceContract};
@@ -20,7 +20,8 @@ const DEPRECATED_RELEASES_MIN: usize = 2;
 ///
 /// The level that a service promised in `old` decides how severe a finding is; for a new service, its own level.
 pub fn compare(old: &Contract, new: &Contract, history: &History) -> Vec<Finding> {
-    let (old_types, new_types) = (&Types::new(&old.types), &Types::new(&new.types));
+    let old_types = &Types::new(&old.types);
+    let new_types = &Types::new(&new.types);
     let mut comparison = Comparison { old, new, old_types, new_types, history, findings: Vec::new() };
     for service in &old.services {
         comparison.old_service(service);
@@ -46,58 +47,72 @@ struct Subject<'a> {
     service: &'a str,
     level: Compat,
     method: Option<&'a str>,
-    /// The step of the service, if the subject has commands whose calls the new program finds in a log.
-    step: Option<&'a Step<'a>>,
+    /// The upgrade of the service, if the subject has commands whose calls the new binary finds in a log.
+    upgrade: Option<&'a Upgrade<'a>>,
 }
 
 impl Comparison<'_> {
+    /// Finds what has become of a service of the old contract.
     fn old_service(&mut self, service: &ServiceContract) {
-        let subject = Subject { service: &service.name, level: service.compat, method: None, step: None };
+        let subject = Subject { service: &service.name, level: service.compat, method: None, upgrade: None };
         self.level(subject, service);
         self.reserved(subject, service);
         let tools = super::protocols::tool_changes(service, self.old, self.new);
         for change in super::protocols::changes(service, self.old, self.new).into_iter().chain(tools) {
             self.report(subject, change);
         }
-        let step = Step::new(service, self.old, self.new);
-        self.report_judged(subject, step.iter().flat_map(Step::changes));
-        let step = step.as_ref().filter(|step| step.continues());
-        let is_gone = |method: &MethodContract| method.names().all(|name| self.new.method(name).is_none());
-        let exists = self.new.service(&service.name).is_some() || service.methods.is_empty();
-        if !exists && service.methods.iter().all(is_gone) {
+        let upgrade = Upgrade::new(service, self.old, self.new);
+        if let Some(upgrade) = &upgrade {
+            self.report_for_cluster(subject, upgrade.changes());
+        }
+        let upgrade = upgrade.as_ref().filter(|upgrade| upgrade.is_possible());
+        if self.is_gone(service) {
             let what = format!("the service `{}` is gone with all its methods", service.name);
             let change = Change::new(Rule::Removed, Breaks::BACKWARD, &service.name, what);
-            let step = step.filter(|_| service.methods.iter().any(|method| method.is_logged));
-            self.report_part(Subject { step, ..subject }, Part::Name, change.was(&service.name));
+            let has_commands = service.methods.iter().any(|method| method.is_logged);
+            let upgrade = if has_commands { upgrade } else { None };
+            self.report_part(Subject { upgrade, ..subject }, Part::Name, change.was(&service.name));
             for method in &service.methods {
                 self.deprecation(Subject { method: Some(&method.name), ..subject }, method);
             }
             return;
         }
-        self.report_judged(subject, step.iter().flat_map(|step| step.state(&format!("{}.state", service.name))));
-        self.report_judged(subject, step.iter().flat_map(|step| step.timers()));
+        if let Some(upgrade) = upgrade {
+            self.report_for_cluster(subject, upgrade.state(&format!("{}.state", service.name)));
+            self.report_for_cluster(subject, upgrade.timers());
+        }
         for method in &service.methods {
-            let subject = Subject { method: Some(&method.name), step: step.filter(|_| method.is_logged), ..subject };
-            let gone: Vec<&str> = method.names().filter(|name| self.new.method(name).is_none()).collect();
-            for name in &gone {
-                let what = if gone.len() == method.names().count() {
-                    format!("the method `{name}` is gone")
-                } else {
-                    format!("the name `{name}` does not reach the method any more")
-                };
-                self.report_part(
-                    subject,
-                    Part::Name,
-                    Change::new(Rule::Removed, Breaks::BACKWARD, name, what).was(name),
-                );
+            let upgrade = if method.is_logged { upgrade } else { None };
+            self.old_method(Subject { method: Some(&method.name), upgrade, ..subject }, method);
+        }
+    }
+
+    /// Whether an old service had methods, and the new contract has neither its name nor any of theirs.
+    fn is_gone(&self, service: &ServiceContract) -> bool {
+        if service.methods.is_empty() || self.new.service(&service.name).is_some() {
+            return false;
+        }
+        service.methods.iter().flat_map(MethodContract::names).all(|name| self.new.method(name).is_none())
+    }
+
+    /// Finds what has become of a method of the old contract, and of each of its names.
+    fn old_method(&mut self, subject: Subject<'_>, method: &MethodContract) {
+        let gone: Vec<&str> = method.names().filter(|name| self.new.method(name).is_none()).collect();
+        for name in &gone {
+            let what = if gone.len() == method.names().count() {
+                format!("the method `{name}` is gone")
+            } else {
+                format!("the name `{name}` does not reach the method any more")
+            };
+            let change = Change::new(Rule::Removed, Breaks::BACKWARD, name, what);
+            self.report_part(subject, Part::Name, change.was(name));
+        }
+        match method.names().find_map(|name| self.new.method(name)) {
+            Some((new_service, new)) => {
+                self.command(subject, method, new, new_service);
+                self.method(subject, method, new);
             }
-            match method.names().find_map(|name| self.new.method(name)) {
-                Some((new_service, new)) => {
-                    self.command(subject, method, (new_service, new));
-                    self.method(subject, method, new);
-                }
-                None => self.deprecation(subject, method),
-            }
+            None => self.deprecation(subject, method),
         }
     }
 
@@ -157,7 +172,7 @@ impl Comparison<'_> {
         let reaches_old = |method: &MethodContract| method.names().any(|name| self.old.method(name).is_some());
         let is_new = !service.methods.iter().any(reaches_old) && self.old.service(&service.name).is_none();
         let promised = self.old.counterpart(service).map_or(service.compat, |old| old.compat);
-        let subject = Subject { service: &service.name, level: promised, method: None, step: None };
+        let subject = Subject { service: &service.name, level: promised, method: None, upgrade: None };
         for name in service.methods.iter().flat_map(MethodContract::names) {
             if self.history.reserved.contains(name) && self.old.method(name).is_none() {
                 let what = format!("`{name}` was the name of a method that was removed, and is used again");
@@ -179,32 +194,28 @@ impl Comparison<'_> {
         }
     }
 
-    /// Compares what only a command has.
-    fn command(
-        &mut self,
-        subject: Subject<'_>,
-        old: &MethodContract,
-        (service, new): (&ServiceContract, &MethodContract),
-    ) {
-        let Some(step) = subject.step else { return };
+    /// Compares what only a command has. `new` belongs to `service`.
+    fn command(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract, service: &ServiceContract) {
+        let Some(upgrade) = subject.upgrade else { return };
         if !new.is_logged {
             let change = Change::new(Rule::CallChanged, Breaks::BACKWARD, &old.name, "it is not a command any more");
             return self.report_part(subject, Part::Name, change);
         }
-        self.report_judged(subject, step.beyond_schemas(old, new, service));
+        self.report_for_cluster(subject, upgrade.beyond_schemas(old, new, service));
     }
 
+    /// Compares a method that both contracts have.
     fn method(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
         self.idempotency(subject, old, new);
         self.call(subject, old, new);
         let path = |role: &str| format!("{}.{role}", old.name);
         let arguments = self.accepted_value(old, new).unwrap_or(&new.arguments).clone();
-        self.message(subject, Part::Arguments, &path("arguments"), (&old.arguments, &arguments));
-        self.message(subject, Part::Reply, &path("reply"), (&old.reply, &new.reply));
+        self.message(subject, Part::Arguments, &path("arguments"), &old.arguments, &arguments);
+        self.message(subject, Part::Reply, &path("reply"), &old.reply, &new.reply);
         let (old, new, what) = match (&old.error, &new.error) {
             (None, None) => return,
             (Some(old), Some(new)) => {
-                return self.message(subject, Part::Error, &path("error"), (old, new));
+                return self.message(subject, Part::Error, &path("error"), old, new);
             }
             (Some(_), None) => ("its own error", NO_ERROR, "it has no error of its own any more"),
             (None, Some(_)) => (NO_ERROR, "its own error", "it has an error of its own"),
@@ -235,9 +246,10 @@ impl Comparison<'_> {
             let change = change(breaks, "a call has another number of messages");
             self.report(subject, change.was(old.exchange.as_str()).became(new.exchange.as_str()));
         }
-        let takes_stream = [self.old.takes_stream(old), self.new.takes_stream(new)];
-        if takes_stream[0] != takes_stream[1] {
-            let [before, after] = takes_stream.map(|is_stream| if is_stream { "a stream" } else { "one message" });
+        let requests = |takes_stream: bool| if takes_stream { "a stream" } else { "one message" };
+        let before = requests(self.old.takes_stream(old));
+        let after = requests(self.new.takes_stream(new));
+        if before != after {
             self.report(subject, change(breaks, "callers send another number of messages").was(before).became(after));
         }
         match (&old.parameters, &new.parameters) {
@@ -256,9 +268,13 @@ impl Comparison<'_> {
                 let change = change(Effect::Breaks(Breaks::FORWARD), what);
                 self.report_part(subject, Part::Arguments, change.was("the value").became(after.join(", ")));
             }
-            (before, _) => {
-                let words = ["fields by name or position", "one message"];
-                let [before, after] = if before.is_some() { words } else { [words[1], words[0]] };
+            (Some(_), None) | (None, Some(_)) => {
+                let style = |method: &MethodContract| match method.parameters {
+                    Some(_) => "fields by name or position",
+                    None => "one message",
+                };
+                let before = style(old);
+                let after = style(new);
                 let change = change(breaks, "the arguments are given in another way");
                 self.report_part(subject, Part::Arguments, change.was(before).became(after));
             }
@@ -274,11 +290,14 @@ impl Comparison<'_> {
             _ => true,
         };
         let sends_value = old.parameters.is_none() && !may_be_object(resolved(&old.arguments, &self.old.types));
-        let [name] = new.parameters.as_deref().filter(|_| sends_value && new.accepts_value)? else { return None };
+        if !sends_value || !new.accepts_value {
+            return None;
+        }
+        let [name] = new.parameters.as_deref()? else { return None };
         resolved(&new.arguments, &self.new.types).get("properties")?.get(name)
     }
 
-    fn message(&mut self, subject: Subject<'_>, part: Part, path: &str, (old, new): (&Value, &Value)) {
+    fn message(&mut self, subject: Subject<'_>, part: Part, path: &str, old: &Value, new: &Value) {
         let role = if part == Part::Arguments { Role::Request } else { Role::Response };
         for mut change in MessageDiff::compare(role, path, (old, self.old_types), (new, self.new_types)) {
             change.what = with_consequence(&change, role);
@@ -293,23 +312,23 @@ impl Comparison<'_> {
 
     /// Reports a change that also concerns the nodes of a cluster, if the subject is a command.
     fn report_part(&mut self, subject: Subject<'_>, part: Part, change: Change) {
-        let verdict = subject.step.and_then(|step| step.judge(part, &change));
-        self.push(subject, change, verdict);
+        let impact = subject.upgrade.and_then(|upgrade| upgrade.command_impact(part, &change));
+        self.push(subject, change, impact);
     }
 
     /// Reports changes that only concern the nodes of a cluster. The level is a promise to clients, and does not count.
-    fn report_judged(&mut self, subject: Subject<'_>, changes: impl IntoIterator<Item = (Change, Verdict)>) {
-        for (change, verdict) in changes {
-            self.push(Subject { level: Compat::None, ..subject }, change, Some(verdict));
+    fn report_for_cluster(&mut self, subject: Subject<'_>, changes: impl IntoIterator<Item = (Change, ClusterImpact)>) {
+        for (change, impact) in changes {
+            self.push(Subject { level: Compat::None, ..subject }, change, Some(impact));
         }
     }
 
-    fn push(&mut self, subject: Subject<'_>, mut change: Change, verdict: Option<Verdict>) {
+    fn push(&mut self, subject: Subject<'_>, mut change: Change, impact: Option<ClusterImpact>) {
         let mut severity = change.effect.severity(subject.level);
-        if let Some(verdict) = verdict {
-            // The most severe comes first.
-            severity = severity.min(verdict.severity);
-            change.what = format!("{}; {}", change.what, verdict.text);
+        if let Some(impact) = impact {
+            // `Error` is the least value of `Severity`, so this takes the more severe of the two.
+            severity = severity.min(impact.severity);
+            change.what = format!("{}; {}", change.what, impact.text);
         }
         self.findings.push(Finding {
             rule: change.rule,

@@ -14,18 +14,24 @@ const WIDENED: [[&str; 2]; 5] =
 /// The tools that the methods of `service`, which belongs to `old`, have lost or gained. Other rules report methods
 /// that are gone or new.
 pub(super) fn tool_changes(service: &ServiceContract, old: &Contract, new: &Contract) -> Vec<Change> {
-    let [before, after] = [old, new].map(|contract| contract.tools().unwrap_or_default());
-    let stays = |name: &str| service.methods.iter().any(|it| it.name == name) && new.method(name).is_some();
-    let lost = before.iter().filter(|(tool, method)| stays(method) && !after.contains_key(*tool));
-    let lost = lost.map(|(tool, method)| {
-        Change::new(Rule::Removed, Breaks::BACKWARD, method, format!("the tool `{tool}` is gone")).was(tool)
-    });
-    let gained = after.iter().filter(|(tool, method)| stays(method) && !before.contains_key(*tool));
-    // Assistants ask a server for its tools, so they do not expect a new one of an old server.
-    let gained = gained.map(|(tool, method)| {
-        Change::new(Rule::Added, Breaks::default(), method, format!("the tool `{tool}` is new")).became(tool)
-    });
-    lost.chain(gained).collect()
+    let before = old.tools().unwrap_or_default();
+    let after = new.tools().unwrap_or_default();
+    let stays = |name: &str| service.methods.iter().any(|method| method.name == name) && new.method(name).is_some();
+    let mut changes = Vec::new();
+    for (tool, method) in &before {
+        if stays(method) && !after.contains_key(tool) {
+            let what = format!("the tool `{tool}` is gone");
+            changes.push(Change::new(Rule::Removed, Breaks::BACKWARD, method, what).was(tool));
+        }
+    }
+    for (tool, method) in &after {
+        if stays(method) && !before.contains_key(tool) {
+            // Assistants ask a server for its tools, so they do not expect a new one of an old server.
+            let what = format!("the tool `{tool}` is new");
+            changes.push(Change::new(Rule::Added, Breaks::default(), method, what).became(tool));
+        }
+    }
+    changes
 }
 
 /// What has changed for the gRPC callers of `service`, which belongs to `old`.
@@ -34,29 +40,32 @@ pub(super) fn changes(service: &ServiceContract, old: &Contract, new: &Contract)
     let Some((path, before)) = old.protocols(service).unwrap_or_default().grpc else { return Vec::new() };
     let mut all = new.services.iter().filter_map(|service| new.protocols(service).ok()?.grpc);
     let Some((_, after)) = all.find(|(other, _)| *other == path) else {
-        let what =
-            format!("gRPC callers no longer reach `{path}`; a trait of any name serves it with `grpc = \"{path}\"`");
         // Another rule reports a service that is gone altogether.
         let is_served = service.methods.iter().any(|method| new.method(&method.name).is_some());
-        return Vec::from_iter(is_served.then(|| Change::new(Rule::Removed, Breaks::BACKWARD, &path, what).was(&path)));
+        if !is_served {
+            return Vec::new();
+        }
+        let what =
+            format!("gRPC callers no longer reach `{path}`; a trait of any name serves it with `grpc = \"{path}\"`");
+        return vec![Change::new(Rule::Removed, Breaks::BACKWARD, &path, what).was(&path)];
     };
     let mut comparison = Comparison { before: &before, after: &after, seen: BTreeSet::new(), changes: Vec::new() };
-    for (name, messages) in &before.methods {
+    for (name, old_messages) in &before.methods {
         let path = format!("{path}/{name}");
-        let Some(others) = after.methods.get(name) else {
+        let Some(new_messages) = after.methods.get(name) else {
             let what = format!("gRPC callers no longer reach `{path}`");
             comparison.changes.push(Change::new(Rule::Removed, Breaks::BACKWARD, &path, what).was(name));
             continue;
         };
-        for (role, (old, new)) in
-            ["request", "response", "error"].iter().zip(messages.split(' ').zip(others.split(' ')))
-        {
+        let pairs = old_messages.split(' ').zip(new_messages.split(' '));
+        for (role, (old, new)) in ["request", "response", "error"].iter().zip(pairs) {
             comparison.named(&format!("{path}.{role}"), old, new);
         }
     }
     comparison.changes
 }
 
+/// The comparison of the Protobuf types of one service.
 struct Comparison<'a> {
     before: &'a ServiceNumbers,
     after: &'a ServiceNumbers,
@@ -68,9 +77,8 @@ struct Comparison<'a> {
 impl<'a> Comparison<'a> {
     /// Compares two messages or enums. Returns `false` unless both are declared.
     fn named(&mut self, path: &str, old_name: &'a str, new_name: &'a str) -> bool {
-        let (Some(old), Some(new)) = (self.before.types.get(old_name), self.after.types.get(new_name)) else {
-            return false;
-        };
+        let Some(old) = self.before.types.get(old_name) else { return false };
+        let Some(new) = self.after.types.get(new_name) else { return false };
         if !self.seen.insert((old_name, new_name)) {
             return true;
         }
@@ -94,14 +102,17 @@ impl<'a> Comparison<'a> {
         true
     }
 
+    /// Whether a field of the type `old` can become one of the type `new`. Two declared types can: they are compared
+    /// here field by field, and each difference is a finding of its own.
+    fn elements_match(&mut self, path: &str, old: &'a str, new: &'a str) -> bool {
+        let are_declared = self.named(path, old, new);
+        let differ_in_width = WIDENED.contains(&[old, new]) || WIDENED.contains(&[new, old]);
+        are_declared || old == new || differ_in_width
+    }
+
+    /// Compares two fields that have the same number.
     fn field(&mut self, path: &str, before: &'a Numbered, after: &'a Numbered) {
-        let (old, new) = (before.element(), after.element());
-        let is_read = before.label() == after.label()
-            && (self.named(path, old, new)
-                || old == new
-                || WIDENED.contains(&[old, new])
-                || WIDENED.contains(&[new, old]));
-        if !is_read {
+        if before.label() != after.label() || !self.elements_match(path, before.element(), after.element()) {
             let what = "its type in Protobuf has changed: old and new do not understand each other's binary messages";
             let change = Change::new(Rule::TypeChanged, Breaks::BOTH, path, what);
             self.changes.push(change.was(&before.type_text).became(&after.type_text));

@@ -71,10 +71,12 @@ impl<'a> Report<'a> {
             count(Severity::Note, "note", "notes"),
         ];
         let counts: Vec<String> = counts.into_iter().flatten().collect();
-        match (self.is_compatible(), counts.is_empty()) {
-            (true, true) => "compatible: nothing relevant has changed".to_owned(),
-            (true, false) => format!("compatible: {}", counts.join(", ")),
-            (false, _) => counts.join(", "),
+        if counts.is_empty() {
+            "compatible: nothing relevant has changed".to_owned()
+        } else if self.is_compatible() {
+            format!("compatible: {}", counts.join(", "))
+        } else {
+            counts.join(", ")
         }
     }
 

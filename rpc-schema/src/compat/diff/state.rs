@@ -1,10 +1,10 @@
 //! What a change of a replicated state does to a cluster.
 //!
-//! The new program must read the snapshots of the old one, and lose nothing. Until the version rises, the old program
-//! must also read those of the new one: it receives them from upgraded nodes, and finds them when it returns.
+//! The new binary must read the snapshots of the old one, and lose nothing. Until the version rises, the old binary
+//! must also read those of the new one: it receives them from upgraded nodes, and finds them after a rollback.
 
 use super::message::{Change, Detail, MessageDiff, Role, Types};
-use super::versions::{Step, Verdict};
+use super::versions::{ClusterImpact, Upgrade};
 use super::{Breaks, Effect, Rule, Severity};
 use crate::catalogue::extensions::{State, StateSchema};
 
@@ -12,21 +12,21 @@ const NEW_FIELD: &str = "keep the field as it was, add another one with `#[serde
     upgrade method of a new `version`";
 const OLD_CANNOT_READ: &str = "the old binary cannot read new snapshots";
 
-impl Step<'_> {
+impl Upgrade<'_> {
     /// The changes of the state that matter. `path` names the state.
-    pub(super) fn state(&self, path: &str) -> Vec<(Change, Verdict)> {
+    pub(super) fn state(&self, path: &str) -> Vec<(Change, ClusterImpact)> {
         match (&self.old.state, &self.new.state) {
             (Some(old), Some(new)) if old != new => self.stored(path, old, new),
             (Some(_), None) => {
                 let change = Change::new(Rule::LevelLowered, Effect::Forbidden, path, "the option `state` is gone");
-                vec![(change, Verdict::error("nothing checks that snapshots stay readable: name the type again"))]
+                vec![(change, ClusterImpact::error("nothing checks that snapshots stay readable: name the type again"))]
             }
             _ => Vec::new(),
         }
     }
 
     /// The changes of the timers that matter.
-    pub(super) fn timers(&self) -> Vec<(Change, Verdict)> {
+    pub(super) fn timers(&self) -> Vec<(Change, ClusterImpact)> {
         let mut changes = Vec::new();
         for (name, old) in &self.old.timers {
             match self.new.timers.get(name) {
@@ -46,24 +46,31 @@ impl Step<'_> {
     }
 
     /// The changes of a type that snapshots hold.
-    fn stored(&self, path: &str, old: &State, new: &State) -> Vec<(Change, Verdict)> {
+    fn stored(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
         let mut changes = self.old_snapshots(path, old, new);
         let mut more = self.new_snapshots(path, old, new);
+        // One finding for each path is enough.
         more.retain(|(change, _)| changes.iter().all(|(known, _)| known.path != change.path));
         changes.append(&mut more);
         changes
     }
 
-    /// Compares what both programs read. What the old one writes is not enough: it may have found an older snapshot.
-    fn old_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, Verdict)> {
-        let changes = compare(Role::Request, path, &old.read, &new.read).into_iter();
-        changes.filter_map(|change| self.judge_reading(&change).map(|verdict| (change, verdict))).collect()
+    /// Compares what both binaries read. What the old one writes is not enough: it may have found an older snapshot.
+    fn old_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
+        let mut changes = Vec::new();
+        for change in compare(Role::Request, path, &old.read, &new.read) {
+            if let Some(impact) = self.reading_impact(&change) {
+                changes.push((change, impact));
+            }
+        }
+        changes
     }
 
-    fn judge_reading(&self, change: &Change) -> Option<Verdict> {
+    /// What a change does when the new binary reads an old snapshot. `None` if it is harmless.
+    fn reading_impact(&self, change: &Change) -> Option<ClusterImpact> {
         const UNREADABLE: &str = "the new binary cannot read old snapshots";
         let breaks = change.effect.breaks();
-        let error = |harm: &str, remedy: &str| Verdict::error(format!("{harm}: {remedy}"));
+        let error = |harm: &str, remedy: &str| ClusterImpact::error(format!("{harm}: {remedy}"));
         Some(match change.rule {
             Rule::FieldRenamed => error(
                 "snapshots hold the name, and both binaries must read them",
@@ -93,28 +100,34 @@ impl Step<'_> {
         })
     }
 
-    /// Compares what the old program reads with what the new one writes.
-    fn new_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, Verdict)> {
-        // A type with its own conversions may have two schemas that do not seem to fit each other.
-        let usual = compare(Role::Response, path, &old.read, old.written());
-        let key = |change: &Change| (change.rule, change.path.clone(), change.new.clone());
-        let changes = compare(Role::Response, path, &old.read, new.written()).into_iter();
-        let changes = changes.filter(|change| !usual.iter().any(|usual| key(usual) == key(change)));
-        let judged = changes.filter_map(|change| {
-            let verdict = self.judge_writing(&change)?;
-            Some((Change { effect: Breaks::FORWARD.into(), ..change }, verdict))
-        });
-        judged.collect()
+    /// Compares what the old binary reads with what the new one writes.
+    fn new_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
+        // A type with its own conversions may have two schemas that do not seem to fit each other. Mismatches that the
+        // old binary has with itself are not changes.
+        let old_mismatches = compare(Role::Response, path, &old.read, old.written());
+        let mut changes = Vec::new();
+        for change in compare(Role::Response, path, &old.read, new.written()) {
+            let is_same =
+                |known: &Change| known.rule == change.rule && known.path == change.path && known.new == change.new;
+            if old_mismatches.iter().any(is_same) {
+                continue;
+            }
+            if let Some(impact) = self.writing_impact(&change) {
+                changes.push((Change { effect: Breaks::FORWARD.into(), ..change }, impact));
+            }
+        }
+        changes
     }
 
-    /// A new version helps if the new program can avoid the change by not storing certain values.
-    fn judge_writing(&self, change: &Change) -> Option<Verdict> {
-        let error = |remedy: &str| Verdict::error(format!("{OLD_CANNOT_READ}, whatever the version: {remedy}"));
+    /// What a change does when the old binary reads a new snapshot. `None` if it is harmless. A new version helps if
+    /// the new binary can avoid the change by not storing certain values.
+    fn writing_impact(&self, change: &Change) -> Option<ClusterImpact> {
+        let error = |remedy: &str| ClusterImpact::error(format!("{OLD_CANNOT_READ}, whatever the version: {remedy}"));
         Some(match change.rule {
             // An open enum reads the variant, but forgets it.
             Rule::VariantAdded => self.needs_version(Severity::Note, "the old binary cannot read it in a snapshot"),
             _ if !change.effect.breaks().backward => return None,
-            // The old program refuses unknown fields, and each of them is a finding of its own.
+            // The old binary refuses unknown fields, and each of them is a finding of its own.
             Rule::Opened if change.detail == Detail::Presence => return None,
             Rule::RequiredFieldAdded => error("remove `deny_unknown_fields` one release earlier"),
             Rule::MadeOptional if change.detail == Detail::Presence => error("always write the field"),

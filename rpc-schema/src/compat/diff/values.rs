@@ -9,9 +9,13 @@ use crate::schema::shape::{Object, Shape, Text, fixed_count, kind};
 use crate::schema::{ArrayValidation, Count, Schema, Type};
 
 /// The rules for allowing fewer values and for allowing more.
-type Rules = (Rule, Rule);
-const TYPE: Rules = (Rule::TypeNarrowed, Rule::TypeWidened);
-const BOUNDS: Rules = (Rule::BoundsTightened, Rule::BoundsLoosened);
+struct Rules {
+    narrowed: Rule,
+    widened: Rule,
+}
+
+const TYPE: Rules = Rules { narrowed: Rule::TypeNarrowed, widened: Rule::TypeWidened };
+const BOUNDS: Rules = Rules { narrowed: Rule::BoundsTightened, widened: Rule::BoundsLoosened };
 
 impl MessageDiff<'_> {
     /// Compares what two schemas allow of one kind of values.
@@ -28,19 +32,16 @@ impl MessageDiff<'_> {
                 self.only_difference(path, (&old.texts, &new.texts), several, Self::texts);
             }
             Type::Array => {
-                let pairs = self.pairs((&old.arrays, &new.arrays), |diff, a, b| diff.arrays(path, a, b), |_, _| 1);
+                let compare =
+                    |diff: &mut Self, old: &ArrayValidation, new: &ArrayValidation| diff.arrays(path, old, new);
+                // Lists have no names to go by, so any two are equally similar.
+                let pairs = self.pairs(&old.arrays, &new.arrays, compare, |_, _| 1);
                 self.compare_pairs(path, (old, new), pairs, Self::arrays, |_| "a list".to_owned());
             }
             Type::Object => {
-                let common = |old: &Object, new: &Object| {
-                    old.properties.keys().filter(|name| new.properties.contains_key(*name)).count()
-                };
-                let pairs = self.pairs((&old.objects, &new.objects), |diff, a, b| diff.objects(path, a, b), common);
-                self.compare_pairs(path, (old, new), pairs, Self::objects, |object| {
-                    let names: Vec<&str> = object.properties.keys().map(String::as_str).collect();
-                    let names = if names.is_empty() { "any fields".to_owned() } else { names.join(", ") };
-                    format!("an object with {names}")
-                });
+                let compare = |diff: &mut Self, old: &Object, new: &Object| diff.objects(path, old, new);
+                let pairs = self.pairs(&old.objects, &new.objects, compare, common_fields);
+                self.compare_pairs(path, (old, new), pairs, Self::objects, object_text);
             }
         }
         self.single_values(path, of, old, new);
@@ -64,7 +65,8 @@ impl MessageDiff<'_> {
             let values = shape.values.iter().filter(|(_, value)| kind(value) == of);
             values.map(|(text, _)| text.clone()).collect()
         };
-        let (old_values, new_values) = (of_kind(old), of_kind(new));
+        let old_values = of_kind(old);
+        let new_values = of_kind(new);
         for value in old_values.iter().filter(|value| !new_values.contains(value)) {
             self.variant_removed(path, value, new.open);
         }
@@ -76,7 +78,8 @@ impl MessageDiff<'_> {
         }
     }
 
-    /// Compares what only one of two unions has, if that is one thing on each side.
+    /// Compares what only one of two unions has, if that is one thing on each side. If it is more, nothing says which
+    /// became which, and the change is reported as undecided with the text `several`.
     fn only_difference<T: PartialEq>(
         &mut self,
         path: &str,
@@ -89,6 +92,7 @@ impl MessageDiff<'_> {
         match (before.as_slice(), after.as_slice()) {
             ([before], [after]) => compare(self, path, before, after),
             ([], []) => {}
+            // The whole kind is new or gone, which `single_values` reports.
             _ if old.is_empty() || new.is_empty() => {}
             _ => self.undecided(path, several),
         }
@@ -118,14 +122,16 @@ impl MessageDiff<'_> {
 
     fn texts(&mut self, path: &str, old: &Text, new: &Text) {
         self.counts(path, "letters", old.rules.length, new.rules.length);
-        let (before, after) = (old.rules.pattern.clone(), new.rules.pattern.clone());
+        let before = old.rules.pattern.clone();
+        let after = new.rules.pattern.clone();
         self.detailed(Detail::Range, |diff| diff.optional(path, "the pattern", before, after));
         let format = |text: &Text| {
             let rules = [&text.rules.content_encoding, &text.rules.content_media_type, &text.format];
             let words: Vec<&str> = rules.into_iter().flatten().map(String::as_str).collect();
             if words.is_empty() { "string".to_owned() } else { words.join(", ") }
         };
-        let (old, new) = (format(old), format(new));
+        let old = format(old);
+        let new = format(new);
         if old != new {
             let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format has changed");
             self.report(change.with_detail(Detail::TextFormat).was(old).became(new));
@@ -133,9 +139,9 @@ impl MessageDiff<'_> {
     }
 
     fn arrays(&mut self, path: &str, old: &ArrayValidation, new: &ArrayValidation) {
-        let fixed = fixed_count(old).zip(fixed_count(new)).filter(|(old, new)| old != new);
+        let fixed_count_differs = matches!((fixed_count(old), fixed_count(new)), (Some(old), Some(new)) if old != new);
         let is_list = |array: &ArrayValidation| array.prefix_items.is_empty();
-        if old.prefix_items.len() != new.prefix_items.len() || fixed.is_some() {
+        if old.prefix_items.len() != new.prefix_items.len() || fixed_count_differs {
             let text = |array: &ArrayValidation| match (is_list(array), fixed_count(array)) {
                 (true, None) => "list".to_owned(),
                 (true, Some(count)) => format!("list of {count}"),
@@ -148,6 +154,7 @@ impl MessageDiff<'_> {
         for (index, (before, after)) in old.prefix_items.iter().zip(&new.prefix_items).enumerate() {
             self.schemas(&format!("{path}[{index}]"), before, after);
         }
+        // A tuple that allows no further items has no schema for them to compare.
         let is_full =
             |array: &ArrayValidation| !is_list(array) && array.count.max == Some(array.prefix_items.len() as u64);
         if !(is_full(old) && is_full(new)) {
@@ -165,43 +172,54 @@ impl MessageDiff<'_> {
     }
 
     /// Matches old items to new ones when they have no names. Equal ones are left out; the others are paired with their
-    /// closest match.
+    /// closest match. An item without a match is paired with `None`.
     fn pairs<'t, T>(
         &mut self,
-        (old, new): (&'t [T], &'t [T]),
+        old: &'t [T],
+        new: &'t [T],
         compare: impl Fn(&mut Self, &T, &T),
-        common: impl Fn(&T, &T) -> usize,
+        similarity: impl Fn(&T, &T) -> usize,
     ) -> Vec<(Option<&'t T>, Option<&'t T>)> {
         if let ([old], [new]) = (old, new) {
             return vec![(Some(old), Some(new))];
         }
-        let (mut before, mut after): (Vec<&T>, Vec<&T>) = (old.iter().collect(), new.iter().collect());
-        before.retain(|old| {
-            let same = after.iter().position(|new| {
+        let mut before: Vec<&T> = Vec::new();
+        let mut after: Vec<&T> = new.iter().collect();
+        for old_item in old {
+            let equal = after.iter().position(|new_item| {
                 self.spend(1);
-                !self.has_given_up() && self.finds_nothing(|diff| compare(diff, old, new))
+                !self.has_given_up() && self.finds_nothing(|diff| compare(diff, old_item, new_item))
             });
-            same.map(|index| after.remove(index)).is_none()
-        });
+            if let Some(index) = equal {
+                after.remove(index);
+            } else {
+                before.push(old_item);
+            }
+        }
         let mut pairs = Vec::new();
         while !before.is_empty() && !after.is_empty() {
             self.spend(before.len() * after.len());
             if self.has_given_up() {
                 break;
             }
-            let all = (0..before.len()).flat_map(|i| (0..after.len()).map(move |j| (i, j)));
+            let candidates = (0..before.len()).flat_map(|from| (0..after.len()).map(move |to| (from, to)));
+            // Among equally similar candidates, the first wins.
+            let closest =
+                candidates.max_by_key(|&(from, to)| (similarity(before[from], after[to]), Reverse((from, to))));
+            let Some((from, to)) = closest else { break };
+            // Items that have nothing in common are only paired if no others are left.
             let is_last = before.len() == 1 && after.len() == 1;
-            let nearest = all.max_by_key(|(i, j)| (common(before[*i], after[*j]), Reverse((*i, *j))));
-            let Some((i, j)) = nearest.filter(|(i, j)| is_last || common(before[*i], after[*j]) > 0) else {
+            if !is_last && similarity(before[from], after[to]) == 0 {
                 break;
-            };
-            pairs.push((Some(before.remove(i)), Some(after.remove(j))));
+            }
+            pairs.push((Some(before.remove(from)), Some(after.remove(to))));
         }
         pairs.extend(before.into_iter().map(|old| (Some(old), None)));
         pairs.extend(after.into_iter().map(|new| (None, Some(new))));
         pairs
     }
 
+    /// Compares the matched items of `pairs`, and reports the others as variants, which `text` describes.
     fn compare_pairs<T>(
         &mut self,
         path: &str,
@@ -220,10 +238,12 @@ impl MessageDiff<'_> {
         }
     }
 
-    pub(super) fn counts(&mut self, path: &str, of: &str, old: Count, new: Count) {
-        let what = ["tighter", "looser"].map(|how| format!("the bounds of its {of} are {how}"));
-        let both = (format!("{old} {of}"), format!("{new} {of}"));
-        self.moved(path, BOUNDS, count_moved(old, new), what.each_ref().map(String::as_str), both);
+    /// Compares the bounds on the number of `unit`, such as letters or items.
+    pub(super) fn counts(&mut self, path: &str, unit: &str, old: Count, new: Count) {
+        let tighter = format!("the bounds of its {unit} are tighter");
+        let looser = format!("the bounds of its {unit} are looser");
+        let both = (format!("{old} {unit}"), format!("{new} {unit}"));
+        self.moved(path, BOUNDS, count_moved(old, new), [&tighter, &looser], both);
     }
 
     /// Compares an optional constraint whose values cannot be ordered by strictness.
@@ -238,11 +258,12 @@ impl MessageDiff<'_> {
         self.report(Change { old, new, ..change });
     }
 
-    /// Reports that fewer values are allowed, or more, or both.
+    /// Reports that fewer values are allowed, with the text `fewer`, or more, with the text `more`, or both. `old` and
+    /// `new` describe what is allowed.
     fn moved(
         &mut self,
         path: &str,
-        (narrowed, widened): Rules,
+        rules: Rules,
         moved: Moved,
         [fewer, more]: [&str; 2],
         (old, new): (String, String),
@@ -251,10 +272,22 @@ impl MessageDiff<'_> {
             self.report(Change::new(rule, self.role.breaks(moved), path, what).was(&old).became(&new));
         };
         if moved.narrowed {
-            report(narrowed, NARROWED, fewer);
+            report(rules.narrowed, NARROWED, fewer);
         }
         if moved.widened {
-            report(widened, WIDENED, more);
+            report(rules.widened, WIDENED, more);
         }
     }
+}
+
+/// How many names of fields two objects share.
+fn common_fields(old: &Object, new: &Object) -> usize {
+    old.properties.keys().filter(|name| new.properties.contains_key(*name)).count()
+}
+
+/// An object in the words of a finding.
+fn object_text(object: &Object) -> String {
+    let names: Vec<&str> = object.properties.keys().map(String::as_str).collect();
+    let names = if names.is_empty() { "any fields".to_owned() } else { names.join(", ") };
+    format!("an object with {names}")
 }

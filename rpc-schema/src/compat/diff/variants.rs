@@ -48,7 +48,8 @@ impl MessageDiff<'_> {
         if old.alternatives() < 2 && new.alternatives() < 2 {
             return false;
         }
-        let (old_taggings, new_taggings) = (taggings(old, self.old), taggings(new, self.new));
+        let old_taggings = taggings(old, self.old);
+        let new_taggings = taggings(new, self.new);
         let common = old_taggings.iter().find_map(|old| {
             let same = new_taggings.iter().find(|new| new.style == old.style)?;
             Some((old, same))
@@ -65,7 +66,7 @@ impl MessageDiff<'_> {
             && let Some((before, after)) = self.moved_content(old_tagging, new_tagging)
         {
             let what = format!("what stands beside `{tag}` has moved");
-            self.report_tagging(path, what, (before.to_owned(), after.to_owned()));
+            self.report_tagging(path, what, before, after);
             return true;
         }
         for (name, before) in &old_tagging.variants {
@@ -83,29 +84,33 @@ impl MessageDiff<'_> {
         true
     }
 
-    /// Reports two enums that are tagged in different ways, if both are enums.
+    /// Reports two enums that are tagged in different ways. False, and nothing is reported, unless both are enums.
     fn tagging_changed(
         &mut self,
         path: &str,
         (old, old_taggings): (&Shape, &[Tagging]),
         (new, new_taggings): (&Shape, &[Tagging]),
     ) -> bool {
-        let is_enum = |shape: &Shape| shape.alternatives() > 1 && !shape.objects.is_empty();
-        let is_unit_enum = |taggings: &[Tagging]| {
-            taggings.iter().flat_map(|tagging| tagging.variants.values()).any(|it| matches!(it, Variant::Unit))
+        let is_enum = |shape: &Shape, taggings: &[Tagging]| {
+            let has_object_variants = shape.alternatives() > 1 && !shape.objects.is_empty();
+            let mut variants = taggings.iter().flat_map(|tagging| tagging.variants.values());
+            has_object_variants || variants.any(|variant| matches!(variant, Variant::Unit))
         };
-        let both = (is_enum(old) || is_unit_enum(old_taggings)) && (is_enum(new) || is_unit_enum(new_taggings));
-        if !both || (old_taggings.is_empty() && new_taggings.is_empty()) {
+        let are_enums = is_enum(old, old_taggings) && is_enum(new, new_taggings);
+        let are_untagged = old_taggings.is_empty() && new_taggings.is_empty();
+        if !are_enums || are_untagged {
             return false;
         }
-        let text =
-            |taggings: &[Tagging]| taggings.first().map_or("without names".to_owned(), |it| it.style.to_string());
-        let both = (text(old_taggings), text(new_taggings));
-        self.report_tagging(path, "its variants are tagged in another way".to_owned(), both);
+        let text = |taggings: &[Tagging]| match taggings.first() {
+            Some(tagging) => tagging.style.to_string(),
+            None => "without names".to_owned(),
+        };
+        let what = "its variants are tagged in another way".to_owned();
+        self.report_tagging(path, what, &text(old_taggings), &text(new_taggings));
         true
     }
 
-    fn report_tagging(&mut self, path: &str, what: String, (old, new): (String, String)) {
+    fn report_tagging(&mut self, path: &str, what: String, old: &str, new: &str) {
         let breaks = self.role.breaks(Moved { narrowed: true, widened: true });
         self.report(Change::new(Rule::TaggingChanged, breaks, path, what).was(old).became(new));
     }
@@ -114,20 +119,17 @@ impl MessageDiff<'_> {
     fn moved_content(&self, old: &Tagging, new: &Tagging) -> Option<(&'static str, &'static str)> {
         const BESIDE: &str = "fields beside the tag";
         const INSIDE: &str = "fields in a field of their own";
-        let moved = |flat: &Object, whole: &Object, definitions: &Definitions| {
-            let mut contents = whole.properties.iter().filter(|(name, _)| !flat.properties.contains_key(*name));
-            contents.any(|(_, schema)| {
-                let inner = Shape::new(schema, definitions);
-                let mut names = inner.objects.iter().flat_map(|object| object.properties.keys());
-                names.any(|name| flat.properties.contains_key(name) && !whole.properties.contains_key(name))
-            })
-        };
-        let mut both = old.variants.iter().filter_map(|(name, old)| Some((old, new.variants.get(name)?)));
-        both.find_map(|pair| match pair {
-            (Variant::Fields(old), Variant::Fields(new)) if moved(old, new, self.new) => Some((BESIDE, INSIDE)),
-            (Variant::Fields(old), Variant::Fields(new)) if moved(new, old, self.old) => Some((INSIDE, BESIDE)),
-            _ => None,
-        })
+        for (name, old_variant) in &old.variants {
+            let Variant::Fields(old_fields) = old_variant else { continue };
+            let Some(Variant::Fields(new_fields)) = new.variants.get(name) else { continue };
+            if nests_fields_of(new_fields, old_fields, self.new) {
+                return Some((BESIDE, INSIDE));
+            }
+            if nests_fields_of(old_fields, new_fields, self.old) {
+                return Some((INSIDE, BESIDE));
+            }
+        }
+        None
     }
 
     fn variant(&mut self, path: &str, old: &Variant, new: &Variant) {
@@ -168,10 +170,22 @@ impl MessageDiff<'_> {
     }
 }
 
+/// Whether a field of `flat` is missing from `outer`, but appears inside a field that only `outer` has. `definitions`
+/// are those of `outer`.
+fn nests_fields_of(outer: &Object, flat: &Object, definitions: &Definitions) -> bool {
+    let has_moved = |name: &String| flat.properties.contains_key(name) && !outer.properties.contains_key(name);
+    let mut own_fields = outer.properties.iter().filter(|(name, _)| !flat.properties.contains_key(*name));
+    own_fields.any(|(_, schema)| {
+        let inner = Shape::new(schema, definitions);
+        inner.objects.iter().flat_map(|object| object.properties.keys()).any(has_moved)
+    })
+}
+
 /// All ways to read a shape as an enum with tagged variants.
 fn taggings(shape: &Shape, definitions: &Definitions) -> Vec<Tagging> {
-    let has_others = shape.any || shape.boolean || !shape.numbers.is_empty();
-    if has_others || !shape.texts.is_empty() || !shape.arrays.is_empty() {
+    // A tagged variant is a listed string or an object.
+    let has_scalars = shape.boolean || !shape.numbers.is_empty() || !shape.texts.is_empty();
+    if shape.any || has_scalars || !shape.arrays.is_empty() {
         return Vec::new();
     }
     let mut taggings: Vec<Tagging> = external(shape).into_iter().collect();
@@ -182,36 +196,49 @@ fn taggings(shape: &Shape, definitions: &Definitions) -> Vec<Tagging> {
     taggings
 }
 
+/// Reads a shape as an externally tagged enum, if each variant is `"Name"` or `{"Name": content}` with a unique name.
 fn external(shape: &Shape) -> Option<Tagging> {
     let mut variants = BTreeMap::new();
     for value in shape.values.values() {
         variants.insert(value.as_str()?.to_owned(), Variant::Unit);
     }
     for object in &shape.objects {
-        let mut properties = object.properties.iter();
-        let (Some((name, content)), None) = (properties.next(), properties.next()) else { return None };
-        let is_wrapper =
-            object.required.contains(name) && object.flattened.is_empty() && !matches!(object.more, More::Map { .. });
-        if !is_wrapper || variants.insert(name.clone(), Variant::Content(Box::new(content.clone()))).is_some() {
+        if object.properties.len() != 1 {
             return None;
         }
+        let (name, content) = object.properties.first_key_value()?;
+        let is_wrapper =
+            object.required.contains(name) && object.flattened.is_empty() && !matches!(object.more, More::Map { .. });
+        if !is_wrapper || variants.contains_key(name) {
+            return None;
+        }
+        variants.insert(name.clone(), Variant::Content(Box::new(content.clone())));
     }
-    (!variants.is_empty()).then_some(Tagging { style: Style::External, variants })
+    if variants.is_empty() {
+        return None;
+    }
+    Some(Tagging { style: Style::External, variants })
 }
 
+/// Reads a shape as an internally tagged enum, if each variant requires a fixed, unique string in the field `tag`.
 fn internal(shape: &Shape, tag: &str, definitions: &Definitions) -> Option<Tagging> {
     let mut variants = BTreeMap::new();
     for object in &shape.objects {
-        let name = object.required.contains(tag).then(|| object.properties.get(tag))??;
-        let name = Shape::new(name, definitions);
-        let is_name = name.alternatives() == 1 && !name.null;
-        let name = name.values.values().next().filter(|value| is_name && value.is_string())?;
+        if !object.required.contains(tag) {
+            return None;
+        }
+        let tag_shape = Shape::new(object.properties.get(tag)?, definitions);
+        if tag_shape.alternatives() != 1 || tag_shape.null {
+            return None;
+        }
+        let name = tag_shape.values.values().next()?.as_str()?;
+        if variants.contains_key(name) {
+            return None;
+        }
         let mut fields = object.clone();
         fields.properties.remove(tag);
         fields.required.remove(tag);
-        if variants.insert(name.as_str()?.to_owned(), Variant::Fields(fields)).is_some() {
-            return None;
-        }
+        variants.insert(name.to_owned(), Variant::Fields(fields));
     }
     Some(Tagging { style: Style::Internal { tag: tag.to_owned() }, variants })
 }

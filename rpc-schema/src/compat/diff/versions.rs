@@ -5,8 +5,8 @@ use super::{Breaks, Effect, Rule, Severity};
 use crate::catalogue::extensions::RecordedExtensions;
 use crate::compat::contract::{Contract, ServiceContract};
 
-/// The step from the old to the new program, for one replicated service.
-pub(super) struct Step<'a> {
+/// The upgrade of one replicated service from the old to the new binary.
+pub(super) struct Upgrade<'a> {
     old_service: &'a ServiceContract,
     /// What has become of the service, unless it is gone.
     new_service: Option<&'a ServiceContract>,
@@ -15,19 +15,19 @@ pub(super) struct Step<'a> {
 }
 
 /// What a change does to a cluster, and what to do about it. No compatibility level makes it less severe.
-pub(super) struct Verdict {
+pub(super) struct ClusterImpact {
     pub(super) severity: Severity,
     pub(super) text: String,
 }
 
-impl Verdict {
+impl ClusterImpact {
     pub(super) fn error(text: impl Into<String>) -> Self {
         Self { severity: Severity::Error, text: text.into() }
     }
 }
 
-impl<'a> Step<'a> {
-    /// The step of `service`, which belongs to `old`. `None` if it is not replicated.
+impl<'a> Upgrade<'a> {
+    /// The upgrade of `service`, which belongs to `old`. `None` if it is not replicated.
     pub(super) fn new(service: &'a ServiceContract, old: &Contract, new: &'a Contract) -> Option<Self> {
         // `Contract::from_json` has refused invalid extensions.
         let before = old.extensions(service).unwrap_or_default();
@@ -37,31 +37,37 @@ impl<'a> Step<'a> {
         // Several traits can share a prefix, and a trait can have another name than it had.
         let names = || service.methods.iter().flat_map(|method| method.names());
         let by_methods = || names().find_map(|name| new.method(name)).map(|(service, _)| service);
-        let by_version_name = || new.services.iter().find(|it| it.version_name() == service.version_name());
-        let same = new.counterpart(service).filter(|it| it.prefix == service.prefix);
+        let by_version_name = || new.services.iter().find(|other| other.version_name() == service.version_name());
+        let same = new.counterpart(service).filter(|other| other.prefix == service.prefix);
         let new_service = same.or_else(by_methods).or_else(by_version_name).or_else(|| new.counterpart(service));
         let after = new_service.and_then(|service| new.extensions(service).ok()).unwrap_or_default();
         Some(Self { old_service: service, new_service, old: before, new: after })
     }
 
-    /// Whether the new program opens what the old one has stored. If not, no other change matters to a cluster.
-    pub(super) fn continues(&self) -> bool {
+    /// Whether the new binary opens what the old one has stored. If not, no other change matters to a cluster.
+    pub(super) fn is_possible(&self) -> bool {
         self.new.oldest <= self.old.version
     }
 
     /// What is wrong with the versions themselves.
-    pub(super) fn changes(&self) -> Vec<(Change, Verdict)> {
+    pub(super) fn changes(&self) -> Vec<(Change, ClusterImpact)> {
         let Some(new_service) = self.new_service else { return Vec::new() };
-        let (old, new, service) = (&self.old, &self.new, &self.old_service.name);
+        let old = &self.old;
+        let new = &self.new;
+        let service = &self.old_service.name;
         let change =
             |rule, part: &str, what: String| Change::new(rule, Breaks::BACKWARD, &format!("{service}.{part}"), what);
-        let (old_name, new_name) = (self.old_service.version_name(), new_service.version_name());
+        let old_name = self.old_service.version_name();
+        let new_name = new_service.version_name();
         let mut changes = Vec::new();
         if old.version > 1 && old_name != new_name {
             let what = format!("the name of the version was `{old_name}`, and is `{new_name}`");
             let text =
                 "logs and snapshots know the version by its name: keep the prefix, or without one the trait's name";
-            changes.push((change(Rule::Removed, "version", what).was(old_name).became(new_name), Verdict::error(text)));
+            changes.push((
+                change(Rule::Removed, "version", what).was(old_name).became(new_name),
+                ClusterImpact::error(text),
+            ));
         }
         if new.version < old.version {
             let change = change(Rule::LevelLowered, "version", "`version` has gone down".to_owned());
@@ -69,49 +75,52 @@ impl<'a> Step<'a> {
                 "a node refuses a log of version {0}: keep `version = {0}`, or raise it to return to an earlier rule",
                 old.version
             );
-            changes.push((change.was(old.version).became(new.version), Verdict::error(text)));
+            changes.push((change.was(old.version).became(new.version), ClusterImpact::error(text)));
         }
-        if !self.continues() {
+        if !self.is_possible() {
             let what = format!("`oldest` is above {}, the version of the old binary", old.version);
             let text = format!(
                 "no cluster of the old binary can be upgraded: keep the rules of version {} for one more release",
                 old.version
             );
             let change = change(Rule::LevelLowered, "oldest", what).was(old.oldest).became(new.oldest);
-            changes.push((change, Verdict::error(text)));
+            changes.push((change, ClusterImpact::error(text)));
         }
         changes
     }
 
     /// Reports a command that has moved to `service`, where `cx.version()` is another number.
-    pub(super) fn moved(&self, command: &str, service: &ServiceContract) -> Option<(Change, Verdict)> {
-        let (old_name, new_name) = (self.old_service.version_name(), service.version_name());
+    pub(super) fn moved(&self, command: &str, service: &ServiceContract) -> Option<(Change, ClusterImpact)> {
+        let old_name = self.old_service.version_name();
+        let new_name = service.version_name();
         if self.old.version == 1 || old_name == new_name || self.new_service == Some(service) {
             return None;
         }
         let change = Change::new(Rule::CallChanged, Effect::Warns, command, "the command has moved to another service");
         let text = "old entries would run by the version of that service: leave the command where it was";
-        Some((change.was(old_name).became(new_name), Verdict::error(text)))
+        Some((change.was(old_name).became(new_name), ClusterImpact::error(text)))
     }
 
-    /// The verdict on something new, which only the entries of a new version may use. `harm` happens otherwise.
-    pub(super) fn needs_version(&self, severity_if_raised: Severity, harm: &str) -> Verdict {
+    /// The impact of something new, which only the entries of a new version may use. `harm` happens otherwise.
+    pub(super) fn needs_version(&self, severity_if_raised: Severity, harm: &str) -> ClusterImpact {
         if self.new.version <= self.old.version {
-            return Verdict::error(format!("{harm}: raise `version`, and keep the old rule behind `cx.version()`"));
+            return ClusterImpact::error(format!(
+                "{harm}: raise `version`, and keep the old rule behind `cx.version()`"
+            ));
         }
         let text = format!("keep the old rule while `cx.version()` is below {}", self.old.version + 1);
-        Verdict { severity: severity_if_raised, text }
+        ClusterImpact { severity: severity_if_raised, text }
     }
 
-    /// The verdict on the removal of something that only the rules of dropped versions may have needed.
-    pub(super) fn needs_oldest(&self, harm: &str) -> Verdict {
+    /// The impact of removing something that only the rules of dropped versions may have needed.
+    pub(super) fn needs_oldest(&self, harm: &str) -> ClusterImpact {
         if self.new.oldest <= self.old.oldest {
-            return Verdict::error(format!(
+            return ClusterImpact::error(format!(
                 "{harm}: keep it, stop using it in a new `version`, and remove it in the release that raises `oldest` \
                  to that version"
             ));
         }
         let text = format!("make sure that no state or entry of version {} or later needs it", self.new.oldest);
-        Verdict { severity: Severity::Warning, text }
+        ClusterImpact { severity: Severity::Warning, text }
     }
 }
