@@ -45,13 +45,19 @@ impl Catalogue {
             file("openrpc.json", &self.openrpc()),
             ("schema.md".to_owned(), self.markdown()),
         ];
-        files.extend(self.tool_list().map(|tools| file("tools.json", &tools)));
-        files.extend(self.proto_files().into_iter().map(|(path, text)| (format!("proto/{path}"), text)));
-        files.extend(self.grpc_files().into_iter().flatten().map(|(path, text)| (format!("grpc/{path}"), text)));
-        files.extend(self.document_names().into_iter().map(|name| {
+        if let Some(tools) = self.tool_list() {
+            files.push(file("tools.json", &tools));
+        }
+        for (path, text) in self.proto_files() {
+            files.push((format!("proto/{path}"), text));
+        }
+        for (path, text) in self.grpc_files().unwrap_or_default() {
+            files.push((format!("grpc/{path}"), text));
+        }
+        for name in self.document_names() {
             let document = self.type_document(name).expect("the name is one of the catalogue's");
-            file(&format!("types/{name}.json"), &document)
-        }));
+            files.push(file(&format!("types/{name}.json"), &document));
+        }
         files
     }
 

@@ -33,8 +33,11 @@ pub(super) fn component(schema: &Value, adapt: fn(&mut Map<String, Value>)) -> V
     schema
 }
 
+/// Applies the table above, and `adapt`, to a schema and all schemas in it.
 fn convert(schema: &mut Value, adapt: fn(&mut Map<String, Value>)) {
-    subschemas_mut(schema).into_iter().for_each(|subschema| convert(subschema, adapt));
+    for subschema in subschemas_mut(schema) {
+        convert(subschema, adapt);
+    }
     if let Value::Bool(allows) = schema {
         *schema = if *allows { json!({}) } else { nothing() };
     }
@@ -43,11 +46,12 @@ fn convert(schema: &mut Value, adapt: fn(&mut Map<String, Value>)) {
     close_tuple(keywords);
     restore_booleans(keywords);
     adapt(keywords);
-    if keywords.len() > 1
-        && let Some(reference) = keywords.shift_remove("$ref")
-        && let Value::Array(parts) = keywords.entry("allOf").or_insert_with(|| json!([]))
-    {
-        parts.insert(0, json!({ "$ref": reference }));
+    // A reference with siblings moves into `allOf`.
+    if keywords.len() > 1 {
+        let Some(reference) = keywords.shift_remove("$ref") else { return };
+        if let Value::Array(parts) = keywords.entry("allOf").or_insert_with(|| json!([])) {
+            parts.insert(0, json!({ "$ref": reference }));
+        }
     }
 }
 
@@ -59,10 +63,11 @@ fn nothing() -> Value {
 /// Undoes the conversion of `false` where every generator allows it, and drops `true` there.
 fn restore_booleans(keywords: &mut Map<String, Value>) {
     for keyword in ["additionalProperties", "unevaluatedProperties"] {
-        match keywords.get_mut(keyword) {
-            Some(schema) if *schema == nothing() => *schema = json!(false),
-            Some(schema) if *schema == json!({}) => _ = keywords.shift_remove(keyword),
-            _ => {}
+        let Some(schema) = keywords.get_mut(keyword) else { continue };
+        if *schema == nothing() {
+            *schema = json!(false);
+        } else if *schema == json!({}) {
+            keywords.shift_remove(keyword);
         }
     }
 }

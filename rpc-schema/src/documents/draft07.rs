@@ -30,10 +30,11 @@ pub(crate) fn to_draft07(schema: &Value) -> Value {
     })
 }
 
+/// Turns `prefixItems` into a list of `items`, and the former `items` into `additionalItems`.
 fn convert_items(keywords: &mut Map<String, Value>) {
-    if let Some(first) = keywords.shift_remove("prefixItems")
-        && let Some(rest) = keywords.insert("items".to_owned(), first)
-    {
+    let Some(prefix_items) = keywords.shift_remove("prefixItems") else { return };
+    let former_items = keywords.insert("items".to_owned(), prefix_items);
+    if let Some(rest) = former_items {
         keywords.insert("additionalItems".to_owned(), rest);
     }
 }
@@ -58,6 +59,8 @@ fn convert_dependencies(keywords: &mut Map<String, Value>) {
     }
 }
 
+/// Turns `unevaluatedProperties` into `additionalProperties`. That keyword does not see the fields of branches, so they
+/// are also listed in `properties`, with schemas that allow anything.
 fn convert_unevaluated(keywords: &mut Map<String, Value>) {
     let Some(rest) = keywords.shift_remove("unevaluatedProperties") else { return };
     let mut names = Vec::new();
@@ -79,9 +82,9 @@ fn branch_properties(keywords: &Map<String, Value>, names: &mut Vec<String>) -> 
     let lists = ["allOf", "anyOf", "oneOf"].iter().filter_map(|keyword| keywords.get(*keyword)?.as_array()).flatten();
     let single = ["if", "then", "else"].iter().filter_map(|keyword| keywords.get(*keyword));
     for branch in lists.chain(single).filter_map(Value::as_object) {
-        names.extend(
-            branch.get("properties").and_then(Value::as_object).into_iter().flat_map(|map| map.keys().cloned()),
-        );
+        if let Some(properties) = branch.get("properties").and_then(Value::as_object) {
+            names.extend(properties.keys().cloned());
+        }
         if branch.contains_key("patternProperties") || !branch_properties(branch, names) {
             return false;
         }

@@ -30,7 +30,10 @@ effect, `{\"executed\": \"unknown\"}` means that it may have one. An error of th
 /// The codes of the method's own error, if its type lists them.
 pub(crate) fn error_codes(method: &MethodDescriptor) -> Option<Vec<&'static str>> {
     let codes = (method.error?.codes)();
-    (!codes.is_empty()).then(|| codes.iter().map(|code| code.as_str()).collect())
+    if codes.is_empty() {
+        return None;
+    }
+    Some(codes.iter().map(|code| code.as_str()).collect())
 }
 
 /// Names the codes of the method's own error for people, in Markdown, if its type lists them.
@@ -51,15 +54,20 @@ impl Catalogue {
     /// What callers receive if `method` fails with an error of its own: an example for each code that the type of the
     /// error chooses.
     pub(crate) fn own_errors(&self, method: &MethodDescriptor) -> Vec<Value> {
-        let (Some(error), Some(message)) = (method.error, &self.messages(method).error) else { return Vec::new() };
+        let Some(error) = method.error else { return Vec::new() };
+        let Some(message) = &self.messages(method).error else { return Vec::new() };
         let codes = error_codes(method);
         let mut examples = BTreeMap::new();
         for value in self.examples(&message.document) {
             let Some(response) = (error.response)(method, &value) else { continue };
             let Some(code) = response["code"].as_str().map(str::to_owned) else { continue };
-            // A variant for failed calls takes the code of the error inside.
-            let is_chosen = codes.as_ref().map_or(examples.is_empty(), |codes| codes.contains(&&*code));
-            if is_chosen {
+            let is_shown = match &codes {
+                // A variant that wraps a failed call has no code of its own, but takes that of the error inside.
+                Some(codes) => codes.contains(&code.as_str()),
+                // If the type lists no codes, the first example stands for all.
+                None => examples.is_empty(),
+            };
+            if is_shown {
                 examples.entry(code).or_insert(response);
             }
         }

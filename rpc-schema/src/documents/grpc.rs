@@ -31,12 +31,16 @@ impl Catalogue {
     /// Fails if a number is invalid, if a file of numbers cannot be read, or if the services of a package conflict.
     pub fn grpc_files(&self) -> Result<Vec<(String, String)>, SchemaError> {
         let packages = Package::all(self.services())?;
-        let settings = packages.first().map(|_| ("buf.yaml".to_owned(), BUF_SETTINGS.to_owned()));
-        Ok(settings.into_iter().chain(packages.iter().map(|package| (package.path(), package.text()))).collect())
+        if packages.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut files = vec![("buf.yaml".to_owned(), BUF_SETTINGS.to_owned())];
+        files.extend(packages.iter().map(|package| (package.path(), package.text())));
+        Ok(files)
     }
 
     /// The files of numbers that differ from what the services need, each with its new text. A file is looked for from
-    /// the current folder and from those above it.
+    /// the current directory and from those above it.
     ///
     /// # Errors
     /// Like [`Catalogue::grpc_files`], and if a file is not there.
@@ -45,8 +49,11 @@ impl Catalogue {
         let mut files: BTreeMap<PathBuf, NumbersFile> = BTreeMap::new();
         for service in self.services() {
             let Some((name, text)) = service.extensions().grpc().and_then(|options| options.numbers) else { continue };
-            let (Some(table), compiled) = (Table::new(service)?, NumbersFile::parse(name, text)?) else { continue };
-            let (path, numbers) = (table.path(), table.numbers());
+            let table = Table::new(service)?;
+            let compiled = NumbersFile::parse(name, text)?;
+            let Some(table) = table else { continue };
+            let path = table.path();
+            let numbers = table.numbers();
             if compiled.services.get(&path) != Some(&numbers) {
                 let file = beside(service.file, name).map_err(|error| {
                     let place = service.file;
@@ -60,23 +67,27 @@ impl Catalogue {
 
     /// What a contract records about the protocols of the services, by its keys.
     pub(crate) fn recorded_protocols(&self) -> BTreeMap<String, serde_json::Value> {
-        let recorded = self.services().iter().filter_map(|service| {
+        let mut recorded = BTreeMap::new();
+        for service in self.services() {
             let streams = service.methods.iter().filter(|method| self.takes_stream(method));
             let protocols = Protocols {
                 client_streams: streams.map(|method| method.name.to_owned()).collect(),
                 // Servers and the schema commands report an invalid table.
                 grpc: Table::new(service).ok().flatten().map(|table| (table.path(), table.numbers())),
             };
-            let key = Protocols::key(service.prefix, service.name);
-            (protocols != Protocols::default()).then(|| (key, serde_json::json!(protocols)))
-        });
-        recorded.collect()
+            if protocols != Protocols::default() {
+                recorded.insert(Protocols::key(service.prefix, service.name), serde_json::json!(protocols));
+            }
+        }
+        recorded
     }
 }
 
-/// The file at the path `name` from the folder of a source file. The compiler names sources from the workspace.
+/// The file at the path `name` from the directory of a source file. The compiler gives the path of a source relative to
+/// the workspace, which may be the current directory or any above it.
 fn beside(source: &str, name: &str) -> io::Result<PathBuf> {
     let current = std::env::current_dir()?;
-    let source = current.ancestors().map(|folder| folder.join(source)).find(|path| path.exists());
-    source.as_deref().and_then(Path::parent).ok_or(io::ErrorKind::NotFound)?.join(name).canonicalize()
+    let source = current.ancestors().map(|ancestor| ancestor.join(source)).find(|path| path.exists());
+    let directory = source.as_deref().and_then(Path::parent).ok_or(io::ErrorKind::NotFound)?;
+    directory.join(name).canonicalize()
 }

@@ -18,7 +18,7 @@ use crate::documents::grpc::Table;
 use crate::documents::keys::{http_note, takes_key};
 use crate::documents::markdown::EXAMPLE_URL;
 use crate::documents::outline::Outline;
-use crate::documents::text::{curl, method_anchor, reply_title, stream_badge, type_anchor};
+use crate::documents::text::{call_option_badges, curl, method_anchor, reply_title, stream_badge, type_anchor};
 use crate::example::error_field;
 use crate::references::references;
 use crate::schema::Piece;
@@ -77,8 +77,11 @@ impl Catalogue {
 
     fn html_intro(&self) -> String {
         let methods: usize = self.services().iter().map(|service| service.methods.len()).sum();
-        let description = self.description().map(|it| format!("<div class=\"prose\">{}</div>\n", prose(it)));
-        let version = self.info.version.as_ref().map(|it| format!("Version {}: ", escape(it))).unwrap_or_default();
+        let description = self.description().map(|text| format!("<div class=\"prose\">{}</div>\n", prose(text)));
+        let version = match &self.info.version {
+            Some(version) => format!("Version {}: ", escape(version)),
+            None => String::new(),
+        };
         let token = if self.info.security().is_some() { TOKEN_FIELD } else { "" };
         let has_grpc = self.services().iter().any(|service| service.extensions().grpc().is_some());
         let grpc = if has_grpc { " Methods with a gRPC name also take gRPC, gRPC-Web and Connect calls." } else { "" };
@@ -133,25 +136,26 @@ impl Catalogue {
         let name = escape(&self.service_name(service));
         // Servers and the schema commands report an invalid table.
         let table = Table::new(service).ok().flatten();
-        let methods: String = service.methods.iter().map(|it| self.html_method(service, it, table.as_ref())).collect();
-        let (kind, methods) = if service.is_internal {
+        let mut methods: String =
+            service.methods.iter().map(|method| self.html_method(service, method, table.as_ref())).collect();
+        let mut service_badges = Vec::new();
+        if service.is_internal {
             let count = counted(service.methods.len(), "method");
             let summary = format!("{count} for other parts of the same system, not for its users");
-            let folded = format!("<details class=\"internal\"><summary>{summary}</summary>\n{methods}</details>");
-            (Some(("plain", "internal".to_owned())), folded)
-        } else {
-            (None, methods)
-        };
-        let compat = compat_badge(service);
+            methods = format!("<details class=\"internal\"><summary>{summary}</summary>\n{methods}</details>");
+            service_badges.push(Badge::plain("internal"));
+        }
+        service_badges.push(compat_badge(service));
         format!(
             "<section class=\"service\" id=\"service-{name}\" aria-labelledby=\"service-{name}-title\">\n\
              <div class=\"head\"><h2 id=\"service-{name}-title\">{name}</h2>{badges}</div>\n\
              <div class=\"prose\">{docs}</div>\n{methods}</section>\n",
-            badges = badges(&kind.into_iter().chain([compat]).collect::<Vec<_>>()),
+            badges = badges(&service_badges),
             docs = prose(service.docs) + &http_note(service).map(|note| prose(&note)).unwrap_or_default(),
         )
     }
 
+    /// The article of a method. `table` is the gRPC table of its service, if that has one.
     fn html_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor, table: Option<&Table>) -> String {
         let messages = self.messages(method);
         let anchor = escape(&method_anchor(method.name));
@@ -198,6 +202,7 @@ impl Catalogue {
         let outline = self.message_outline(message);
         let is_type = self.types().contains_key(&message.document);
         let name = if is_type { type_html(&[Piece::Type(&message.document)]) } else { String::new() };
+        // The first word of the title is the CSS class: `reply` for "Reply, item by item".
         let class = title.split([' ', ',']).next().unwrap_or_default().to_lowercase();
         format!(
             "<section class=\"message {class}\"><h4>{title} {name}</h4>{note}{}{}</section>",
@@ -259,14 +264,15 @@ impl Catalogue {
     }
 }
 
-/// The script replaces the URL with that of a live server.
+/// The paragraph with the address of the MCP tools. The script replaces the URL with that of a live server.
 fn tools_address() -> String {
     format!("<p>Assistants reach the tools by MCP at <code id=\"mcp\">{EXAMPLE_URL}/mcp</code>.</p>\n")
 }
 
 /// The paragraph with the full name of a method in gRPC.
 fn grpc_name(table: &Table, method: &MethodDescriptor) -> Option<String> {
-    let name = table.methods.iter().find(|it| it.descriptor.name == method.name)?.names.first()?;
+    let entry = table.methods.iter().find(|entry| entry.descriptor.name == method.name)?;
+    let name = entry.names.first()?;
     Some(format!("<p class=\"grpc\">gRPC: <code>{}/{}</code></p>", escape(&table.path()), escape(name)))
 }
 
@@ -275,6 +281,7 @@ fn counted(count: usize, one: &str) -> String {
     format!("{count} {one}{}", if count == 1 { "" } else { "s" })
 }
 
+/// The bar at the top of the page. `title` is escaped already.
 fn bar(title: &str) -> String {
     format!(
         "<header class=\"bar\"><a class=\"title\" href=\"#main\">{title}</a>\n\
@@ -285,9 +292,12 @@ fn bar(title: &str) -> String {
     )
 }
 
+/// The section with the table of error codes.
 fn errors() -> String {
     let row = |code: &Code| {
-        let (name, status, docs) = (code.as_str(), code.http_status(), escape(code.description()));
+        let name = code.as_str();
+        let status = code.http_status();
+        let docs = escape(code.description());
         format!("<tr><td><code>{name}</code></td><td>{status}</td><td>{docs}</td></tr>")
     };
     let rows: String = Code::ALL.iter().map(row).collect();
@@ -300,39 +310,58 @@ fn errors() -> String {
     )
 }
 
-fn compat_badge(service: &ServiceDescriptor) -> (&'static str, String) {
-    match service.compat {
-        Compat::Full => ("compat", "full compatibility".to_owned()),
-        Compat::Backward => ("compat", "backward compatible".to_owned()),
-        Compat::None => ("loose", "no compatibility promised".to_owned()),
+/// A property of a service or a method in a few words.
+struct Badge {
+    /// The CSS class, which gives it its colour.
+    class: &'static str,
+    text: String,
+}
+
+impl Badge {
+    fn new(class: &'static str, text: impl Into<String>) -> Self {
+        Self { class, text: text.into() }
+    }
+
+    fn plain(text: impl Into<String>) -> Self {
+        Self::new("plain", text)
     }
 }
 
-/// The properties of a method in a few words, each with a CSS class for its colour.
-fn method_badges(
-    service: &ServiceDescriptor,
-    method: &MethodDescriptor,
-    tool: Option<&str>,
-) -> Vec<(&'static str, String)> {
+fn compat_badge(service: &ServiceDescriptor) -> Badge {
+    match service.compat {
+        Compat::Full => Badge::new("compat", "full compatibility"),
+        Compat::Backward => Badge::new("compat", "backward compatible"),
+        Compat::None => Badge::new("loose", "no compatibility promised"),
+    }
+}
+
+/// The properties of a method. `tool` is its name as a tool, if it is one.
+fn method_badges(service: &ServiceDescriptor, method: &MethodDescriptor, tool: Option<&str>) -> Vec<Badge> {
     let mut badges = vec![match method.idempotency {
-        Idempotency::None => ("changes", "changes state".to_owned()),
-        Idempotency::Idempotent => ("idempotent", "idempotent".to_owned()),
-        Idempotency::ReadOnly => ("read", "read only".to_owned()),
+        Idempotency::None => Badge::new("changes", "changes state"),
+        Idempotency::Idempotent => Badge::new("idempotent", "idempotent"),
+        Idempotency::ReadOnly => Badge::new("read", "read only"),
     }];
-    badges.extend(tool.map(|name| ("tool", format!("tool {name}"))));
-    badges.extend(takes_key(service, method).then(|| ("plain", "takes an idempotency key".to_owned())));
-    badges.extend(method.deprecated.map(|_| ("deprecated", "deprecated".to_owned())));
-    badges.extend(method.stream.map(|stream| ("plain", stream_badge(stream))));
+    if let Some(name) = tool {
+        badges.push(Badge::new("tool", format!("tool {name}")));
+    }
+    if takes_key(service, method) {
+        badges.push(Badge::plain("takes an idempotency key"));
+    }
+    if method.deprecated.is_some() {
+        badges.push(Badge::new("deprecated", "deprecated"));
+    }
+    if let Some(stream) = method.stream {
+        badges.push(Badge::plain(stream_badge(stream)));
+    }
     badges.push(compat_badge(service));
-    badges.extend(method.timeout_ms.map(|ms| ("plain", format!("timeout {ms} ms"))));
-    badges.extend(method.retries.map(|retries| ("plain", format!("retries {retries}"))));
-    badges.extend(method.hedge_ms.map(|ms| ("plain", format!("hedged after {ms} ms"))));
-    badges.extend(method.aliases.iter().map(|alias| ("plain", format!("also {alias}"))));
+    badges.extend(call_option_badges(method).into_iter().map(Badge::plain));
+    badges.extend(method.aliases.iter().map(|alias| Badge::plain(format!("also {alias}"))));
     badges
 }
 
-fn badges(badges: &[(&str, String)]) -> String {
-    let item = |(class, text): &(&str, String)| format!("<li class=\"{class}\">{}</li>", escape(text));
+fn badges(badges: &[Badge]) -> String {
+    let item = |Badge { class, text }: &Badge| format!("<li class=\"{class}\">{}</li>", escape(text));
     format!("<ul class=\"badges\">{}</ul>", badges.iter().map(item).collect::<String>())
 }
 

@@ -72,7 +72,8 @@ impl Catalogue {
         for method in service.methods {
             let messages = self.messages(method);
             page.line(&format!("\n<a id=\"{}\"></a>\n\n### `{}`", method_anchor(method.name), method.name));
-            page.line(&format!("\n{}.", badge_list(service, method).split_off(1).join(" · ")));
+            // The first badge is the name of the service, which is the heading above.
+            page.line(&format!("\n{}.", badge_list(service, method)[1..].join(" · ")));
             if !method.docs.is_empty() {
                 page.line(&format!("\n{}", prose(method.docs)));
             }
@@ -91,13 +92,11 @@ impl Catalogue {
 
     fn markdown_message(&self, title: &str, message: &Message, page: &mut Page) {
         let outline = self.message_outline(message);
-        let name = match self.types().contains_key(&message.document) {
-            true => format!(": {}", linked(&[Piece::Type(&message.document)])),
-            false => String::new(),
-        };
+        let is_named = self.types().contains_key(&message.document);
+        let name = if is_named { format!(": {}", linked(&[Piece::Type(&message.document)])) } else { String::new() };
         page.line(&format!("\n**{title}**{name}"));
-        // Otherwise, the section of the type says it all.
-        if name.is_empty() || !outline.fields.is_empty() || !outline.alternatives.is_empty() {
+        // The outline of a named type without fields would only repeat the link to its section.
+        if !is_named || !outline.fields.is_empty() || !outline.alternatives.is_empty() {
             page.outline(&outline);
         }
         page.line(&format!("\n```json\n{}\n```", pretty(&self.example(&message.document))));
@@ -123,10 +122,18 @@ impl Page {
         }
         for field in &outline.fields {
             let mut about = Vec::new();
-            about.extend((!field.is_required).then(|| "Optional.".to_owned()));
-            about.extend(field.is_deprecated.then(|| "Deprecated.".to_owned()));
-            about.extend((!field.docs.is_empty()).then(|| field.docs.to_owned()));
-            about.extend((!field.notes.is_empty()).then(|| format!("({})", field.notes.join(", "))));
+            if !field.is_required {
+                about.push("Optional.".to_owned());
+            }
+            if field.is_deprecated {
+                about.push("Deprecated.".to_owned());
+            }
+            if !field.docs.is_empty() {
+                about.push(field.docs.to_owned());
+            }
+            if !field.notes.is_empty() {
+                about.push(format!("({})", field.notes.join(", ")));
+            }
             self.line(&format!("| {} | {} | {} |", code(field.name), linked(&field.pieces), cell(&about.join(" "))));
         }
         if !outline.alternatives.is_empty() {
@@ -154,14 +161,14 @@ fn code(text: &str) -> String {
     if inner.is_empty() {
         return text.to_owned();
     }
-    let (before, after) = (text.starts_with(' '), text.ends_with(' '));
-    let blank = |is: bool| if is { " " } else { "" };
-    // A fence longer than any run of the same marks inside.
+    let before = if text.starts_with(' ') { " " } else { "" };
+    let after = if text.ends_with(' ') { " " } else { "" };
+    // The fence must be longer than any run of backticks inside.
     let longest = inner.split(|letter| letter != '`').map(str::len).max().unwrap_or(0);
     let fence = "`".repeat(longest + 1);
     let pad = if inner.starts_with('`') || inner.ends_with('`') { " " } else { "" };
     let inner = inner.replace('|', "\\|");
-    format!("{}{fence}{pad}{inner}{pad}{fence}{}", blank(before), blank(after))
+    format!("{before}{fence}{pad}{inner}{pad}{fence}{after}")
 }
 
 /// A doc comment on one line, also in tables.
@@ -172,25 +179,28 @@ fn cell(docs: &str) -> String {
 
 /// A doc comment as paragraphs. Headings become bold text, because they would disturb the structure of the page.
 fn prose(docs: &str) -> String {
+    let mut lines = Vec::new();
     let mut is_code = false;
-    let line = |line: &str| {
-        let is_fence = line.trim_start().starts_with("```");
-        is_code ^= is_fence;
-        if is_code || is_fence {
-            return line.to_owned();
+    for line in docs.lines() {
+        if line.trim_start().starts_with("```") {
+            is_code = !is_code;
+            lines.push(line.to_owned());
+        } else if is_code {
+            lines.push(line.to_owned());
+        } else if line.starts_with('#')
+            && let Some(heading) = line.trim_start_matches('#').strip_prefix(' ')
+        {
+            lines.push(format!("**{}**", safe(heading.trim())));
+        } else {
+            lines.push(safe(line));
         }
-        match line.trim_start_matches('#') {
-            heading if heading.len() < line.len() && heading.starts_with(' ') => {
-                format!("**{}**", safe(heading.trim()))
-            }
-            _ => safe(line),
-        }
-    };
-    docs.lines().map(line).collect::<Vec<_>>().join("\n")
+    }
+    lines.join("\n")
 }
 
 /// `line` without HTML: `<` is escaped outside of code.
 fn safe(line: &str) -> String {
+    // Every second part lies between backticks.
     let parts = line.split('`').enumerate();
     let part = |(index, part): (usize, &str)| {
         if index % 2 == 0 { part.replace('<', "&lt;") } else { part.to_owned() }

@@ -77,13 +77,15 @@ impl Catalogue {
         let paths = self.methods().map(|(service, method)| {
             (format!("/{}", method.name), json!({ "post": self.openapi_operation(service, method, version) }))
         });
-        let description = self.description().into_iter().chain([DESCRIPTION]).collect::<Vec<_>>().join("\n\n");
-        let servers = match self.info.servers() {
-            servers if servers.is_empty() => {
-                vec![json!({ "url": "..", "description": "Where this document comes from." })]
-            }
-            servers => servers,
+        let description = match self.description() {
+            Some(own) => format!("{own}\n\n{DESCRIPTION}"),
+            None => DESCRIPTION.to_owned(),
         };
+        let mut servers = self.info.servers();
+        if servers.is_empty() {
+            // The URL is relative to that of the document, `_schema/openapi.json`.
+            servers.push(json!({ "url": "..", "description": "Where this document comes from." }));
+        }
         let (security, schemes) = self.info.security().unzip();
         without_nulls(json!({
             "openapi": match version {
@@ -152,8 +154,14 @@ impl Catalogue {
     /// One tag for each name of a service.
     fn openapi_tags(&self) -> Vec<Value> {
         let mut names = BTreeSet::new();
-        let named = self.services().iter().map(|service| (self.service_name(service), service));
-        named.filter(|(name, _)| names.insert(name.clone())).map(|(name, service)| tag(&name, service)).collect()
+        let mut tags = Vec::new();
+        for service in self.services() {
+            let name = self.service_name(service);
+            if names.insert(name.clone()) {
+                tags.push(tag(&name, service));
+            }
+        }
+        tags
     }
 
     fn openapi_responses(&self, method: &MethodDescriptor, version: Version) -> Value {

@@ -16,6 +16,9 @@ const OPENRPC: &str = "1.4.1";
 /// The name of the only parameter of a method whose message is not an object.
 const MESSAGE: &str = "message";
 
+/// The JSON-RPC code of a call that has failed. Its `data` has the error.
+const CALL_FAILED: i32 = -32000;
+
 /// The errors that every method can return, by their names under `components/errors`.
 const ERRORS: [(&str, i32, &str); 6] = [
     ("ParseError", -32700, "The request is not JSON."),
@@ -23,7 +26,7 @@ const ERRORS: [(&str, i32, &str); 6] = [
     ("MethodNotFound", -32601, "The method does not exist."),
     ("InvalidParams", -32602, "The parameters are invalid."),
     ("InternalError", -32603, "An invariant of the server is broken."),
-    ("CallFailed", -32000, "The call has failed."),
+    ("CallFailed", CALL_FAILED, "The call has failed."),
 ];
 
 impl Catalogue {
@@ -42,6 +45,7 @@ impl Catalogue {
     /// `x-keep-keys-seconds`, a single call by HTTP can have the header `Idempotency-Key`, which is kept that long.
     pub fn openrpc(&self) -> Value {
         let servers = self.info.servers();
+        let errors: Map<_, _> = ERRORS.iter().map(|&(name, code, text)| (name.to_owned(), error(code, text))).collect();
         without_nulls(json!({
             "openrpc": OPENRPC,
             "info": self.info_object(self.description().map(str::to_owned)),
@@ -49,8 +53,7 @@ impl Catalogue {
             "methods": self.methods().map(|(service, method)| self.openrpc_method(service, method)).collect::<Vec<_>>(),
             "components": {
                 "schemas": self.component_schemas(to_draft07),
-                "errors": ERRORS.map(|(name, code, message)| (name.to_owned(), error(code, message)))
-                    .into_iter().collect::<Map<_, _>>(),
+                "errors": errors,
             },
         }))
     }
@@ -106,6 +109,7 @@ impl Catalogue {
         };
         let names = fields.names();
         let is_required = |name: &&String| fields.is_required(name);
+        // OpenRPC wants required parameters first. If that changes the order, positions would not match the server's.
         let is_in_order = names.is_sorted_by_key(|name| !is_required(&name));
         let (required, optional): (Vec<_>, Vec<_>) = names.iter().partition(is_required);
         OpenrpcParameters {
@@ -117,15 +121,18 @@ impl Catalogue {
 
     /// The schema of a field of `schema`, of the definition that it refers to, or of its `allOf`.
     fn json_property<'a>(&'a self, schema: &'a Value, name: &str) -> Option<&'a Value> {
-        let own = schema.get("properties").and_then(|properties| properties.get(name));
+        if let Some(own) = schema.get("properties").and_then(|properties| properties.get(name)) {
+            return Some(own);
+        }
         let parts = schema.get("allOf").and_then(Value::as_array).into_iter().flatten();
-        let mut parts = parts.chain(target(schema).and_then(|name| self.types().get(name)));
-        own.or_else(|| parts.find_map(|part| self.json_property(part, name)))
+        let definition = target(schema).and_then(|name| self.types().get(name));
+        parts.chain(definition).find_map(|part| self.json_property(part, name))
     }
 }
 
 struct OpenrpcParameters {
     list: Vec<Value>,
+    /// The value of `paramStructure`: whether parameters are given by name, by position or either way.
     structure: &'static str,
     /// Whether the message has more keys than the list.
     is_open: bool,
@@ -133,7 +140,7 @@ struct OpenrpcParameters {
 
 fn error(code: i32, message: &str) -> Value {
     let mut error = json!({ "code": code, "message": message });
-    if code == -32000 {
+    if code == CALL_FAILED {
         error["data"] = json!({
             "type": "object",
             "description": "The error as in the Connect protocol.",

@@ -38,22 +38,24 @@ pub(crate) struct Alternative<'a> {
 
 impl<'a> Outline<'a> {
     pub(crate) fn new(schema: &'a Schema, definitions: &'a Definitions) -> Self {
-        let fields = Fields::new(schema, definitions);
-        let fields = fields.iter().flat_map(|fields| {
-            fields.properties.iter().map(|(name, schema)| Field {
-                name,
-                is_required: fields.is_required(name),
-                is_deprecated: schema.is_deprecated,
-                pieces: pieces(schema),
-                docs: &schema.description,
-                notes: notes(schema),
-            })
-        });
-        let fields: Vec<Field<'a>> = fields.collect();
+        let mut fields = Vec::new();
+        if let Some(named) = Fields::new(schema, definitions) {
+            for (name, schema) in &named.properties {
+                fields.push(Field {
+                    name,
+                    is_required: named.is_required(name),
+                    is_deprecated: schema.is_deprecated,
+                    pieces: pieces(schema),
+                    docs: &schema.description,
+                    notes: notes(schema),
+                });
+            }
+        }
         let mut alternatives = Vec::new();
         collect_alternatives(schema, &mut alternatives);
-        let is_complete = !(fields.is_empty() && alternatives.is_empty()) && schema.object.others().is_none();
-        let whole = (!is_complete).then(|| pieces(schema));
+        let has_parts = !fields.is_empty() || !alternatives.is_empty();
+        let parts_say_all = has_parts && schema.object.others().is_none();
+        let whole = if parts_say_all { None } else { Some(pieces(schema)) };
         Self { docs: &schema.resolved(definitions).description, fields, alternatives, whole }
     }
 }
@@ -100,18 +102,28 @@ fn alternative<'a>(value: &Value, docs: &'a str) -> Alternative<'a> {
 fn notes(schema: &Schema) -> Vec<String> {
     let mut notes = Vec::new();
     notes.extend(schema.format.clone());
-    let (min, max) = (schema.number.minimum.as_ref(), schema.number.maximum.as_ref());
+    let min = schema.number.minimum.as_ref();
+    let max = schema.number.maximum.as_ref();
     // The format says already that an unsigned integer is at least 0, and everything about one of 8 or 16 bits.
-    let min = min.filter(|min| min.as_u64() != Some(0) || max.is_some());
-    let is_small = schema.format.as_ref().is_some_and(|it| format_range(it).1.is_some_and(|max| max <= 1 << 16));
-    notes.extend(span(min, max).filter(|_| !is_small));
-    let count = |count: Count, unit: &str| (count != Count::default()).then(|| format!("{count} {unit}"));
-    notes.extend(count(schema.string.length, if schema.string.counts_bytes { "bytes" } else { "characters" }));
-    if schema.array.prefix_items.is_empty() {
-        notes.extend(count(schema.array.count, "elements"));
+    let is_only_unsigned = max.is_none() && min.is_some_and(|min| min.as_u64() == Some(0));
+    let format_max = schema.format.as_ref().and_then(|format| format_range(format).1);
+    let is_small = format_max.is_some_and(|max| max <= 1 << 16);
+    if !is_only_unsigned && !is_small {
+        notes.extend(span(min, max));
     }
-    notes.extend(schema.string.pattern.as_ref().map(|pattern| format!("pattern {}", Value::from(pattern.as_str()))));
-    notes.extend(schema.default.as_ref().map(|default| format!("default {default}")));
+    if schema.string.length != Count::default() {
+        let unit = if schema.string.counts_bytes { "bytes" } else { "characters" };
+        notes.push(format!("{} {unit}", schema.string.length));
+    }
+    if schema.array.prefix_items.is_empty() && schema.array.count != Count::default() {
+        notes.push(format!("{} elements", schema.array.count));
+    }
+    if let Some(pattern) = &schema.string.pattern {
+        notes.push(format!("pattern {}", Value::from(pattern.as_str())));
+    }
+    if let Some(default) = &schema.default {
+        notes.push(format!("default {default}"));
+    }
     notes
 }
 

@@ -87,7 +87,7 @@ pub(crate) fn record_numbers(numbers: &mut FieldNumbers, contract: &Contract) {
 /// What a contract does not say.
 #[derive(Default)]
 struct Docs<'a> {
-    /// By the names and the prefixes of the services.
+    /// The paragraphs of each service's comment, by its name and its prefix.
     services: BTreeMap<(&'a str, &'a str), [String; 3]>,
     /// By the names on the wire.
     methods: BTreeMap<&'a str, &'a str>,
@@ -138,18 +138,22 @@ impl<'a> Package<'a> {
             let wish = format!("{method}{role}");
             names.claim(&if is_hidden(&wish) { format!("{service_name}{wish}") } else { wish }, "")
         };
-        let exchanged: Vec<_> =
-            methods.iter().map(|(method, _)| [claim(method, "Request"), claim(method, "Response")]).collect();
+        // Requests and responses claim their names before any other message does.
+        let mut message_names = Vec::new();
+        for (method, _) in &methods {
+            let request = claim(method, "Request");
+            let response = claim(method, "Response");
+            message_names.push([request, response]);
+        }
         let mut messages = Messages::new(&name, definitions, names);
-        let methods = methods.into_iter().zip(&exchanged).map(|((name, contract), [request, response])| Method {
-            name,
-            contract,
-            request: messages.add_exchanged(request, &forms::parsed(&contract.arguments)),
-            response: messages.add_exchanged(response, &forms::parsed(&contract.reply)),
-        });
-        let methods = methods.collect();
+        let mut declared = Vec::new();
+        for ((name, contract), [request, response]) in methods.into_iter().zip(&message_names) {
+            let request = messages.add_exchanged(request, &forms::parsed(&contract.arguments));
+            let response = messages.add_exchanged(response, &forms::parsed(&contract.reply));
+            declared.push(Method { name, contract, request, response });
+        }
         let (messages, gaps) = messages.finish();
-        Self { name, service_name, service, methods, messages, gaps }
+        Self { name, service_name, service, methods: declared, messages, gaps }
     }
 
     fn path(&self) -> String {
@@ -158,11 +162,13 @@ impl<'a> Package<'a> {
 
     fn text(&self, numbers: &FieldNumbers, docs: &Docs<'_>) -> String {
         let mut text = Text::head(&self.name);
-        let imports: Vec<&str> = IMPORTS.into_iter().filter(|(_, types)| self.uses(types)).map(|(it, _)| it).collect();
+        let imports: Vec<_> = IMPORTS.into_iter().filter(|(_, types)| self.uses(types)).collect();
         if !imports.is_empty() {
             text.line("");
         }
-        imports.iter().for_each(|import| text.line(&format!("import \"google/protobuf/{import}.proto\";")));
+        for (file, _) in imports {
+            text.line(&format!("import \"google/protobuf/{file}.proto\";"));
+        }
         text.options(&FileOptions::defaults(&self.name));
         self.service_text(docs, &mut text);
         for message in &self.messages {
@@ -177,13 +183,16 @@ impl<'a> Package<'a> {
         let fields = self.messages.iter().flat_map(|message| &message.fields).map(|field| &field.type_text);
         let exchanged = self.methods.iter().flat_map(|method| [&method.request, &method.response]);
         let mut used = fields.chain(exchanged).filter_map(|text| text.split_once(GOOGLE));
+        // The `>` closes a map, as in `map<string, google.protobuf.Value>`.
         used.any(|(_, name)| types.contains(&name.trim_end_matches('>')))
     }
 
     fn service_text(&self, docs: &Docs<'_>, text: &mut Text) {
         text.line("");
         let service = (self.service.name.as_str(), self.service.prefix.as_str());
-        text.comment(&docs.services.get(&service).map(|it| it.each_ref().map(String::as_str)).unwrap_or_default(), "");
+        if let Some(paragraphs) = docs.services.get(&service) {
+            text.comment(&paragraphs.each_ref().map(String::as_str), "");
+        }
         text.line(&format!("service {} {{", self.service_name));
         for (at, method) in self.methods.iter().enumerate() {
             if at > 0 {
@@ -209,7 +218,7 @@ const IMPORTS: [(&str, &[&str]); 2] = [
 
 impl Method<'_> {
     fn text(&self, docs: &str, text: &mut Text) {
-        let (request, response) = (&self.request, &self.response);
+        let Self { request, response, .. } = self;
         let stream = if self.contract.exchange == Exchange::Stream { "stream " } else { "" };
         let declared = format!("{}({request}) returns ({stream}{response})", self.name);
         text.method(&declared, &[docs], self.contract.idempotency, self.contract.deprecated.as_deref());

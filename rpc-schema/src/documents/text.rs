@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::documents::errors::example_error;
 use crate::documents::outline::Outline;
 use crate::references::reachable;
-use crate::schema::{Schema, text as type_words, type_text};
+use crate::schema::{text as type_words, type_text};
 use crate::{Catalogue, Idempotency, Message, MethodDescriptor, Resume, ServiceDescriptor, StreamDescriptor};
 
 /// The indentation of lines that belong to the line above.
@@ -24,7 +24,9 @@ impl Catalogue {
         text.indented(&badge_list(service, method).join(" | "));
         if !method.docs.is_empty() {
             text.blank();
-            method.docs.lines().for_each(|line| text.line(line));
+            for line in method.docs.lines() {
+                text.line(line);
+            }
         }
         self.message(self.arguments_title(method), &messages.arguments, &mut text);
         self.message(reply_title(method), &messages.reply, &mut text);
@@ -60,12 +62,15 @@ impl Catalogue {
     fn methods_with(&self, name: &str) -> Vec<(&'static str, Vec<&'static str>)> {
         let holds =
             |message: &Message| message.document == name || reachable([&message.schema], self.types()).contains(name);
-        let users = self.methods().filter_map(|(_, method)| {
-            let roles = ["arguments", "reply", "error"].into_iter().zip(self.messages(method).iter());
-            let roles: Vec<&str> = roles.filter(|(_, message)| holds(message)).map(|(role, _)| role).collect();
-            (!roles.is_empty()).then_some((method.name, roles))
-        });
-        users.collect()
+        let mut users = Vec::new();
+        for (_, method) in self.methods() {
+            let messages = ["arguments", "reply", "error"].into_iter().zip(self.messages(method).iter());
+            let roles: Vec<&str> = messages.filter(|(_, message)| holds(message)).map(|(role, _)| role).collect();
+            if !roles.is_empty() {
+                users.push((method.name, roles));
+            }
+        }
+        users
     }
 
     fn message(&self, title: &str, message: &Message, text: &mut Text) {
@@ -86,7 +91,9 @@ impl Catalogue {
         let own = self.own_errors(method);
         if !own.is_empty() {
             text.line("The method's own error is in the details:");
-            own.iter().for_each(|error| text.indented(&error.to_string()));
+            for error in &own {
+                text.indented(&error.to_string());
+            }
         }
     }
 
@@ -103,7 +110,9 @@ impl Catalogue {
             text.line(&format!("{INDENT}{name}"));
             let mut own = Text::default();
             self.outline(name, &mut own);
-            own.0.lines().for_each(|line| text.indented(line));
+            for line in own.0.lines() {
+                text.indented(line);
+            }
         }
     }
 
@@ -111,49 +120,52 @@ impl Catalogue {
     fn outline(&self, name: &str, text: &mut Text) {
         let schema = self.definitions()[name].resolved(self.definitions());
         let outline = Outline::new(schema, self.definitions());
-        outline.docs.lines().filter(|line| !line.is_empty()).for_each(|line| text.indented(line));
-        let whole = outline.whole.iter().map(|pieces| (type_words(pieces), String::new(), ""));
-        let fields = outline.fields.iter().map(|field| {
+        for line in outline.docs.lines().filter(|line| !line.is_empty()) {
+            text.indented(line);
+        }
+        if let Some(whole) = &outline.whole {
+            text.entry(&type_words(whole), "", "");
+        }
+        for field in &outline.fields {
+            let mut facts = vec![type_words(&field.pieces)];
+            facts.extend(field.notes.iter().cloned());
+            if field.is_deprecated {
+                facts.push("deprecated".to_owned());
+            }
             let mark = if field.is_required { "" } else { "?" };
-            let old = field.is_deprecated.then_some("deprecated");
-            let type_name = std::iter::once(type_words(&field.pieces));
-            let notes = field.notes.iter().cloned().chain(old.map(str::to_owned));
-            let facts: Vec<String> = type_name.chain(notes).collect();
-            (format!("{}{mark}", field.name), facts.join(", "), field.docs)
-        });
-        let branches =
-            outline.alternatives.iter().map(|branch| (type_words(&branch.pieces), String::new(), branch.docs));
-        for (name, facts, docs) in whole.chain(fields).chain(branches) {
-            let colon = if facts.is_empty() { "" } else { ": " };
-            text.indented(&format!("{INDENT}{name}{colon}{facts}"));
-            docs.lines().filter(|line| !line.is_empty()).for_each(|line| {
-                text.indented(&format!("{INDENT}{INDENT}{INDENT}{line}"));
-            });
+            text.entry(&format!("{}{mark}", field.name), &facts.join(", "), field.docs);
+        }
+        for alternative in &outline.alternatives {
+            text.entry(&type_words(&alternative.pieces), "", alternative.docs);
         }
     }
 
     /// The method as one line, such as `put(key: string, version: integer) -> PutReply`.
     fn signature(&self, method: &MethodDescriptor) -> String {
         let messages = self.messages(method);
-        let parameters = match self.fields(&messages.arguments) {
-            Some(fields) => {
-                let parameter = |(name, schema): &(&str, &Schema)| {
-                    let mark = if fields.is_required(name) { "" } else { "?" };
-                    format!("{name}{mark}: {}", type_text(schema))
-                };
-                let rest = fields.is_open.then(|| "...".to_owned());
-                fields.properties.iter().map(parameter).chain(rest).collect::<Vec<_>>().join(", ")
-            }
-            None => self.message_type(&messages.arguments),
+        let parameters = if self.takes_stream(method) {
+            format!("stream of {}", self.message_type(&messages.arguments))
+        } else {
+            self.parameter_list(&messages.arguments)
         };
         let error = messages.error.as_ref().map(|error| format!(" or {}", self.message_type(error)));
         let stream = if method.is_stream() { "stream of " } else { "" };
         let reply = format!("{stream}{}", self.message_type(&messages.reply));
-        let parameters = match self.takes_stream(method) {
-            true => format!("stream of {}", self.message_type(&messages.arguments)),
-            false => parameters,
-        };
         format!("{}({parameters}) -> {reply}{}", method.name, error.unwrap_or_default())
+    }
+
+    /// The fields of the arguments, as in `key: string, ttl?: integer`, or their type if they are not an object.
+    fn parameter_list(&self, arguments: &Message) -> String {
+        let Some(fields) = self.fields(arguments) else { return self.message_type(arguments) };
+        let mut parameters = Vec::new();
+        for (name, schema) in &fields.properties {
+            let mark = if fields.is_required(name) { "" } else { "?" };
+            parameters.push(format!("{name}{mark}: {}", type_text(schema)));
+        }
+        if fields.is_open {
+            parameters.push("...".to_owned());
+        }
+        parameters.join(", ")
     }
 
     /// What the schema of the arguments describes.
@@ -180,30 +192,62 @@ impl Text {
         self.line(&format!("{INDENT}{line}"));
     }
 
+    /// A field or an alternative: `name: facts`, and its documentation below.
+    fn entry(&mut self, name: &str, facts: &str, docs: &str) {
+        let colon = if facts.is_empty() { "" } else { ": " };
+        self.indented(&format!("{INDENT}{name}{colon}{facts}"));
+        for line in docs.lines().filter(|line| !line.is_empty()) {
+            self.indented(&format!("{INDENT}{INDENT}{INDENT}{line}"));
+        }
+    }
+
     fn json(&mut self, value: &Value) {
-        pretty(value).lines().for_each(|line| self.indented(line));
+        for line in pretty(value).lines() {
+            self.indented(line);
+        }
     }
 }
 
 /// The properties of a method in a few words each, beginning with the name of its service.
 pub(crate) fn badge_list(service: &ServiceDescriptor, method: &MethodDescriptor) -> Vec<String> {
     let mut badges = vec![service.name.to_owned()];
-    badges.extend(service.is_internal.then(|| "internal".to_owned()));
+    if service.is_internal {
+        badges.push("internal".to_owned());
+    }
     badges.push(match method.idempotency {
         Idempotency::None => "changes state".to_owned(),
         Idempotency::Idempotent => "idempotent".to_owned(),
         Idempotency::ReadOnly => "read only".to_owned(),
     });
-    badges.extend(super::keys::takes_key(service, method).then(|| "takes an idempotency key".to_owned()));
-    badges.extend(method.stream.map(stream_badge));
-    badges.extend(method.timeout_ms.map(|ms| format!("timeout {ms} ms")));
-    badges.extend(method.retries.map(|retries| format!("retries {retries}")));
-    badges.extend(method.hedge_ms.map(|ms| format!("hedged after {ms} ms")));
+    if super::keys::takes_key(service, method) {
+        badges.push("takes an idempotency key".to_owned());
+    }
+    if let Some(stream) = method.stream {
+        badges.push(stream_badge(stream));
+    }
+    badges.extend(call_option_badges(method));
     badges.push(format!("compat {}", service.compat.as_str()));
     if !method.aliases.is_empty() {
         badges.push(format!("also {}", method.aliases.join(", ")));
     }
-    badges.extend(method.deprecated.map(|reason| format!("deprecated: {reason}")));
+    if let Some(reason) = method.deprecated {
+        badges.push(format!("deprecated: {reason}"));
+    }
+    badges
+}
+
+/// The timeout, the retries and the hedging delay of a method, as far as it sets them.
+pub(crate) fn call_option_badges(method: &MethodDescriptor) -> Vec<String> {
+    let mut badges = Vec::new();
+    if let Some(ms) = method.timeout_ms {
+        badges.push(format!("timeout {ms} ms"));
+    }
+    if let Some(retries) = method.retries {
+        badges.push(format!("retries {retries}"));
+    }
+    if let Some(ms) = method.hedge_ms {
+        badges.push(format!("hedged after {ms} ms"));
+    }
     badges
 }
 

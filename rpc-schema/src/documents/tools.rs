@@ -44,7 +44,7 @@ impl Catalogue {
     /// The methods with `#[rpc(tool)]` as the Model Context Protocol lists them; `None` if there are none.
     pub fn tool_list(&self) -> Option<Value> {
         let tools: Vec<_> = self.tools().into_iter().map(|tool| tool.definition).collect();
-        (!tools.is_empty()).then(|| json!({ "tools": tools }))
+        if tools.is_empty() { None } else { Some(json!({ "tools": tools })) }
     }
 
     #[doc(hidden)]
@@ -68,7 +68,10 @@ impl Catalogue {
     /// The name and the version of the server, if it has tools.
     #[doc(hidden)]
     pub fn tool_server(&self) -> Option<Value> {
-        let info = self.offered_tools.first().map(|_| self.info_object(None))?;
+        if self.offered_tools.is_empty() {
+            return None;
+        }
+        let info = self.info_object(None);
         Some(json!({ "name": info["title"], "version": info["version"] }))
     }
 
@@ -97,8 +100,15 @@ impl Catalogue {
                 "idempotentHint": method.idempotency != Idempotency::None,
             },
         });
-        let (name, service_docs) = (name.clone(), service.docs);
-        Tool { name, method, service_docs, wraps_arguments, wraps_reply, takes_key, definition }
+        Tool {
+            name: name.clone(),
+            method,
+            service_docs: service.docs,
+            wraps_arguments,
+            wraps_reply,
+            takes_key,
+            definition,
+        }
     }
 
     /// The schema of a message as a plain object, and whether the message had to become its `field` for that.
@@ -111,13 +121,18 @@ impl Catalogue {
         } else if schema.get("properties").is_none() {
             schema["properties"] = json!({});
         }
-        let is_missing = |schema: &Value, name: &str| schema["$defs"].get(name).is_none();
-        while let Some(name) = references(&schema).into_iter().find(|it| is_missing(&schema, it)).map(str::to_owned) {
+        // What was not inlined needs a definition, which may refer to further types.
+        while let Some(name) = first_undefined(&schema) {
             let definition = inliner.adapt(self.types().get(&name).cloned().unwrap_or(Value::Bool(true)));
             schema["$defs"][name] = definition;
         }
         (schema, is_wrapped)
     }
+}
+
+/// The name of a type that `schema` refers to, but lacks in its `$defs`.
+fn first_undefined(schema: &Value) -> Option<String> {
+    references(schema).into_iter().find(|name| schema["$defs"].get(name).is_none()).map(str::to_owned)
 }
 
 /// Whether a schema describes an object by named fields alone.
@@ -127,8 +142,10 @@ fn is_plain_object(schema: &Value) -> bool {
     schema["type"] == "object" && others.iter().all(|keyword| schema.get(keyword).is_none_or(|value| value == false))
 }
 
+/// Replaces references with the schemas that they lead to.
 struct Inliner<'a> {
     types: &'a JsonDefinitions,
+    /// How many more references may be inlined.
     left: usize,
 }
 
@@ -144,36 +161,53 @@ impl Inliner<'_> {
             Value::Bool(true) => Map::new(),
             other => return other,
         };
-        // The schemas of narrower integers have their bounds already.
-        for (format, bounds) in [("int32", [i32::MIN, i32::MAX].map(i64::from)), ("uint32", [0, u32::MAX.into()])] {
-            if keywords.get("format").is_some_and(|it| it == format) {
-                keywords.entry("minimum").or_insert(bounds[0].into());
-                keywords.entry("maximum").or_insert(bounds[1].into());
-            }
-        }
+        add_32_bit_bounds(&mut keywords);
         keywords.retain(|keyword, value| {
-            !keyword.starts_with("x-") && (keyword != "format" || FORMATS.iter().any(|format| value == format))
+            let is_unknown_format = keyword == "format" && !FORMATS.iter().any(|format| value == format);
+            !keyword.starts_with("x-") && !is_unknown_format
         });
+        let has_own_rules = keywords.keys().any(|keyword| keyword != "$ref" && !is_annotation(keyword));
         match definition {
-            Some(Value::Object(mut definition)) if keywords.keys().all(|it| it == "$ref" || is_annotation(it)) => {
+            // The definition takes the place of the reference, and keeps the annotations that stood beside that.
+            Some(Value::Object(mut definition)) if !has_own_rules => {
                 definition.extend(keywords.into_iter().filter(|(keyword, _)| keyword != "$ref"));
                 return Value::Object(definition);
             }
+            // Merging could overwrite a rule, so the definition becomes a further part of `allOf`.
             Some(definition) => {
                 keywords.shift_remove("$ref");
-                let all = keywords.entry("allOf").or_insert_with(|| json!([]));
-                *all = all.as_array().into_iter().flatten().cloned().chain([definition]).collect();
+                let all_of = keywords.entry("allOf").or_insert_with(|| json!([]));
+                let mut parts = all_of.as_array().cloned().unwrap_or_default();
+                parts.push(definition);
+                *all_of = Value::Array(parts);
             }
             None => {}
         }
         with_single_types(keywords)
     }
 
+    /// The adapted schema of the type `name`. `None` if the reference must stay, because the type is unknown or
+    /// recursive, or [`INLINED_MAX`] is reached.
     fn inline(&mut self, name: &str) -> Option<Value> {
-        let definition = self.types.get(name).filter(|it| !reachable([*it], self.types).contains(name))?;
-        self.left = self.left.checked_sub(1)?;
+        let definition = self.types.get(name)?;
+        let is_recursive = reachable([definition], self.types).contains(name);
+        if is_recursive || self.left == 0 {
+            return None;
+        }
+        self.left -= 1;
         Some(self.adapt(definition.clone()))
     }
+}
+
+/// Keeps the range of an integer of 32 bits, whose format is dropped. Narrower integers have their bounds already.
+fn add_32_bit_bounds(keywords: &mut Map<String, Value>) {
+    let range = match keywords.get("format").and_then(Value::as_str) {
+        Some("int32") => i64::from(i32::MIN)..=i64::from(i32::MAX),
+        Some("uint32") => 0..=i64::from(u32::MAX),
+        _ => return,
+    };
+    keywords.entry("minimum").or_insert(json!(range.start()));
+    keywords.entry("maximum").or_insert(json!(range.end()));
 }
 
 fn is_annotation(keyword: &str) -> bool {
@@ -183,7 +217,8 @@ fn is_annotation(keyword: &str) -> bool {
 /// Turns a list of types into alternatives.
 fn with_single_types(keywords: Map<String, Value>) -> Value {
     let Some(Value::Array(types)) = keywords.get("type").cloned() else { return Value::Object(keywords) };
-    let (mut annotations, rules): (Map<_, _>, Map<_, _>) = keywords.into_iter().partition(|(it, _)| is_annotation(it));
+    let (mut annotations, rules): (Map<_, _>, Map<_, _>) =
+        keywords.into_iter().partition(|(keyword, _)| is_annotation(keyword));
     let alternative = |name: Value| {
         let mut rules = if name == "null" { Map::new() } else { rules.clone() };
         rules.insert("type".to_owned(), name);

@@ -13,7 +13,7 @@ use crate::documents::keys::keep_seconds;
 use crate::documents::text::badge_list;
 use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
 
-/// The part that is the same for all services. The files share one scope.
+/// The part that is the same for all services. The files share one scope. `call.ts` decides what may be retried.
 const RUNTIME: [&str; 6] = [
     include_str!("typescript/runtime/transport.ts"),
     include_str!("typescript/runtime/call.ts"),
@@ -37,11 +37,11 @@ impl Catalogue {
         let mut names = Names::for_types();
         let documents = self.document_names();
         let types = document_names(&documents, &mut names);
-        let services: Vec<(&ServiceDescriptor, String)> = self
-            .services()
-            .iter()
-            .map(|service| (*service, names.claim(&format!("{}Service", self.service_name(service)))))
-            .collect();
+        let mut services = Vec::new();
+        for &service in self.services() {
+            let class = names.claim(&format!("{}Service", self.service_name(service)));
+            services.push((service, class));
+        }
         let mut out = String::new();
         let mut add = |text: &str| writeln!(out, "{text}").expect("a string can be written to");
         add(&format!(
@@ -62,20 +62,17 @@ impl Catalogue {
         out + &RUNTIME.join("\n")
     }
 
+    /// The class `Client`, with a field for each service. `services` has the name of the class of each.
     fn typescript_client(&self, services: &[(&ServiceDescriptor, String)]) -> String {
         let mut names = Names::for_members();
-        let fields: Vec<(String, &String)> =
-            services.iter().map(|(service, class)| (names.claim(&camel(&self.service_name(service))), class)).collect();
-        let declared: String = services
-            .iter()
-            .zip(&fields)
-            .map(|((service, _), (field, class))| {
-                let docs: Vec<String> = service.docs.lines().map(str::to_owned).collect();
-                format!("{}  readonly {field}: {class};\n", comment_lines(&docs, "  "))
-            })
-            .collect();
-        let made: String =
-            fields.iter().map(|(field, class)| format!("    this.{field} = new {class}(transport);\n")).collect();
+        let mut declared = String::new();
+        let mut made = String::new();
+        for (service, class) in services {
+            let field = names.claim(&camel(&self.service_name(service)));
+            let docs: Vec<String> = service.docs.lines().map(str::to_owned).collect();
+            declared.push_str(&format!("{}  readonly {field}: {class};\n", comment_lines(&docs, "  ")));
+            made.push_str(&format!("    this.{field} = new {class}(transport);\n"));
+        }
         format!(
             "/**\n * All services of a server, such as `new Client(\"http://127.0.0.1:7101\")`.\n \
              * With a list of URLs, it makes idempotency keys, retries calls and changes nodes.\n */\n\
@@ -85,6 +82,7 @@ impl Catalogue {
         )
     }
 
+    /// The class of a service. `types` has the TypeScript name of each type document.
     fn typescript_service(&self, service: &ServiceDescriptor, class: &str, types: &BTreeMap<&str, String>) -> String {
         let mut docs: Vec<String> = service.docs.lines().map(str::to_owned).collect();
         if service.is_internal {
@@ -92,14 +90,12 @@ impl Catalogue {
         }
         let mut names = Names::for_members();
         let prefix = format!("{}.", service.prefix);
-        let methods: String = service
-            .methods
-            .iter()
-            .map(|method| {
-                let own = method.name.strip_prefix(&prefix).unwrap_or(method.name);
-                self.typescript_method(service, method, &names.claim(&camel(own)), types)
-            })
-            .collect();
+        let mut methods = String::new();
+        for method in service.methods {
+            let unprefixed = method.name.strip_prefix(&prefix).unwrap_or(method.name);
+            let name = names.claim(&camel(unprefixed));
+            methods.push_str(&self.typescript_method(service, method, &name, types));
+        }
         format!(
             "{}export class {class} {{\n  constructor(private readonly transport: Transport) {{}}\n{methods}}}\n",
             comment_lines(&docs, "")
@@ -114,30 +110,35 @@ impl Catalogue {
         types: &BTreeMap<&str, String>,
     ) -> String {
         let messages = self.messages(method);
-        let (arguments, reply) =
-            (&types[messages.arguments.document.as_str()], &types[messages.reply.document.as_str()]);
+        let arguments = &types[messages.arguments.document.as_str()];
+        let reply = &types[messages.reply.document.as_str()];
         let mut docs: Vec<String> = method.docs.lines().map(str::to_owned).collect();
         if !docs.is_empty() {
             docs.push(String::new());
         }
         let is_shown = |badge: &String| !badge.starts_with("compat ") && !badge.starts_with("deprecated: ");
-        let facts: Vec<String> = badge_list(service, method).into_iter().skip(1).filter(is_shown).collect();
-        let facts = facts.join(", ");
-        docs.push(format!("`{}` on the wire: {facts}.", method.name));
+        // The first badge is the name of the service.
+        let badges: Vec<String> = badge_list(service, method).into_iter().skip(1).filter(is_shown).collect();
+        docs.push(format!("`{}` on the wire: {}.", method.name, badges.join(", ")));
         if let Some(error) = &messages.error {
             let error = &types[error.document.as_str()];
             docs.push(format!("@throws {{RpcError<{error}>}} See `isErrorOf(\"{}\", error)`.", method.name));
         }
-        docs.extend(method.deprecated.map(|reason| format!("@deprecated {reason}")));
+        if let Some(reason) = method.deprecated {
+            docs.push(format!("@deprecated {reason}"));
+        }
         let fields = self.fields(&messages.arguments);
         let may_be_left_out = fields.is_some_and(|fields| !fields.is_open && !fields.has_required());
         let default = if may_be_left_out { " = {}" } else { "" };
-        let (comment, facts) = (comment_lines(&docs, "  "), transport_facts(service, method));
-        let (taken, sent) = match self.takes_stream(method) {
-            true => (format!("items: Iterable<{arguments}> | AsyncIterable<{arguments}>"), "new JsonLines(items)"),
-            false => (format!("args: {arguments}{default}"), "args"),
+        let comment = comment_lines(&docs, "  ");
+        let facts = transport_facts(service, method);
+        let parameter = if self.takes_stream(method) {
+            format!("items: Iterable<{arguments}> | AsyncIterable<{arguments}>")
+        } else {
+            format!("args: {arguments}{default}")
         };
-        let signature = format!("{name}({taken}, options?: CallOptions)");
+        let sent = if self.takes_stream(method) { "new JsonLines(items)" } else { "args" };
+        let signature = format!("{name}({parameter}, options?: CallOptions)");
         let passed = format!("{}, {sent}, facts, options", serde_json::Value::from(method.name));
         if method.is_stream() {
             return format!(
@@ -175,14 +176,22 @@ impl Catalogue {
 /// What the transport must know about a method, as the fields of an object.
 fn transport_facts(service: &ServiceDescriptor, method: &MethodDescriptor) -> String {
     let mut facts = vec![format!("readOnly: {}", method.is_read_only())];
-    facts.extend((method.idempotency == Idempotency::Idempotent).then(|| "idempotent: true".to_owned()));
+    if method.idempotency == Idempotency::Idempotent {
+        facts.push("idempotent: true".to_owned());
+    }
     if let Some(stream) = method.stream {
         facts.push(format!("resumes: {}, heartbeatMs: {}", stream.resume.is_some(), stream.heartbeat_ms));
         // The streams of a replicated service are its events, which have positions, and its live queries.
-        facts.extend((service.is_replicated && stream.resume.is_none()).then(|| "live: true".to_owned()));
+        if service.is_replicated && stream.resume.is_none() {
+            facts.push("live: true".to_owned());
+        }
     } else {
-        facts.extend(method.timeout_ms.map(|ms| format!("timeoutMs: {ms}")));
-        facts.extend(keep_seconds(service, method).map(|seconds| format!("keepKeysMs: {}", seconds * 1_000)));
+        if let Some(ms) = method.timeout_ms {
+            facts.push(format!("timeoutMs: {ms}"));
+        }
+        if let Some(seconds) = keep_seconds(service, method) {
+            facts.push(format!("keepKeysMs: {}", seconds * 1_000));
+        }
     }
     facts.join(", ")
 }

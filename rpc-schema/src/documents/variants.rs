@@ -40,11 +40,12 @@ impl Variants {
     /// Prepares the variants in a schema of the component `name`.
     fn prepare(&mut self, schema: &mut Value, name: &str) {
         for keyword in ["oneOf", "anyOf"] {
-            let variants = schema.get_mut(keyword).and_then(Value::as_array_mut).into_iter().flatten();
-            for keywords in variants.filter_map(Value::as_object_mut) {
-                let Some(variant) = variant_name(keywords).filter(|_| !keywords.contains_key("title")) else {
+            let Some(variants) = schema.get_mut(keyword).and_then(Value::as_array_mut) else { continue };
+            for keywords in variants.iter_mut().filter_map(Value::as_object_mut) {
+                if keywords.contains_key("title") {
                     continue;
-                };
+                }
+                let Some(variant) = variant_name(keywords) else { continue };
                 let title = self.claim(format!("{name}{variant}"));
                 self.move_fields(keywords, &title);
                 keywords.insert("title".to_owned(), Value::String(title));
@@ -57,13 +58,15 @@ impl Variants {
         {
             keywords.insert("oneOf".to_owned(), schemas);
         }
-        subschemas_mut(schema).into_iter().for_each(|schema| self.prepare(schema, name));
+        for subschema in subschemas_mut(schema) {
+            self.prepare(subschema, name);
+        }
     }
 
     /// Moves the fields inside a variant to a component.
     fn move_fields(&mut self, variant: &mut Map<String, Value>, title: &str) {
-        for schema in variant.get_mut("properties").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut)
-        {
+        let Some(properties) = variant.get_mut("properties").and_then(Value::as_object_mut) else { return };
+        for schema in properties.values_mut() {
             if schema.get("properties").is_some() {
                 let name = self.claim(format!("{title}Fields"));
                 let reference = json!({ "$ref": format!("{SCHEMAS}{name}") });
@@ -72,18 +75,25 @@ impl Variants {
         }
     }
 
-    /// Whether no value matches two of `schemas`, because their types differ. False for a type that may also be `null`.
+    /// Whether no value matches two of `schemas`, because their types differ. False for one type beside `null`.
     fn are_exclusive(&self, schemas: &[Value]) -> bool {
-        let kind = |schema: &Value| {
-            let name = schema.get("$ref").and_then(Value::as_str).and_then(|it| it.strip_prefix(SCHEMAS));
-            let own = || schema.get("type")?.as_str();
-            let kind = name.map_or_else(own, |name| self.types.get(name).map(String::as_str))?;
-            Some(if kind == "integer" { "number" } else { kind }.to_owned())
-        };
-        let Some(kinds) = schemas.iter().map(kind).collect::<Option<BTreeSet<String>>>() else { return false };
-        kinds.len() == schemas.len() && kinds.iter().filter(|kind| *kind != "null").count() > 1
+        let kinds: Option<BTreeSet<&str>> = schemas.iter().map(|schema| self.kind(schema)).collect();
+        let Some(kinds) = kinds else { return false };
+        kinds.len() == schemas.len() && kinds.iter().filter(|kind| **kind != "null").count() > 1
     }
 
+    /// The only JSON type of a schema, or of the component that it refers to.
+    fn kind<'a>(&'a self, schema: &'a Value) -> Option<&'a str> {
+        let reference = schema.get("$ref").and_then(Value::as_str);
+        let kind = match reference.and_then(|reference| reference.strip_prefix(SCHEMAS)) {
+            Some(component) => self.types.get(component)?.as_str(),
+            None => schema.get("type")?.as_str()?,
+        };
+        // Every integer is also a number, so the two do not exclude each other.
+        Some(if kind == "integer" { "number" } else { kind })
+    }
+
+    /// `name`, with `Variant` appended until it is unused.
     fn claim(&mut self, mut name: String) -> String {
         while !self.taken.insert(name.clone()) {
             name.push_str("Variant");
@@ -99,9 +109,13 @@ fn variant_name(keywords: &Map<String, Value>) -> Option<String> {
         return Some("Unit".to_owned());
     }
     let properties = keywords.get("properties")?.as_object()?;
-    let tag = properties.values().find_map(|schema| schema.get("const")?.as_str());
-    let only = || properties.keys().next().filter(|_| properties.len() == 1);
-    tag.or_else(|| only().map(String::as_str)).map(pascal)
+    if let Some(tag) = properties.values().find_map(|schema| schema.get("const")?.as_str()) {
+        return Some(pascal(tag));
+    }
+    if properties.len() != 1 {
+        return None;
+    }
+    properties.keys().next().map(|only| pascal(only))
 }
 
 #[cfg(test)]

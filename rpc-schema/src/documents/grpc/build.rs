@@ -1,4 +1,7 @@
 //! Collects the methods and the types of a service.
+//!
+//! Types refer to each other by their indexes in [`Table::types`], which are called `at` here. A *wish* is the name
+//! that a type gets if it has none of its own, and if no other type has that name.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -27,7 +30,10 @@ impl Table {
         // By the address of the descriptor. Every server, client and document needs the table.
         static BUILT: Mutex<BTreeMap<usize, Result<Option<Table>, SchemaError>>> = Mutex::new(BTreeMap::new());
         let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
-        let build = || service.extensions().grpc().map(|options| Self::build(service, options)).transpose();
+        let build = || match service.extensions().grpc() {
+            Some(options) => Self::build(service, options).map(Some),
+            None => Ok(None),
+        };
         built.entry(std::ptr::from_ref(service).addr()).or_insert_with(build).clone()
     }
 
@@ -37,6 +43,7 @@ impl Table {
     /// Like [`Table::new`].
     pub fn build(service: &'static ServiceDescriptor, options: GrpcOptions) -> Result<Self, SchemaError> {
         let catalogue = Catalogue::new(&[service])?;
+        // The option is a package, `shop.v1`, or a package and the name of the service, `shop.v1.Shop`.
         let is_name = |(_, last): &(&str, &str)| last.starts_with(|first: char| first.is_ascii_uppercase());
         let own_name = type_name(service.name, "Service");
         let (package, name) = options.name.rsplit_once('.').filter(is_name).unwrap_or((options.name, &own_name));
@@ -60,11 +67,14 @@ impl Table {
             builder.method(method, &catalogue, options);
         }
         let Builder { mut table, mistake, .. } = builder;
-        for it in &mut table.types {
-            it.denies_unknown |= options.denies_unknown;
-            it.refuses_typos = options.refuses_typos;
+        for declared in &mut table.types {
+            declared.denies_unknown |= options.denies_unknown;
+            declared.refuses_typos = options.refuses_typos;
         }
-        let numbered = mistake.map_or_else(|| table.number(options), Err);
+        let numbered = match mistake {
+            Some(mistake) => Err(mistake),
+            None => table.number(options),
+        };
         numbered.map_err(|mistake| {
             let ServiceDescriptor { name, file, line, .. } = service;
             SchemaError::Document(format!("`{name}` ({file}:{line}) cannot be a gRPC service: {mistake}"))
@@ -81,6 +91,7 @@ struct Builder<'a> {
     known: BTreeMap<(String, bool), usize>,
     /// How many messages around the current one have no type of their own.
     depth: usize,
+    /// The last reason that was found why the service cannot be a gRPC service.
     mistake: Option<String>,
 }
 
@@ -92,33 +103,40 @@ impl Builder<'_> {
         let name = explicit.map_or_else(|| derived(descriptor.name), |(_, name)| (*name).to_owned());
         let aliases = descriptor.aliases.iter().map(|alias| derived(alias)).filter(|alias| *alias != name);
         let names: Vec<String> = std::iter::once(name.clone()).chain(aliases).collect();
-        if let Some(other) = self.table.methods.iter().find(|other| other.names.iter().any(|it| names.contains(it))) {
-            let (one, other) = (descriptor.name, other.descriptor.name);
+        let shares_a_name = |other: &&Method| other.names.iter().any(|name| names.contains(name));
+        if let Some(other) = self.table.methods.iter().find(shares_a_name) {
+            let one = descriptor.name;
+            let other = other.descriptor.name;
             self.mistake = Some(format!("`{other}` and `{one}` have the same path: set `#[rpc(grpc = \"Name\")]`"));
         }
         let messages = catalogue.messages(descriptor);
-        let is_generated = matches!(descriptor.parameters, Parameters::Fields(_));
-        let method = Method {
-            descriptor,
-            takes_stream: catalogue.takes_stream(descriptor),
-            request: self.exchanged(&messages.arguments.schema, &format!("{name}Request"), is_generated),
-            response: self.exchanged(&messages.reply.schema, &format!("{name}Response"), false),
-            error: messages.error.as_ref().map(|error| self.exchanged(&error.schema, &format!("{name}Error"), false)),
-            names,
-        };
-        self.table.methods.push(method);
+        let mut arguments = self.mapped(&messages.arguments.schema);
+        // The macro has named the type for the parameters of a method. In Protobuf, it is the method's request.
+        if matches!(descriptor.parameters, Parameters::Fields(_)) {
+            arguments.name = None;
+        }
+        let request = self.exchanged(arguments, &format!("{name}Request"));
+        let response = self.exchanged(self.mapped(&messages.reply.schema), &format!("{name}Response"));
+        let mut error = None;
+        if let Some(message) = &messages.error {
+            error = Some(self.exchanged(self.mapped(&message.schema), &format!("{name}Error")));
+        }
+        let takes_stream = catalogue.takes_stream(descriptor);
+        self.table.methods.push(Method { descriptor, names, takes_stream, request, response, error });
     }
 
-    /// The message for what a method exchanges. It is called `wish` unless its type is a message with a name.
-    fn exchanged(&mut self, schema: &Value, wish: &str, is_generated: bool) -> usize {
-        let mut mapped = Mapped::new(&forms::parsed(schema), self.definitions);
+    /// What the schema of a message is in Protobuf.
+    fn mapped(&self, schema: &Value) -> Mapped {
+        Mapped::new(&forms::parsed(schema), self.definitions)
+    }
+
+    /// The message for what a method exchanges. It is called `wish` unless its type is a message with a name. Methods
+    /// can only exchange messages, so anything else is wrapped in one.
+    fn exchanged(&mut self, mapped: Mapped, wish: &str) -> usize {
         let is_message = match &mapped.kind {
             Kind::Variants(form, _) => !matches!(form, Form::Enum { .. }),
             kind => matches!(kind, Kind::Object(_) | Kind::Tuple(_) | Kind::Unit),
         };
-        if is_generated {
-            mapped.name = None;
-        }
         if is_message && !mapped.is_nullable {
             return self.declare(mapped, wish);
         }
@@ -129,9 +147,14 @@ impl Builder<'_> {
 
     /// The type of one value that is always there.
     fn element(&mut self, mapped: Mapped, wish: &str) -> Element {
+        // Such a value cannot be absent, so only a message around it can say null.
+        if mapped.is_nullable {
+            return Element::Message(self.declare(mapped, wish));
+        }
+        if self.depth > DEPTH_MAX {
+            return self.stand_in(Json::Value, Some("value deep inside of others".into()), wish);
+        }
         match mapped.kind {
-            _ if mapped.is_nullable => Element::Message(self.declare(mapped, wish)),
-            _ if self.depth > DEPTH_MAX => self.stand_in(Json::Value, Some("value deep inside of others".into()), wish),
             Kind::Scalar(element) => element,
             Kind::Any(json, lost) => self.stand_in(json, lost, wish),
             Kind::Variants(Form::Enum { .. }, _) => Element::Enum(self.declare(mapped, wish)),
@@ -154,27 +177,44 @@ impl Builder<'_> {
             Kind::Scalar(_) | Kind::List(_) | Kind::Map(..) | Kind::Any(..) => Form::Value,
         };
         let optional = if mapped.is_nullable { "Optional" } else { "" };
-        let at = self.add(&mapped.name.as_ref().map_or_else(|| wish.into(), |it| format!("{optional}{it}")), form);
-        let depth = if key.is_some() { 0 } else { self.depth + 1 };
-        let outer = std::mem::replace(&mut self.depth, depth);
-        self.known.extend(key.map(|key| (key, at)));
+        let at = match &mapped.name {
+            Some(name) => self.add(&format!("{optional}{name}"), form),
+            None => self.add(wish, form),
+        };
+        let outer = self.depth;
+        if let Some(key) = key {
+            // The type is known before its fields are, so that recursion through it ends.
+            self.known.insert(key, at);
+            self.depth = 0;
+        } else {
+            self.depth += 1;
+        }
         self.table.types[at].docs.clone_from(&mapped.docs);
         self.fill(at, mapped);
         self.depth = outer;
         at
     }
 
+    /// Adds a type without fields, and returns its index.
     fn add(&mut self, wish: &str, form: Form) -> usize {
-        let wish = type_name(wish, "Type");
-        let name = self.names.claim(&if wish == self.table.name { wish + "Message" } else { wish }, "");
+        let mut wish = type_name(wish, "Type");
+        // The service shares the scope of the types.
+        if wish == self.table.name {
+            wish.push_str("Message");
+        }
+        let name = self.names.claim(&wish, "");
         self.table.types.push(Type::new(name, form));
         self.table.types.len() - 1
     }
 
+    /// Gives the type `at` its fields.
     fn fill(&mut self, at: usize, mapped: Mapped) {
+        if self.table.types[at].form == Form::Value {
+            self.wrap(at, mapped);
+            return;
+        }
         let owner = self.table.types[at].name.clone();
         self.table.types[at].fields = match mapped.kind {
-            _ if self.table.types[at].form == Form::Value => return self.wrap(at, mapped),
             Kind::Object(flat) => {
                 let object = &flat.object;
                 let is_closed = object.additional_properties.is_some() || object.unevaluated_properties.is_some();
@@ -189,7 +229,9 @@ impl Builder<'_> {
                 };
                 (1..).zip(&parts).map(field).collect()
             }
-            Kind::Variants(form, variants) => variants.into_iter().map(|it| self.variant(&owner, &form, it)).collect(),
+            Kind::Variants(form, variants) => {
+                variants.into_iter().map(|variant| self.variant(&owner, &form, variant)).collect()
+            }
             _ => Vec::new(),
         };
     }
@@ -200,6 +242,7 @@ impl Builder<'_> {
         self.table.types[at].fields = vec![Field { explicit: Some(1.into()), ..field }];
     }
 
+    /// The field `key` of the message `owner`, with the type that `x-field-type` asks for, if any.
     fn named(&mut self, owner: &str, key: &str, schema: &Schema, is_required: bool) -> Field {
         let mut mapped = Mapped::new(schema, self.definitions);
         let wanted = schema.protobuf.scalar.as_deref();
@@ -208,38 +251,49 @@ impl Builder<'_> {
             mapped.kind = Kind::Scalar(Element::Json);
         }
         let mut field = self.field(owner, key, mapped, schema.default.as_ref(), is_required);
-        match (wanted, Integer::ALL.iter().find(|(_, name)| wanted == Some(*name)), field.element) {
-            (_, Some((integer, _)), Element::Integer(_)) => field.element = Element::Integer(*integer),
-            (Some(wanted), ..) if !is_text => {
-                self.mistake = Some(format!(
-                    "`{owner}.{key}` cannot be a `{wanted}`: `x-field-type` names another type for an integer, or \
-                     `string` for any JSON"
-                ));
-            }
-            _ => {}
+        let wanted_integer = Integer::ALL.iter().find(|(_, name)| wanted == Some(*name));
+        if let Some((integer, _)) = wanted_integer
+            && matches!(field.element, Element::Integer(_))
+        {
+            field.element = Element::Integer(*integer);
+        } else if let Some(wanted) = wanted
+            && !is_text
+        {
+            self.mistake = Some(format!(
+                "`{owner}.{key}` cannot be a `{wanted}`: `x-field-type` names another type for an integer, or \
+                 `string` for any JSON"
+            ));
         }
         declared(field, schema)
     }
 
+    /// A field with its label and its type, which depend on what its absence must mean.
     fn field(&mut self, owner: &str, key: &str, mut mapped: Mapped, default: Option<&Value>, required: bool) -> Field {
         let wish = format!("{owner}{}", type_name(key, ""));
         // Protobuf takes an absent list for an empty one, and has no other way to say null.
-        let is_plain = !mapped.is_nullable && default.is_none_or(is_empty);
-        let is_nullable = mapped.is_nullable && default.is_none_or(Value::is_null);
+        let absent_is_empty = !mapped.is_nullable && default.is_none_or(is_empty);
+        let absent_is_null = mapped.is_nullable && default.is_none_or(Value::is_null);
         let (label, element) = match mapped.kind {
-            Kind::List(items) if is_plain => (Label::Repeated, Mapped::new(&items, self.definitions)),
-            Kind::Map(key, values) if is_plain => (Label::Map(key), Mapped::new(&values, self.definitions)),
+            Kind::List(items) if absent_is_empty => (Label::Repeated, Mapped::new(&items, self.definitions)),
+            Kind::Map(key, values) if absent_is_empty => (Label::Map(key), Mapped::new(&values, self.definitions)),
             _ => {
-                mapped.is_nullable &= !is_nullable;
-                (if is_plain && (required || default.is_some()) { Label::Single } else { Label::Optional }, mapped)
+                // If absence says null, the type of the field need not.
+                if absent_is_null {
+                    mapped.is_nullable = false;
+                }
+                let always_has_value = absent_is_empty && (required || default.is_some());
+                let label = if always_has_value { Label::Single } else { Label::Optional };
+                (label, mapped)
             }
         };
         // Only the type knows any other default.
-        let is_required = required && (is_plain || is_nullable);
-        Field { label, is_nullable, is_required, ..Field::new(key, self.element(element, &wish)) }
+        let is_required = required && (absent_is_empty || absent_is_null);
+        Field { label, is_nullable: absent_is_null, is_required, ..Field::new(key, self.element(element, &wish)) }
     }
 
-    fn variant(&mut self, owner: &str, form: &Form, Variant { key, content, declared: schema }: Variant) -> Field {
+    /// A variant, as a value of the enum `owner` or as a field in the `oneof` of that message.
+    fn variant(&mut self, owner: &str, form: &Form, variant: Variant) -> Field {
+        let Variant { key, content, declared: schema } = variant;
         let wish = format!("{owner}{}", type_name(&key, ""));
         let element = match &content {
             None if matches!(form, Form::Enum { .. }) => Element::Null,
@@ -249,15 +303,18 @@ impl Builder<'_> {
         declared(Field { label: Label::Optional, is_bare: content.is_none(), ..Field::new(&key, element) }, &schema)
     }
 
-    /// A message of `google/protobuf/struct.proto`.
+    /// A message of `google/protobuf/struct.proto`. `lost` is what the schema says beyond it, and is recorded as a gap.
     fn stand_in(&mut self, json: Json, lost: Option<String>, place: &str) -> Element {
-        let place = format!("{}.{place}", self.table.package);
-        self.table.gaps.extend(lost.map(|lost| ProtoGap { place, lost, stand_in: json.as_str() }));
+        if let Some(lost) = lost {
+            let place = format!("{}.{place}", self.table.package);
+            self.table.gaps.push(ProtoGap { place, lost, stand_in: json.as_str() });
+        }
         let types = &mut self.table.types;
         if !types.iter().any(Type::is_imported) {
             types.extend(Type::for_any_json(types.len()));
         }
-        Element::Message(types.iter().position(|it| it.name == json.as_str()).expect("it has just been added"))
+        let at = types.iter().position(|imported| imported.name == json.as_str()).expect("it has just been added");
+        Element::Message(at)
     }
 }
 
@@ -277,7 +334,9 @@ fn declared(field: Field, schema: &Schema) -> Field {
 impl Type {
     /// `Value`, `Struct` and `ListValue`, for a list of types in which they have the places from `first` on.
     pub fn for_any_json(first: usize) -> [Self; 3] {
-        let [value, object, list] = [0, 1, 2].map(|place| Element::Message(first + place));
+        let value = Element::Message(first);
+        let object = Element::Message(first + 1);
+        let list = Element::Message(first + 2);
         let message = |json: Json, form, fields: &[(&str, Label, Element)]| {
             let field = |(number, &(name, label, element)): (u32, &(&str, Label, Element))| Field {
                 name: name.to_owned(),

@@ -62,6 +62,7 @@ impl Mapped {
             [Type::Object] => object(flat).unwrap_or_else(|| any(Json::Struct)),
             _ => any(Json::Value),
         };
+        // These kinds have `null` among their own values.
         let holds_null = matches!(kind, Kind::Unit | Kind::Any(Json::Value, _));
         Self {
             is_nullable: (core.is_nullable || shape.null) && !holds_null,
@@ -72,6 +73,7 @@ impl Mapped {
     }
 }
 
+/// The type for a shape that allows only numbers. `None` if it mixes several sorts of them.
 fn number(shape: &Shape) -> Option<Element> {
     let (format, is_integer) = match &shape.numbers[..] {
         [] if shape.values.values().all(Value::is_i64) => (None, true),
@@ -89,17 +91,22 @@ fn number(shape: &Shape) -> Option<Element> {
     })
 }
 
+/// A tuple, bytes or a list. `None` if the schema has alternatives, or is a tuple whose length can vary.
 fn list(flat: Schema) -> Option<Kind> {
-    let array = flat.alternatives.is_empty().then_some(flat.array)?;
+    if !flat.alternatives.is_empty() {
+        return None;
+    }
+    let array = flat.array;
     if !array.prefix_items.is_empty() {
         let is_fixed = array.count.max == Some(array.count.min) && array.count.min == array.prefix_items.len() as u64;
-        return is_fixed.then_some(Kind::Tuple(array.prefix_items));
+        return if is_fixed { Some(Kind::Tuple(array.prefix_items)) } else { None };
     }
     let items = array.items.unwrap_or_default();
     let is_byte = items.types == [Type::Integer] && items.format.as_deref() == Some("uint8");
     Some(if is_byte { Kind::Scalar(Element::ByteList) } else { Kind::List(items) })
 }
 
+/// An object with named fields, or a map. `None` if it is both, or has alternatives.
 fn object(flat: Schema) -> Option<Kind> {
     if !flat.alternatives.is_empty() {
         return None;
@@ -108,10 +115,12 @@ fn object(flat: Schema) -> Option<Kind> {
     if !object.is_open() {
         return Some(Kind::Object(Box::new(flat)));
     }
+    if !object.properties.is_empty() {
+        return None;
+    }
     let others = [&object.additional_properties, &object.unevaluated_properties].into_iter().flatten();
-    let others: Vec<&Schema> = others.map(|it| &**it).filter(|it| !it.is_false).collect();
+    let others: Vec<&Schema> = others.map(Box::as_ref).filter(|schema| !schema.is_false).collect();
     let (key, values) = match (&object.pattern_properties[..], &others[..]) {
-        _ if !object.properties.is_empty() => return None,
         ([], [values]) if values.is_anything() => return Some(Kind::Any(Json::Struct, None)),
         ([], [values]) => (Element::String, *values),
         // This is how schemars describes keys that are integers.
@@ -136,7 +145,8 @@ fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option
     }
     let both = || declared.iter().zip(&flat);
     let mut keys = flat[0].object.properties.iter().map(|(key, _)| key);
-    let (form, variants) = match keys.find(|key| flat.iter().all(|variant| tag(variant, key).is_some())) {
+    let tag_key = keys.find(|key| flat.iter().all(|variant| tag(variant, key).is_some()));
+    let (form, variants) = match tag_key {
         Some(key) => {
             let variants = both().map(|(declared, flat)| tagged(key, declared, flat));
             (Form::Tagged(key.clone()), variants.collect::<Option<Vec<_>>>()?)
@@ -149,7 +159,8 @@ fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option
         }
     };
     let keys: BTreeSet<&String> = variants.iter().map(|variant| &variant.key).collect();
-    (keys.len() == variants.len()).then_some(Kind::Variants(form, variants))
+    let are_unique = keys.len() == variants.len();
+    if are_unique { Some(Kind::Variants(form, variants)) } else { None }
 }
 
 /// The only text that the field `key` of a variant can have.
@@ -158,6 +169,7 @@ fn tag<'a>(variant: &'a Schema, key: &str) -> Option<&'a str> {
     variant.object.is_required(key).then_some(name)
 }
 
+/// A variant of an enum whose tag is the field `key`. Its content is its other fields.
 fn tagged(key: &str, declared: &Schema, flat: &Schema) -> Option<Variant> {
     let mut content = flat.clone();
     content.object.properties.retain(|(other, _)| other != key);
@@ -168,7 +180,8 @@ fn tagged(key: &str, declared: &Schema, flat: &Schema) -> Option<Variant> {
     Some(Variant { key: tag(flat, key)?.to_owned(), content: Some(content), declared: declared.clone() })
 }
 
-/// Schemars describes all unit variants without attributes in one schema.
+/// The variants in one alternative of an externally tagged enum: `"Name"` or `{"Name": content}`. There can be several,
+/// because schemars describes all unit variants without attributes in one schema.
 fn keyed(declared: &Schema, flat: &Schema, is_exclusive: bool) -> Option<Vec<Variant>> {
     if !flat.values.is_empty() {
         let declared = if flat.values.len() == 1 { declared.clone() } else { Schema::default() };
@@ -176,6 +189,10 @@ fn keyed(declared: &Schema, flat: &Schema, is_exclusive: bool) -> Option<Vec<Var
         return flat.values.iter().filter(|value| !value.is_null()).map(unit).collect();
     }
     let [(key, content)] = &flat.object.properties[..] else { return None };
+    // An untagged enum has objects with one field too, but they are neither exclusive nor closed.
     let is_variant = flat.object.is_required(key) && (is_exclusive || flat.object.additional_properties.is_some());
-    is_variant.then(|| vec![Variant { key: key.clone(), content: Some(content.clone()), declared: declared.clone() }])
+    if !is_variant {
+        return None;
+    }
+    Some(vec![Variant { key: key.clone(), content: Some(content.clone()), declared: declared.clone() }])
 }

@@ -20,7 +20,47 @@ pub struct Package {
 }
 
 /// What makes a type the same as another.
-type Signature<'a> = (bool, bool, Vec<(u32, &'a str, Label, &'a str)>);
+#[derive(Clone, PartialEq)]
+struct Signature<'a> {
+    is_enum: bool,
+    is_oneof: bool,
+    /// The number, the name, the label and the type of each field.
+    fields: Vec<(u32, &'a str, Label, &'a str)>,
+}
+
+impl<'a> Signature<'a> {
+    /// The signature of `declared`, which is one of `types`.
+    fn new(declared: &'a Type, types: &'a [Type]) -> Self {
+        let fields = declared.fields.iter();
+        let fields = fields.map(|field| (field.number, field.name.as_str(), field.label, field.element.name(types)));
+        Self { is_enum: declared.is_enum(), is_oneof: declared.is_oneof, fields: fields.collect() }
+    }
+}
+
+/// The names of the values of an enum.
+struct ValueNames {
+    /// The name of 0, if no variant has that number.
+    unspecified: Option<String>,
+    values: Vec<String>,
+}
+
+impl ValueNames {
+    /// Claims the names for `declared`. A value with an explicit number and a name in capitals keeps that name, so that
+    /// it can match a foreign file. The others begin with the name of the enum.
+    fn claim(declared: &Type, names: &mut Names) -> Self {
+        let prefix = snake(&declared.name).to_ascii_uppercase();
+        let has_zero = declared.fields.first().is_some_and(|value| value.number == 0);
+        let unspecified = if has_zero { None } else { Some(names.claim(&format!("{prefix}_UNSPECIFIED"), "_")) };
+        let mut values = Vec::new();
+        for value in &declared.fields {
+            let own = value.name.to_ascii_uppercase();
+            let is_exact = value.explicit.is_some() && own == value.key;
+            let wish = if is_exact { own } else { format!("{prefix}_{own}") };
+            values.push(names.claim(&wish, "_"));
+        }
+        Self { unspecified, values }
+    }
+}
 
 impl Package {
     /// The packages of those services that have the option `grpc`.
@@ -39,7 +79,8 @@ impl Package {
     pub fn all_in_use(services: &[&'static ServiceDescriptor]) -> Result<Vec<Self>, SchemaError> {
         let packages = Self::all(services)?;
         for Table { service, unrecorded, .. } in packages.iter().flat_map(|package| &package.tables) {
-            let (Some(field), name) = (unrecorded.first(), service.name) else { continue };
+            let Some(field) = unrecorded.first() else { continue };
+            let name = service.name;
             if let Some((file, _)) = service.extensions().grpc().and_then(|options| options.numbers) {
                 return Err(SchemaError::Document(format!(
                     "{file} has no number for `{field}` of the service `{name}`: run `schema bless`, and build again"
@@ -56,23 +97,26 @@ impl Package {
     pub fn join(mut tables: Vec<Table>) -> Result<Vec<Self>, SchemaError> {
         tables.sort_by_key(|table| (table.package.clone(), table.name.clone()));
         if let Some([table, _]) = tables.windows(2).find(|pair| pair[0].path() == pair[1].path()) {
-            let (path, package) = (table.path(), &table.package);
+            let path = table.path();
+            let package = &table.package;
             return Err(SchemaError::Document(format!(
                 "two services are called `{path}` in gRPC: move one, or rename it with `grpc = \"{package}.Name\"`"
             )));
         }
-        let packages = tables.chunk_by(|one, other| one.package == other.package).map(|tables| {
+        let mut packages = Vec::new();
+        for tables in tables.chunk_by(|one, other| one.package == other.package) {
             let name = tables[0].package.clone();
             let services: Vec<_> = tables.iter().map(|table| table.service).collect();
             let mut package = Self { options: FileOptions::new(&name, &services)?, name, tables: tables.to_vec() };
+            // A type whose name is taken gets the name of its service in front.
             while let Some((table, at)) = package.conflict() {
                 let Table { name, types, .. } = &mut package.tables[table];
                 types[at].name.insert_str(0, name);
             }
             package.name_values();
-            Ok(package)
-        });
-        packages.collect()
+            packages.push(package);
+        }
+        Ok(packages)
     }
 
     /// The path of its file: `shop/v1/shop.proto`.
@@ -84,8 +128,15 @@ impl Package {
     /// The types that it declares, each with the list in which its references are places.
     pub fn types(&self) -> Vec<(&Type, &[Type])> {
         let mut seen = BTreeSet::new();
-        let all = self.tables.iter().flat_map(|table| table.types.iter().map(|it| (it, &table.types[..])));
-        all.filter(|(it, _)| !it.is_imported() && seen.insert(&it.name)).collect()
+        let mut types = Vec::new();
+        for table in &self.tables {
+            for declared in table.types.iter().filter(|declared| !declared.is_imported()) {
+                if seen.insert(&declared.name) {
+                    types.push((declared, table.types.as_slice()));
+                }
+            }
+        }
+        types
     }
 
     /// Whether it needs `google/protobuf/struct.proto`.
@@ -93,39 +144,35 @@ impl Package {
         self.tables.iter().flat_map(|table| &table.types).any(Type::is_imported)
     }
 
-    /// The first type whose name a service or a different type has already.
+    /// The first type whose name a service or a different type has already: the index of its table, and its own.
     fn conflict(&self) -> Option<(usize, usize)> {
-        let mut names: BTreeMap<&str, Option<Signature<'_>>> =
+        // A service has no signature, so it differs from every type.
+        let mut owners: BTreeMap<&str, Option<Signature<'_>>> =
             self.tables.iter().map(|table| (table.name.as_str(), None)).collect();
-        self.tables.iter().enumerate().find_map(|(place, Table { types, .. })| {
-            let at = types.iter().position(|it| {
-                let fields = it.fields.iter().map(|it| (it.number, &*it.name, it.label, it.element.name(types)));
-                let signature = Some((it.is_enum(), it.is_oneof, fields.collect()));
-                *names.entry(&it.name).or_insert_with(|| signature.clone()) != signature
-            });
-            Some((place, at?))
-        })
+        for (table, Table { types, .. }) in self.tables.iter().enumerate() {
+            for (at, declared) in types.iter().enumerate() {
+                let signature = Some(Signature::new(declared, types));
+                let owner = owners.entry(&declared.name).or_insert_with(|| signature.clone());
+                if *owner != signature {
+                    return Some((table, at));
+                }
+            }
+        }
+        None
     }
 
-    /// Names the values of all enums, which share the scope of the package. One with an explicit number and a name in
-    /// capitals keeps that name, so that it can match a foreign file.
+    /// Names the values of all enums, which share the scope of the package.
     fn name_values(&mut self) {
         let mut names = Names::default();
-        let mut named: BTreeMap<String, (Option<String>, Vec<String>)> = BTreeMap::new();
-        for it in self.tables.iter_mut().flat_map(|table| &mut table.types).filter(|it| it.is_enum()) {
-            let prefix = snake(&it.name).to_ascii_uppercase();
-            let (unspecified, values) = named.entry(it.name.clone()).or_insert_with(|| {
-                let has_zero = it.fields.first().is_some_and(|value| value.number == 0);
-                let unspecified = (!has_zero).then(|| names.claim(&format!("{prefix}_UNSPECIFIED"), "_"));
-                let values = it.fields.iter().map(|value| {
-                    let own = value.name.to_ascii_uppercase();
-                    let is_exact = value.explicit.is_some() && own == value.key;
-                    names.claim(&if is_exact { own } else { format!("{prefix}_{own}") }, "_")
-                });
-                (unspecified, values.collect())
-            });
-            it.unspecified.clone_from(unspecified);
-            it.fields.iter_mut().zip(values).for_each(|(field, name)| field.name.clone_from(name));
+        // An enum that several services use gets the same names in each of their tables.
+        let mut by_enum: BTreeMap<String, ValueNames> = BTreeMap::new();
+        let types = self.tables.iter_mut().flat_map(|table| &mut table.types);
+        for declared in types.filter(|declared| declared.is_enum()) {
+            let named = by_enum.entry(declared.name.clone()).or_insert_with(|| ValueNames::claim(declared, &mut names));
+            declared.unspecified.clone_from(&named.unspecified);
+            for (field, name) in declared.fields.iter_mut().zip(&named.values) {
+                field.name.clone_from(name);
+            }
         }
     }
 }

@@ -187,6 +187,7 @@ pub enum Integer {
 }
 
 impl Integer {
+    /// In the order of the variants, because [`Element::name`] uses those as indexes.
     pub(super) const ALL: [(Self, &str); 10] = [
         (Self::Int32, "int32"),
         (Self::Int64, "int64"),
@@ -288,12 +289,14 @@ impl Type {
                 other => other,
             };
             let key = if self.is_enum() { field.name.clone() } else { field.json_name() };
+            // In ProtoJSON, `null` means that a field is absent, except in one `google.protobuf.Value`, which holds it.
+            let is_any_json = matches!(element, Element::Message(at) if types[at].form == Form::Untagged);
+            let holds_null = is_any_json && matches!(field.label, Label::Single | Label::Optional);
             Field {
                 aliases: [&field.name, &field.key].into_iter().chain(&field.aliases).cloned().collect(),
                 number: field.number,
                 label: field.label,
-                is_nullable: !matches!(element, Element::Message(at) if types[at].form == Form::Untagged)
-                    || !matches!(field.label, Label::Single | Label::Optional),
+                is_nullable: !holds_null,
                 ..Field::new(&key, element)
             }
         };
@@ -316,7 +319,7 @@ impl Table {
     ///
     /// [ProtoJSON]: https://protobuf.dev/programming-guides/json
     pub fn types_in_proto_json(&self) -> Vec<Type> {
-        let converted = |it: &Type| if it.is_imported() { it.clone() } else { it.in_proto_json(&self.types) };
+        let converted = |own: &Type| if own.is_imported() { own.clone() } else { own.in_proto_json(&self.types) };
         self.types.iter().map(converted).collect()
     }
 }

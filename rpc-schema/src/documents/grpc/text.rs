@@ -13,8 +13,12 @@ impl Package {
             text.line("\nimport \"google/protobuf/struct.proto\";");
         }
         text.options(&self.options);
-        self.tables.iter().for_each(|table| self.service(table, &mut text));
-        self.types().into_iter().for_each(|(it, types)| self.declaration(it, types, &mut text));
+        for table in &self.tables {
+            self.service(table, &mut text);
+        }
+        for (declared, types) in self.types() {
+            self.declaration(declared, types, &mut text);
+        }
         text.0
     }
 
@@ -43,41 +47,49 @@ impl Package {
         text.line("}");
     }
 
-    /// A type as a file must name it where something else may have its name.
+    /// A type as a file must name it where something else may have its name: a leading dot makes a name absolute.
     fn reference(&self, name: &str, is_hidden: bool) -> String {
-        match name.contains('.') {
-            true if self.name.split('.').skip(1).any(|part| part == "google") => format!(".{name}"),
-            false if is_hidden => format!(".{}.{name}", self.name),
-            _ => name.to_owned(),
+        let is_imported = name.contains('.');
+        // In a package such as `shop.google`, the name `google.protobuf.Value` would be looked up below `shop`.
+        let hides_google = self.name.split('.').skip(1).any(|part| part == "google");
+        if is_imported && hides_google {
+            format!(".{name}")
+        } else if !is_imported && is_hidden {
+            format!(".{}.{name}", self.name)
+        } else {
+            name.to_owned()
         }
     }
 
-    fn declaration(&self, it: &Type, types: &[Type], text: &mut Text) {
+    /// Writes the message or enum `declared`, which is one of `types`.
+    fn declaration(&self, declared: &Type, types: &[Type], text: &mut Text) {
         text.line("");
-        text.comment(&[&it.docs], "");
-        let keyword = if it.is_enum() { "enum" } else { "message" };
-        if it.fields.is_empty() && it.reserved.is_empty() {
-            return text.line(&format!("{keyword} {} {{}}", it.name));
+        text.comment(&[&declared.docs], "");
+        let keyword = if declared.is_enum() { "enum" } else { "message" };
+        if declared.fields.is_empty() && declared.reserved.is_empty() {
+            return text.line(&format!("{keyword} {} {{}}", declared.name));
         }
-        text.line(&format!("{keyword} {} {{", it.name));
-        text.reserved(&it.reserved, |name| it.is_enum() || it.fields.iter().any(|field| field.name == name));
-        if let Some(unspecified) = &it.unspecified {
+        text.line(&format!("{keyword} {} {{", declared.name));
+        let is_used = |name: &str| declared.is_enum() || declared.fields.iter().any(|field| field.name == name);
+        text.reserved(&declared.reserved, is_used);
+        if let Some(unspecified) = &declared.unspecified {
             text.line(&format!("  {unspecified} = 0;"));
         }
-        if it.is_oneof {
-            text.line(&format!("  oneof {} {{", it.oneof_name()));
+        if declared.is_oneof {
+            text.line(&format!("  oneof {} {{", declared.oneof_name()));
         }
-        let indent = if it.is_oneof { "    " } else { "  " };
-        // A map declares a message of its own, whose name ends like this.
-        let has_map = it.fields.iter().any(|field| matches!(field.label, Label::Map(_)));
-        for field in &it.fields {
+        let indent = if declared.is_oneof { "    " } else { "  " };
+        // A map declares a message of its own, whose name ends with `Entry` and can hide another.
+        let has_map = declared.fields.iter().any(|field| matches!(field.label, Label::Map(_)));
+        for field in &declared.fields {
             let element = field.element.name(types);
             let element = self.reference(element, has_map && element.ends_with("Entry"));
             let type_text = match field.label {
-                _ if it.is_enum() => String::new(),
+                _ if declared.is_enum() => String::new(),
                 Label::Repeated => format!("repeated {element} "),
                 Label::Map(key) => format!("map<{}, {element}> ", key.name(types)),
-                Label::Optional if !it.is_oneof && !matches!(field.element, Element::Message(_)) => {
+                // Messages and the fields of a `oneof` can be absent without a label.
+                Label::Optional if !declared.is_oneof && !matches!(field.element, Element::Message(_)) => {
                     format!("optional {element} ")
                 }
                 Label::Single | Label::Optional => format!("{element} "),
@@ -86,7 +98,7 @@ impl Package {
             text.comment(&[&field.docs], indent);
             text.line(&format!("{indent}{type_text}{} = {}{options};", field.name, field.number));
         }
-        if it.is_oneof {
+        if declared.is_oneof {
             text.line("  }");
         }
         text.line("}");

@@ -44,18 +44,16 @@ pub(super) fn fields(outline: &Outline<'_>) -> String {
 }
 
 fn field(field: &Field<'_>) -> String {
-    let mark = |is: bool, text: &str| {
-        if is { format!(" <span class=\"mark\">{text}</span>") } else { String::new() }
-    };
+    let mark = |text: &str| format!(" <span class=\"mark\">{text}</span>");
+    let optional = if field.is_required { String::new() } else { mark("optional") };
+    let deprecated = if field.is_deprecated { mark("deprecated") } else { String::new() };
     let notes: String =
         field.notes.iter().map(|note| format!("<span class=\"note\">{}</span>", escape(note))).collect();
     let docs = field.docs.split("\n\n").filter(|docs| !docs.is_empty());
     let docs: String = docs.map(|docs| format!("<p>{}</p>", inline(&docs.replace('\n', " ")))).collect();
     format!(
-        "<div><dt><code>{}</code>{}{}</dt><dd>{}{notes}{docs}</dd></div>",
+        "<div><dt><code>{}</code>{optional}{deprecated}</dt><dd>{}{notes}{docs}</dd></div>",
         escape(field.name),
-        mark(!field.is_required, "optional"),
-        mark(field.is_deprecated, "deprecated"),
         type_html(&field.pieces)
     )
 }
@@ -69,23 +67,33 @@ pub(super) fn json_block(value: &Value) -> String {
 fn coloured(mut text: &str) -> String {
     let mut out = String::new();
     while let Some(first) = text.chars().next() {
-        let is_word = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '+' | '.');
-        let (end, class) = match first {
-            '"' => {
-                let end = string_end(text);
-                (end, if text[end..].starts_with(':') { "key" } else { "text" })
-            }
-            _ if is_word(first) => (text.find(|letter| !is_word(letter)).unwrap_or(text.len()), "value"),
-            _ => (text.find(|letter| letter == '"' || is_word(letter)).unwrap_or(text.len()), ""),
-        };
+        let (end, class) = token(text, first);
         let (token, rest) = text.split_at(end);
         match class {
-            "" => out.push_str(&escape(token)),
-            class => out.push_str(&format!("<span class=\"{class}\">{}</span>", escape(token))),
+            Some(class) => out.push_str(&format!("<span class=\"{class}\">{}</span>", escape(token))),
+            None => out.push_str(&escape(token)),
         }
         text = rest;
     }
     out
+}
+
+/// The end and the CSS class of the token at the start of `text`, whose first letter is `first`. Punctuation and
+/// spaces have no class.
+fn token(text: &str, first: char) -> (usize, Option<&'static str>) {
+    // Numbers, `true`, `false` and `null` are words.
+    let is_word = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '+' | '.');
+    if first == '"' {
+        let end = string_end(text);
+        let class = if text[end..].starts_with(':') { "key" } else { "text" };
+        (end, Some(class))
+    } else if is_word(first) {
+        let end = text.find(|letter| !is_word(letter)).unwrap_or(text.len());
+        (end, Some("value"))
+    } else {
+        let end = text.find(|letter| letter == '"' || is_word(letter)).unwrap_or(text.len());
+        (end, None)
+    }
 }
 
 /// The end of the string at the start of `text`.

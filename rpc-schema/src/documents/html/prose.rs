@@ -44,9 +44,9 @@ pub(super) fn prose(docs: &str) -> String {
     out
 }
 
+/// The text of `line`, if it is a heading.
 fn heading(line: &str) -> Option<&str> {
-    let text = line.trim_start_matches('#');
-    (text.len() < line.len()).then(|| text.strip_prefix(' ')).flatten()
+    line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')
 }
 
 /// The kind of list that `line` is an item of, and the item.
@@ -54,9 +54,9 @@ fn item(line: &str) -> Option<(&'static str, &str)> {
     if let Some(item) = line.strip_prefix("- ").or_else(|| line.strip_prefix("* ")) {
         return Some(("ul", item));
     }
-    let digits = line.len() - line.trim_start_matches(|letter: char| letter.is_ascii_digit()).len();
-    let item = line[digits..].strip_prefix(". ").filter(|_| digits > 0)?;
-    Some(("ol", item))
+    let is_digit = |letter: char| letter.is_ascii_digit();
+    let after_number = line.strip_prefix(is_digit)?.trim_start_matches(is_digit);
+    Some(("ol", after_number.strip_prefix(". ")?))
 }
 
 /// A piece of a line in HTML: code, emphasis and links.
@@ -72,11 +72,12 @@ pub(super) fn inline(mut text: &str) -> String {
     out + &escape(text)
 }
 
-/// What begins with a mark, and what follows it.
+/// Converts the markup that begins `text` with a backtick, `*` or `[`. Returns its HTML and the rest of `text`.
 fn marked(text: &str) -> (String, &str) {
     let delimited = |mark: &str| {
         let (inner, rest) = text.strip_prefix(mark)?.split_once(mark)?;
-        (!inner.is_empty() && !inner.starts_with(' ')).then_some((inner, rest))
+        // A mark before a space is not markup, as in `2 * 3`.
+        if inner.is_empty() || inner.starts_with(' ') { None } else { Some((inner, rest)) }
     };
     if let Some((code, rest)) = delimited("`") {
         return (format!("<code>{}</code>", escape(code)), rest);
@@ -104,7 +105,8 @@ fn marked(text: &str) -> (String, &str) {
 
 /// Whether a link is one that a page may follow: no scripts. `../` is the root of the server that has the page.
 fn is_web(url: &str) -> bool {
-    (url == "../" || url.starts_with("https://") || url.starts_with("http://")) && !url.contains(char::is_whitespace)
+    let is_allowed = url == "../" || url.starts_with("https://") || url.starts_with("http://");
+    is_allowed && !url.contains(char::is_whitespace)
 }
 
 #[cfg(test)]

@@ -53,7 +53,9 @@ fn bound_integer(keywords: &mut Map<String, Value>) {
 /// descriptions of the strings move into that of the `enum`.
 fn join_strings(keywords: &mut Map<String, Value>) {
     let Some(branches) = keywords.get("oneOf").and_then(Value::as_array) else { return };
-    let (mut texts, mut descriptions, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut descriptions = Vec::new();
+    let mut others = Vec::new();
     for branch in branches {
         let Some(values) = strings(branch) else {
             others.push(branch.clone());
@@ -71,8 +73,9 @@ fn join_strings(keywords: &mut Map<String, Value>) {
     let mut joined = Map::from_iter([("type".to_owned(), json!("string")), ("enum".to_owned(), Value::Array(texts))]);
     if others.is_empty() {
         keywords.shift_remove("oneOf");
-        let own = keywords.get("description").and_then(Value::as_str).map(str::to_owned);
-        descriptions.splice(0..0, own);
+        if let Some(own) = keywords.get("description").and_then(Value::as_str) {
+            descriptions.insert(0, own.to_owned());
+        }
     }
     if !descriptions.is_empty() {
         joined.insert("description".to_owned(), json!(descriptions.join("\n")));
@@ -91,7 +94,10 @@ fn strings(schema: &Value) -> Option<Vec<Value>> {
     let is_known = |keyword: &String| matches!(keyword.as_str(), "type" | "const" | "enum" | "description" | "title");
     let several = schema.get("enum").and_then(Value::as_array).into_iter().flatten();
     let values: Vec<Value> = schema.get("const").into_iter().chain(several).cloned().collect();
-    (!values.is_empty() && schema.keys().all(is_known)).then_some(values)
+    if values.is_empty() || !schema.keys().all(is_known) {
+        return None;
+    }
+    Some(values)
 }
 
 #[cfg(test)]

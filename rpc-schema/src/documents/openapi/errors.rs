@@ -42,11 +42,10 @@ impl Catalogue {
             let mut schema = if method.is_read_only() { read_error() } else { change_error() };
             if let Some(details) = schema["properties"]["details"].as_object_mut() {
                 details.shift_remove("prefixItems");
-                let description = match method.is_read_only() {
-                    true => "The method's own error is the field `error`.",
-                    false => {
-                        "First whether the request was executed, then further values such as the method's own error."
-                    }
+                let description = if method.is_read_only() {
+                    "The method's own error is the field `error`."
+                } else {
+                    "First whether the request was executed, then further values such as the method's own error."
                 };
                 details.insert("description".to_owned(), json!(description));
                 details.insert("items".to_owned(), json!({ "type": "object", "properties": fields }));
@@ -59,8 +58,9 @@ impl Catalogue {
 /// The response with one of `codes` that may contain the method's own error. `own` are examples of such errors.
 fn typed_response(method: &MethodDescriptor, codes: &[ErrorCode], own: &[Value]) -> Value {
     let mut response = response(&typed_error_name(method), codes, method.is_read_only());
-    let own = own.iter().filter(|error| codes.iter().any(|code| error["code"] == code.name) && !has_reference(error));
-    let own: Vec<_> = own.collect();
+    let has_this_status = |error: &Value| codes.iter().any(|code| error["code"] == code.name);
+    // Tools would follow a key `$ref` in an example as a reference.
+    let own: Vec<_> = own.iter().filter(|error| has_this_status(error) && !has_reference(error)).collect();
     if !own.is_empty() {
         let content = &mut response["content"]["application/json"];
         let general = content.as_object_mut().and_then(|content| content.shift_remove("example"));

@@ -37,15 +37,20 @@ impl Catalogue {
     pub fn openapi_3_0(&self) -> Value {
         let mut document = self.openapi_3_1();
         document["openapi"] = json!(OPENAPI);
-        let schemas = document["components"]["schemas"].as_object_mut();
-        schemas.into_iter().flat_map(|schemas| schemas.values_mut()).for_each(convert);
+        if let Some(schemas) = document["components"]["schemas"].as_object_mut() {
+            for schema in schemas.values_mut() {
+                convert(schema);
+            }
+        }
         document
     }
 }
 
 /// Converts a schema with everything in it, inner schemas first.
 fn convert(schema: &mut Value) {
-    subschemas_mut(schema).into_iter().for_each(convert);
+    for subschema in subschemas_mut(schema) {
+        convert(subschema);
+    }
     let Some(keywords) = schema.as_object_mut() else { return };
     if let Some(value) = keywords.shift_remove("const") {
         keywords.insert("enum".to_owned(), json!([value]));
@@ -63,6 +68,7 @@ fn convert(schema: &mut Value) {
     keywords.retain(|keyword, _| KEYWORDS.contains(&keyword.as_str()) || keyword.starts_with("x-"));
 }
 
+/// Turns `null` among the types into `nullable`, and several other types into `anyOf`.
 fn convert_types(keywords: &mut Map<String, Value>) {
     let mut types = match keywords.get("type") {
         Some(Value::Array(types)) => types.clone(),
@@ -104,11 +110,17 @@ fn convert_alternatives(keywords: &mut Map<String, Value>) {
     }
 }
 
+/// Turns a tuple into a list whose items can have the type of any position.
 fn convert_items(keywords: &mut Map<String, Value>) {
     if let Some(Value::Array(first)) = keywords.shift_remove("prefixItems") {
         let is_closed = keywords.get("maxItems").and_then(Value::as_u64) == Some(first.len() as u64);
-        let rest = keywords.shift_remove("items").or_else(|| (!is_closed).then(|| json!({})));
-        let mut items: Vec<Value> = first.into_iter().chain(rest).collect();
+        let mut items = first;
+        match keywords.shift_remove("items") {
+            Some(rest) => items.push(rest),
+            None if is_closed => {}
+            // Anything can follow the positions.
+            None => items.push(json!({})),
+        }
         dedup(&mut items);
         let allows_all = items.contains(&json!({}));
         let items = match &items[..] {
@@ -124,6 +136,7 @@ fn convert_items(keywords: &mut Map<String, Value>) {
     }
 }
 
+/// Turns an exclusive bound into a bound with a flag, and drops a bound that does not fit an `i64`.
 fn convert_bound(keywords: &mut Map<String, Value>, inclusive: &str, exclusive: &str) {
     if let Some(bound) = keywords.shift_remove(exclusive) {
         keywords.insert(inclusive.to_owned(), bound);

@@ -42,8 +42,12 @@ impl Catalogue {
             let service_name = names::service(service);
             for (name, method) in names::methods(service) {
                 let Some((_, descriptor)) = self.method(&method.name) else { continue };
-                let (arguments, reply) = (forms::parsed(&method.arguments), forms::parsed(&method.reply));
-                let connect = ConnectMethod { descriptor, arguments, reply, definitions: definitions.clone() };
+                let connect = ConnectMethod {
+                    descriptor,
+                    arguments: forms::parsed(&method.arguments),
+                    reply: forms::parsed(&method.reply),
+                    definitions: definitions.clone(),
+                };
                 methods.insert(format!("{package}.{service_name}/{name}"), connect);
             }
         }
@@ -63,14 +67,14 @@ impl ConnectMethod {
     }
 }
 
-/// Translates all values of one type, which are fields of messages, or whole messages, items of lists and values of
-/// maps. A recursive type ends with its values.
+/// Translates all values of one type. `place` says what kind of field they are; it is `None` for whole messages, items
+/// of lists and values of maps. The recursion through a recursive type ends where no values are left.
 fn translate(values: Vec<&mut Value>, schema: &Schema, definitions: &Definitions, to: To, place: Option<Place>) {
     if values.is_empty() {
         return;
     }
     let described = Described::new(schema, definitions);
-    // Otherwise, the `.proto` file has a type for all JSON there.
+    // Where Protobuf has no exact type, the `.proto` file has one for all JSON, and the values stay as they are.
     let is_exact = match &described.kind {
         Kind::Any(_) => false,
         Kind::List(_) | Kind::Map(_) => place.is_some_and(|place| is_plain(schema, &described, place)),
@@ -82,7 +86,11 @@ fn translate(values: Vec<&mut Value>, schema: &Schema, definitions: &Definitions
         return;
     }
     match described.kind {
-        Kind::Scalar("int64" | "uint64") => values.into_iter().for_each(|value| translate_integer(value, to)),
+        Kind::Scalar("int64" | "uint64") => {
+            for value in values {
+                translate_integer(value, to);
+            }
+        }
         Kind::Scalar(_) | Kind::Any(_) => {}
         Kind::List(items) => {
             let all = values.into_iter().filter_map(Value::as_array_mut).flatten().collect();
@@ -105,6 +113,7 @@ fn translate(values: Vec<&mut Value>, schema: &Schema, definitions: &Definitions
     }
 }
 
+/// Turns an integer of 64 bits into a string for Protobuf, or back.
 fn translate_integer(value: &mut Value, to: To) {
     match (to, &*value) {
         (To::Protobuf, Value::Number(number)) if number.is_i64() || number.is_u64() => {
@@ -112,8 +121,10 @@ fn translate_integer(value: &mut Value, to: To) {
         }
         (To::Service, Value::String(text)) => {
             let number = text.parse::<i64>().map(Value::from).or_else(|_| text.parse::<u64>().map(Value::from));
-            // The decoder reports what is not a number.
-            *value = number.unwrap_or_else(|_| value.take());
+            // What is not a number stays, and the decoder reports it.
+            if let Ok(number) = number {
+                *value = number;
+            }
         }
         _ => {}
     }
@@ -129,8 +140,10 @@ fn add_absent_field(objects: &mut [&mut Map<String, Value>], name: &str, schema:
 
 /// What an absent field stands for; `None` if Protobuf tells absent fields of this type from empty ones.
 fn zero(described: &Described) -> Option<Value> {
+    if described.is_nullable {
+        return None;
+    }
     match &described.kind {
-        _ if described.is_nullable => None,
         Kind::Scalar("string") => Some(json!("")),
         Kind::Scalar("bool") => Some(json!(false)),
         Kind::Scalar(_) => Some(json!(0)),

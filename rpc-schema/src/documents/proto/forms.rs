@@ -38,6 +38,9 @@ fn base(name: &str) -> &str {
 }
 
 /// What both allow, apart from fields that may be absent in one of them.
+///
+/// Fields, items and alternatives are taken out of both schemas and united one by one. What remains must be equal. If
+/// it is not, the result is a schema with an unsupported `$ref`, which gets a type for all JSON.
 fn both(mut read: Schema, mut written: Schema) -> Schema {
     if read == written {
         return read;
@@ -59,8 +62,10 @@ fn both(mut read: Schema, mut written: Schema) -> Schema {
     let alternatives = both_alternatives(&mut read.alternatives, &mut written.alternatives);
     // The documentation may differ.
     written.description.clone_from(&read.description);
-    (written.default, written.examples) = (read.default.clone(), read.examples.clone());
-    (written.aliases, written.is_deprecated) = (read.aliases.clone(), read.is_deprecated);
+    written.default.clone_from(&read.default);
+    written.examples.clone_from(&read.examples);
+    written.aliases.clone_from(&read.aliases);
+    written.is_deprecated = read.is_deprecated;
     if read != written {
         let unsupported = BTreeMap::from([("$ref".to_owned(), json!("read and written in different forms"))]);
         return Schema { description: read.description, unsupported, ..Schema::default() };

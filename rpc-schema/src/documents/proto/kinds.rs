@@ -82,6 +82,7 @@ impl Described {
         let core = Core::new(schema, definitions);
         let flat = flatten(core.schema, definitions);
         let shape = Shape::from_flat(flat.clone(), definitions);
+        // This stands for any JSON, until a more exact kind is found.
         let described = Self {
             kind: Kind::Any(StandIn { json: Json::Value, lost: None }),
             is_nullable: core.is_nullable || shape.null || shape.any,
@@ -89,8 +90,8 @@ impl Described {
             description: core.schema.description.clone(),
             texts: Vec::new(),
         };
-        let kinds: BTreeSet<Type> = shape.kinds().into_iter().filter(|kind| *kind != Type::Null).collect();
-        let kind = match kinds.into_iter().collect::<Vec<_>>()[..] {
+        let kinds: Vec<Type> = shape.kinds().into_iter().filter(|kind| *kind != Type::Null).collect();
+        let kind = match kinds[..] {
             _ if shape.unsupported.contains_key("$ref") => any(Json::Value, &shape),
             [] => return described,
             _ if shape.any => return described,
@@ -123,34 +124,50 @@ impl<'a> Core<'a> {
         // A type may be an alias of itself.
         let mut seen = BTreeSet::new();
         while seen.insert(std::ptr::from_ref(core.schema)) {
+            if has_structure(core.schema) {
+                break;
+            }
             let Schema { reference, alternatives, .. } = core.schema;
-            let inner = match (reference, &alternatives[..]) {
-                _ if has_structure(core.schema) => None,
-                (Some(name), []) => definitions.get(name).inspect(|_| core.name = Some(name)),
-                (None, [group]) => {
-                    let others = || group.schemas.iter().filter(|schema| schema.types != [Type::Null]);
-                    let is_optional = others().count() == 1 && group.schemas.len() > 1;
-                    core.is_nullable |= is_optional;
-                    others().next().filter(|_| is_optional)
+            match (reference, &alternatives[..]) {
+                (Some(name), []) => {
+                    let Some(definition) = definitions.get(name) else { break };
+                    core.name = Some(name);
+                    core.schema = definition;
                 }
-                _ => None,
-            };
-            core.schema = inner.unwrap_or(core.schema);
+                (None, [group]) => {
+                    let Some(inner) = optional_content(&group.schemas) else { break };
+                    core.is_nullable = true;
+                    core.schema = inner;
+                }
+                _ => break,
+            }
         }
         core
     }
+}
+
+/// The `T` of alternatives that are an `Option<T>`: one schema, and `null` beside it.
+fn optional_content(alternatives: &[Schema]) -> Option<&Schema> {
+    let mut others = alternatives.iter().filter(|schema| schema.types != [Type::Null]);
+    let content = others.next()?;
+    let is_optional = others.next().is_none() && alternatives.len() > 1;
+    if is_optional { Some(content) } else { None }
 }
 
 /// Whether a schema says more of the type of a value than that to which it refers. Bounds do not count: they also stand
 /// beside references to recursive types, which would have a message for each level otherwise.
 fn has_structure(schema: &Schema) -> bool {
     let Schema { object, array, .. } = schema;
-    let has_content = !object.properties.is_empty() || object.is_open() || array.items.is_some();
+    let has_fields = !object.properties.is_empty() || object.is_open();
+    let has_items = array.items.is_some() || !array.prefix_items.is_empty();
+    let lists_values = schema.is_false || !schema.values.is_empty();
     let is_combined = !schema.all_of.is_empty() || schema.not.is_some() || !schema.unsupported.is_empty();
-    has_content || is_combined || schema.is_false || !schema.values.is_empty() || !array.prefix_items.is_empty()
+    has_fields || has_items || lists_values || is_combined
 }
 
+/// The stand-in `json`, with what it loses of `shape`.
 fn any(json: Json, shape: &Shape) -> Kind {
+    // `forms.rs` marks a type whose two forms cannot be united with an unsupported `$ref`.
     let is_unclear = shape.unsupported.contains_key("$ref");
     let lost =
         if is_unclear { "JSON that is read and written in different forms".to_owned() } else { shape.to_string() };
@@ -182,38 +199,49 @@ fn number(shape: &Shape) -> Option<&'static str> {
 
 /// The schema of the items of a list whose items are all of one type.
 fn list(flat: Schema) -> Option<Schema> {
-    let is_simple = flat.alternatives.is_empty() && flat.array.prefix_items.is_empty();
-    is_simple.then(|| flat.array.items.map_or_else(Schema::default, |items| *items))
+    if !flat.alternatives.is_empty() || !flat.array.prefix_items.is_empty() {
+        return None;
+    }
+    Some(*flat.array.items.unwrap_or_default())
 }
 
 /// An enum that writes each variant as an object whose only key is the name of the variant.
 fn variants(schema: &Schema, definitions: &Definitions) -> Option<Kind> {
     let [group] = &schema.alternatives[..] else { return None };
-    let variant = |schema: &Schema| {
-        let flat = flatten(schema, definitions);
-        let is_closed = flat.object.additional_properties.as_ref().is_some_and(|others| others.is_false);
-        let is_variant = is_closed && flat.alternatives.is_empty() && flat.object.pattern_properties.is_empty();
+    if schema.has_own_rules() {
+        return None;
+    }
+    let mut fields = Vec::new();
+    for variant in &group.schemas {
+        let flat = flatten(variant, definitions);
         let [(name, content)] = &flat.object.properties[..] else { return None };
-        let content = Schema {
-            description: if schema.description.is_empty() { &content.description } else { &schema.description }.clone(),
-            is_deprecated: schema.is_deprecated || content.is_deprecated,
-            ..content.clone()
-        };
-        (is_variant && flat.object.is_required(name) && is_json_name(name))
-            .then(|| (name.clone(), content, Place::Variant))
-    };
-    group.schemas.iter().map(variant).collect::<Option<_>>().filter(|_| !schema.has_own_rules()).map(Kind::Message)
+        let is_closed = flat.object.additional_properties.as_ref().is_some_and(|others| others.is_false);
+        let has_one_key = is_closed && flat.alternatives.is_empty() && flat.object.pattern_properties.is_empty();
+        if !has_one_key || !flat.object.is_required(name) || !is_json_name(name) {
+            return None;
+        }
+        let mut content = content.clone();
+        if !variant.description.is_empty() {
+            content.description.clone_from(&variant.description);
+        }
+        content.is_deprecated |= variant.is_deprecated;
+        fields.push((name.clone(), content, Place::Variant));
+    }
+    Some(Kind::Message(fields))
 }
 
 /// An object that has either named fields or the keys of a map.
 fn object(flat: Schema) -> Option<Kind> {
     let object = flat.object;
-    let is_simple = flat.alternatives.is_empty() && object.properties.iter().all(|(name, _)| is_json_name(name));
-    if !is_simple || !object.is_open() {
+    if !flat.alternatives.is_empty() || !object.properties.iter().all(|(name, _)| is_json_name(name)) {
+        return None;
+    }
+    if !object.is_open() {
         let place = |name: &str| if object.is_required(name) { Place::Required } else { Place::Optional };
         let fields = object.properties.iter().map(|(name, schema)| (name.clone(), schema.clone(), place(name)));
-        return is_simple.then(|| Kind::Message(fields.collect()));
+        return Some(Kind::Message(fields.collect()));
     }
+    // A map has one schema for all of its values.
     let others = [object.additional_properties, object.unevaluated_properties].into_iter().flatten();
     let patterns = object.pattern_properties.into_iter().map(|(_, schema)| schema);
     let mut values = patterns.chain(others.map(|schema| *schema).filter(|schema| !schema.is_false));

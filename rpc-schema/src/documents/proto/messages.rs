@@ -116,6 +116,7 @@ impl<'a> Messages<'a> {
         Field { name: name.to_owned(), type_text, docs, is_deprecated: schema.is_deprecated }
     }
 
+    /// The type of a field with its label, such as `repeated string`.
     fn field_type(
         &mut self,
         message: &str,
@@ -191,25 +192,26 @@ impl<'a> Messages<'a> {
         name
     }
 
+    /// The name of the type `json`, for a field that has no exact type.
     fn stand_in(&mut self, message: &str, field: &str, lost: Option<String>, json: Json) -> String {
         self.note(message, Some(field), lost, json.as_str());
         json.as_str().to_owned()
     }
 
+    /// Records a gap if the type `stand_in` loses something of the schema.
     fn note(&mut self, message: &str, field: Option<&str>, lost: Option<String>, stand_in: &'static str) {
+        let Some(lost) = lost else { return };
         let field = field.map(|field| format!(".{field}")).unwrap_or_default();
-        self.gaps.extend(lost.map(|lost| ProtoGap {
-            place: format!("{}.{message}{field}", self.package),
-            lost,
-            stand_in,
-        }));
+        self.gaps.push(ProtoGap { place: format!("{}.{message}{field}", self.package), lost, stand_in });
     }
 }
 
 /// Whether a field with a list or a map is one in Protobuf too. There, an empty one is the same as none.
 pub(super) fn is_plain(schema: &Schema, described: &Described, place: Place) -> bool {
+    if described.is_nullable {
+        return false;
+    }
     match place {
-        _ if described.is_nullable => false,
         Place::Required => true,
         Place::Optional => schema.default.as_ref().is_none_or(is_empty),
         Place::Variant => false,
@@ -231,15 +233,19 @@ fn wrapper(scalar: &str) -> &'static str {
 
 /// The documentation of a field, with what its type does not say.
 fn field_docs(schema: &Schema, described: &Described, place: Place) -> String {
-    let mut docs = vec![schema.description.clone()];
-    if schema.description.is_empty() && !matches!(described.kind, Kind::Message(_)) {
-        docs = vec![described.description.clone()];
-    }
+    // A message has its own comment. Other types are not declared, so their documentation goes to the field.
+    let takes_docs_of_type = schema.description.is_empty() && !matches!(described.kind, Kind::Message(_));
+    let description = if takes_docs_of_type { &described.description } else { &schema.description };
+    let mut docs = vec![description.clone()];
     if !described.texts.is_empty() {
         docs.push(format!("One of `{}`.", described.texts.join("`, `")));
     }
-    let default = schema.default.as_ref().filter(|default| place == Place::Optional && !is_empty(default));
-    docs.extend(default.map(|default| format!("`{default}` if it is absent.")));
+    if place == Place::Optional
+        && let Some(default) = &schema.default
+        && !is_empty(default)
+    {
+        docs.push(format!("`{default}` if it is absent."));
+    }
     docs.retain(|paragraph| !paragraph.is_empty());
     docs.join("\n\n")
 }

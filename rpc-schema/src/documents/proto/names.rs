@@ -17,9 +17,14 @@ pub(in crate::documents) struct Names {
 impl Names {
     /// `wish`, or with a number after it if it is taken.
     pub(in crate::documents) fn claim(&mut self, wish: &str, separator: &str) -> String {
-        let numbered = (2..).map(|number| format!("{wish}{separator}{number}"));
-        let free = std::iter::once(wish.to_owned()).chain(numbered).find(|name| self.used.insert(folded(name)));
-        free.expect("there are more numbers than names")
+        let mut name = wish.to_owned();
+        let mut number = 1;
+        while self.used.contains(&folded(&name)) {
+            number += 1;
+            name = format!("{wish}{separator}{number}");
+        }
+        self.used.insert(folded(&name));
+        name
     }
 }
 
@@ -34,15 +39,19 @@ fn folded(name: &str) -> String {
 /// version of the package.
 pub(super) fn packages(services: &[ServiceContract]) -> Vec<String> {
     let mut used = BTreeSet::new();
-    let packages = services.iter().map(|service| {
+    let mut packages = Vec::new();
+    for service in services {
         let name = format!("{ROOT}.{}", package_part(&service.name));
-        let within = format!("{name}.{}", package_part(&service.prefix));
+        let with_prefix = format!("{name}.{}", package_part(&service.prefix));
+        let wishes = if is_version(&service.prefix) { vec![with_prefix] } else { vec![name.clone(), with_prefix] };
         // Services with the same name and prefix are rare, but allowed.
-        let others = [&name, &within].into_iter().cloned().chain((2..).map(|number| format!("{name}_{number}")));
-        let free = others.skip(usize::from(is_version(&service.prefix))).find(|name| used.insert(name.clone()));
-        free.expect("there are more numbers than services")
-    });
-    packages.collect()
+        let numbered = (2..).map(|number| format!("{name}_{number}"));
+        let free = wishes.into_iter().chain(numbered).find(|wish| !used.contains(wish));
+        let package = free.expect("there are more numbers than services");
+        used.insert(package.clone());
+        packages.push(package);
+    }
+    packages
 }
 
 /// `name` as a part of a package. In a package with a part `google`, Protobuf's own types would be looked up there.
@@ -53,11 +62,12 @@ fn package_part(name: &str) -> String {
 
 /// Whether a prefix is a version as Protobuf writes them: `v2` or `v1beta3`.
 pub(in crate::documents) fn is_version(prefix: &str) -> bool {
-    let number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    prefix.strip_prefix('v').is_some_and(|rest| match rest.split_once("alpha").or_else(|| rest.split_once("beta")) {
-        Some((major, minor)) => number(major) && number(minor),
-        None => number(rest),
-    })
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let Some(rest) = prefix.strip_prefix('v') else { return false };
+    match rest.split_once("alpha").or_else(|| rest.split_once("beta")) {
+        Some((major, minor)) => is_number(major) && is_number(minor),
+        None => is_number(rest),
+    }
 }
 
 /// The default of the option `go_package`: `shop/v1;shopv1` for `shop.v1`. Generated code lands beside its file.
@@ -80,11 +90,12 @@ pub(super) fn service(service: &ServiceContract) -> String {
 pub(super) fn methods(service: &ServiceContract) -> Vec<(String, &MethodContract)> {
     let prefix = format!("{}.", service.prefix);
     let mut names = Names::default();
-    let named = service.methods.iter().map(|method| {
-        let own = method.name.strip_prefix(&prefix).unwrap_or(&method.name);
-        (names.claim(&type_name(own, "Method"), ""), method)
-    });
-    named.collect()
+    let mut named = Vec::new();
+    for method in &service.methods {
+        let unprefixed = method.name.strip_prefix(&prefix).unwrap_or(&method.name);
+        named.push((names.claim(&type_name(unprefixed, "Method"), ""), method));
+    }
+    named
 }
 
 /// `name` as the name of a service, a method or a message. `begin` stands before a name that begins with a digit, or in
@@ -105,18 +116,13 @@ pub(in crate::documents) fn snake(name: &str) -> String {
     let letters: Vec<char> = name.chars().collect();
     let mut snake = String::with_capacity(name.len() + 4);
     for (at, &letter) in letters.iter().enumerate() {
-        let before = at.checked_sub(1).map(|before| letters[before]);
-        let after = letters.get(at + 1);
-        let begins_word = letter.is_ascii_uppercase()
-            && before.is_some_and(|before| {
-                let ends_acronym = before.is_ascii_uppercase() && after.is_some_and(char::is_ascii_lowercase);
-                before.is_ascii_lowercase() || before.is_ascii_digit() || ends_acronym
-            });
-        let separates = begins_word || !letter.is_ascii_alphanumeric();
+        let separates = begins_word(&letters, at) || !letter.is_ascii_alphanumeric();
         if separates && !snake.is_empty() && !snake.ends_with('_') {
             snake.push('_');
         }
-        snake.extend(letter.is_ascii_alphanumeric().then(|| letter.to_ascii_lowercase()));
+        if letter.is_ascii_alphanumeric() {
+            snake.push(letter.to_ascii_lowercase());
+        }
     }
     let snake = snake.trim_end_matches('_');
     if snake.starts_with(|first: char| first.is_ascii_alphabetic()) {
@@ -124,6 +130,16 @@ pub(in crate::documents) fn snake(name: &str) -> String {
     } else {
         format!("field_{snake}").trim_end_matches('_').to_owned()
     }
+}
+
+/// Whether the letter at `at` is a capital that begins a further word, as `J` in `toJSON` and `P` in `HTTPProxy`.
+fn begins_word(letters: &[char], at: usize) -> bool {
+    if at == 0 || !letters[at].is_ascii_uppercase() {
+        return false;
+    }
+    let before = letters[at - 1];
+    let follows_acronym = before.is_ascii_uppercase() && letters.get(at + 1).is_some_and(char::is_ascii_lowercase);
+    before.is_ascii_lowercase() || before.is_ascii_digit() || follows_acronym
 }
 
 /// The name that Protobuf gives a field in JSON if the file does not set one: `ttlMs` for `ttl_ms`.

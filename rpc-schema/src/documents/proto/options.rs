@@ -23,7 +23,8 @@ impl FileOptions {
 
     /// The options of the package of `services`. Fails if two have different values for one.
     pub(in crate::documents) fn new(package: &str, services: &[&ServiceDescriptor]) -> Result<Self, SchemaError> {
-        let declared = services.iter().filter_map(|it| Some((it.name, it.extensions().grpc()?.file_options)));
+        let declared =
+            services.iter().filter_map(|service| Some((service.name, service.extensions().grpc()?.file_options)));
         let declared: Vec<_> = declared.collect();
         let agreed = |option: &str| {
             let mut values = declared.iter().filter_map(|(service, options)| {

@@ -43,7 +43,9 @@ impl Text {
             if at > 0 {
                 self.line(&format!("{indent}//"));
             }
-            paragraph.lines().for_each(|line| self.line(format!("{indent}// {line}").trim_end()));
+            for line in paragraph.lines() {
+                self.line(format!("{indent}// {line}").trim_end());
+            }
         }
     }
 
@@ -57,17 +59,22 @@ impl Text {
     ) {
         let reason = deprecated.map(|reason| format!("Deprecated: {reason}")).unwrap_or_default();
         self.comment(&[docs, &[&reason]].concat(), "  ");
-        let idempotency = match idempotency {
-            Idempotency::None => None,
-            Idempotency::Idempotent => Some("idempotency_level = IDEMPOTENT"),
-            Idempotency::ReadOnly => Some("idempotency_level = NO_SIDE_EFFECTS"),
-        };
-        let options: Vec<&str> = deprecated.map(|_| "deprecated = true").into_iter().chain(idempotency).collect();
+        let mut options = Vec::new();
+        if deprecated.is_some() {
+            options.push("deprecated = true");
+        }
+        match idempotency {
+            Idempotency::None => {}
+            Idempotency::Idempotent => options.push("idempotency_level = IDEMPOTENT"),
+            Idempotency::ReadOnly => options.push("idempotency_level = NO_SIDE_EFFECTS"),
+        }
         if options.is_empty() {
             return self.line(&format!("  rpc {declared};"));
         }
         self.line(&format!("  rpc {declared} {{"));
-        options.iter().for_each(|option| self.line(&format!("    option {option};")));
+        for option in options {
+            self.line(&format!("    option {option};"));
+        }
         self.line("  }");
     }
 
@@ -94,7 +101,9 @@ impl Text {
             if default_json_name(name) != field.name {
                 options.push(format!("json_name = {}", literal(&field.name)));
             }
-            options.extend(field.is_deprecated.then(|| "deprecated = true".to_owned()));
+            if field.is_deprecated {
+                options.push("deprecated = true".to_owned());
+            }
             self.comment(&[&field.docs], indent);
             let declared = format!("{indent}{} {name} = {number}", field.type_text);
             match &options[..] {

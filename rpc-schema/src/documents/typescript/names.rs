@@ -54,10 +54,15 @@ impl Names {
 
 /// The types of all type documents. Named types come first, so that they keep their names.
 pub(super) fn document_names<'a>(documents: &BTreeSet<&'a str>, names: &mut Names) -> BTreeMap<&'a str, String> {
-    let (own, made): (Vec<&str>, Vec<&str>) = documents.iter().partition(|name| !name.contains('.'));
-    let own = own.into_iter().map(|name| (name, name.to_owned()));
-    let made = made.into_iter().map(|name| (name, pascal(name)));
-    own.chain(made).map(|(name, wish)| (name, names.claim(&wish))).collect()
+    let mut types = BTreeMap::new();
+    for &document in documents.iter().filter(|document| !document.contains('.')) {
+        types.insert(document, names.claim(document));
+    }
+    // These are documents such as `Name.written` and `get.reply`.
+    for &document in documents.iter().filter(|document| document.contains('.')) {
+        types.insert(document, names.claim(&pascal(document)));
+    }
+    types
 }
 
 /// `wish` as an identifier: invalid letters become `_`.
@@ -69,9 +74,11 @@ fn identifier(wish: &str) -> String {
 
 /// `append_entries` as `appendEntries`.
 pub(super) fn camel(name: &str) -> String {
-    let pascal = pascal(name);
-    let mut letters = pascal.chars();
-    letters.next().map(|first| first.to_ascii_lowercase()).into_iter().chain(letters).collect()
+    let mut camel = pascal(name);
+    if let Some(first) = camel.get_mut(..1) {
+        first.make_ascii_lowercase();
+    }
+    camel
 }
 
 #[cfg(test)]

@@ -26,11 +26,20 @@ struct Text {
     is_atomic: bool,
 }
 
+/// A field of an object type, or its index signature.
+struct Member {
+    /// Whole lines, or nothing.
+    comment: String,
+    /// Such as `name?: string`.
+    declaration: String,
+}
+
 impl Text {
     fn atomic(text: impl Into<String>) -> Self {
         Self { text: text.into(), is_atomic: true }
     }
 
+    /// The text as a part of another type, in parentheses if it needs them.
     fn inside(self) -> String {
         if self.is_atomic { self.text } else { format!("({})", self.text) }
     }
@@ -48,12 +57,13 @@ impl Types<'_> {
         }
         if is_plain_object(schema) {
             let fields = self.fields(&schema.object, "  ");
-            let lines = fields.iter().map(|(comment, field)| format!("{comment}  {field};\n"));
+            let lines = fields.iter().map(|Member { comment, declaration }| format!("{comment}  {declaration};\n"));
             return format!("{docs}export interface {name} {{\n{}}}\n", lines.collect::<String>());
         }
         format!("{docs}export type {name} = {};\n", self.text(schema, "").text)
     }
 
+    /// The type for `schema`. `indent` is that of the line on which it begins.
     fn text(&self, schema: &Schema, indent: &str) -> Text {
         if schema.is_false {
             return Text::atomic("never");
@@ -73,7 +83,8 @@ impl Types<'_> {
         intersection(own.into_iter().chain(parts).collect())
     }
 
-    /// What the schema itself says, apart from those that it refers to and combines.
+    /// What the schema itself says, apart from those that it refers to and combines. `is_alone` if there are no such
+    /// others: beside them, an object without fields adds nothing.
     fn own(&self, schema: &Schema, indent: &str, is_alone: bool) -> Option<Text> {
         let has_fields = !schema.object.properties.is_empty() || schema.object.is_open();
         let one = |name: &Type| match name {
@@ -102,15 +113,19 @@ impl Types<'_> {
     }
 
     /// The fields of an object, each with its comment, and the index signature for other keys.
-    fn fields(&self, object: &ObjectValidation, indent: &str) -> Vec<(String, String)> {
+    fn fields(&self, object: &ObjectValidation, indent: &str) -> Vec<Member> {
         let mut fields = Vec::new();
         let mut types = Vec::new();
         for (name, schema) in &object.properties {
-            let mark = if object.is_required(name) { "" } else { "?" };
+            let is_required = object.is_required(name);
+            let mark = if is_required { "" } else { "?" };
             let text = self.text(schema, indent).text;
-            fields.push((comment(schema, indent), format!("{}{mark}: {text}", key(name))));
+            let declaration = format!("{}{mark}: {text}", key(name));
+            fields.push(Member { comment: comment(schema, indent), declaration });
             types.push(Text { text, is_atomic: false });
-            types.extend((!mark.is_empty()).then(|| Text::atomic("undefined")));
+            if !is_required {
+                types.push(Text::atomic("undefined"));
+            }
         }
         if object.is_open() {
             let mut all = self.other_keys(object, indent);
@@ -118,7 +133,7 @@ impl Types<'_> {
             if all.iter().all(|value| value.text != "unknown") {
                 all.extend(types);
             }
-            fields.push((String::new(), format!("[key: string]: {}", union(all).text)));
+            fields.push(Member { comment: String::new(), declaration: format!("[key: string]: {}", union(all).text) });
         }
         fields
     }
@@ -139,7 +154,8 @@ impl Types<'_> {
 
     fn array(&self, array: &ArrayValidation, indent: &str) -> Text {
         let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
-        let (min, max) = (size(array.count.min), array.count.max.map_or(usize::MAX, size));
+        let min = size(array.count.min);
+        let max = array.count.max.map_or(usize::MAX, size);
         let rest = || array.items.as_ref().map_or_else(|| Text::atomic("unknown"), |items| self.text(items, indent));
         let list = |element: Text| format!("{}[]", element.inside());
         if array.prefix_items.is_empty() {
@@ -172,11 +188,9 @@ fn only_alternatives(schema: &Schema) -> Option<&[Schema]> {
 /// Whether the type is an object with fields and nothing else, so that it can be an interface.
 fn is_plain_object(schema: &Schema) -> bool {
     let is_combined = schema.reference.is_some() || !schema.all_of.is_empty() || !schema.alternatives.is_empty();
-    schema.types == [Type::Object]
-        && !schema.object.properties.is_empty()
-        && schema.object.pattern_properties.is_empty()
-        && schema.values.is_empty()
-        && !is_combined
+    let has_only_named_fields = !schema.object.properties.is_empty() && schema.object.pattern_properties.is_empty();
+    let is_object = schema.types == [Type::Object] && schema.values.is_empty();
+    is_object && has_only_named_fields && !is_combined
 }
 
 /// `number` if that holds every value of the schema exactly.
@@ -198,11 +212,15 @@ fn literal(value: &Value) -> String {
             let field = |(name, value): (&String, &Value)| format!("{}: {}", key(name), literal(value));
             format!("{{ {} }}", fields.iter().map(field).collect::<Vec<_>>().join("; "))
         }
-        Value::Number(number) if number.as_i64().is_none_or(|number| number.abs() > SAFE_MAX) && !number.is_f64() => {
-            "bigint".to_owned()
-        }
+        Value::Number(number) if is_wide_integer(number) => "bigint".to_owned(),
         value => value.to_string(),
     }
+}
+
+/// Whether `number` is an integer that a `number` of JavaScript does not hold exactly.
+fn is_wide_integer(number: &serde_json::Number) -> bool {
+    let is_safe = number.as_i64().is_some_and(|integer| integer.abs() <= SAFE_MAX);
+    !is_safe && !number.is_f64()
 }
 
 /// The name of a field, quoted if necessary.
@@ -213,7 +231,11 @@ pub(super) fn key(name: &str) -> String {
     if is_name { name.to_owned() } else { Value::from(name).to_string() }
 }
 
-fn union(members: Vec<Text>) -> Text {
+/// `A | B`, without duplicates.
+fn union(mut members: Vec<Text>) -> Text {
+    if members.len() <= 1 {
+        return members.pop().unwrap_or_else(|| Text::atomic("never"));
+    }
     let mut seen: Vec<String> = Vec::new();
     for member in &members {
         // Unions of simple types are flattened, to find duplicates.
@@ -222,51 +244,48 @@ fn union(members: Vec<Text>) -> Text {
         seen.extend(parts.into_iter().map(str::to_owned));
     }
     dedup(&mut seen);
-    match <[Text; 1]>::try_from(members) {
-        Ok([only]) => only,
-        Err(members) if members.is_empty() => Text::atomic("never"),
-        Err(_) => {
-            let is_atomic = seen.len() == 1 && !seen[0].contains(' ');
-            Text { text: seen.join(" | "), is_atomic }
-        }
-    }
+    let is_atomic = seen.len() == 1 && !seen[0].contains(' ');
+    Text { text: seen.join(" | "), is_atomic }
 }
 
-fn intersection(parts: Vec<Text>) -> Text {
-    match <[Text; 1]>::try_from(parts) {
-        Ok([only]) => only,
-        Err(parts) if parts.is_empty() => Text::atomic("unknown"),
-        Err(parts) => {
-            let parts: Vec<String> = parts.into_iter().map(Text::inside).collect();
-            Text { text: parts.join(" & "), is_atomic: false }
-        }
+/// `A & B`.
+fn intersection(mut parts: Vec<Text>) -> Text {
+    if parts.len() <= 1 {
+        return parts.pop().unwrap_or_else(|| Text::atomic("unknown"));
     }
+    let parts: Vec<String> = parts.into_iter().map(Text::inside).collect();
+    Text { text: parts.join(" & "), is_atomic: false }
 }
 
 /// Fields in braces, each with its comment. They are on one line if they fit and have no comments.
-fn block(fields: &[(String, String)], indent: &str) -> String {
+fn block(fields: &[Member], indent: &str) -> String {
     if fields.is_empty() {
         return "Record<string, never>".to_owned();
     }
-    let line = fields.iter().map(|(_, field)| field.as_str()).collect::<Vec<_>>().join("; ");
-    let is_short = fields.iter().all(|(comment, field)| comment.is_empty() && !field.contains('\n'));
+    let line = fields.iter().map(|field| field.declaration.as_str()).collect::<Vec<_>>().join("; ");
+    let is_short = fields.iter().all(|field| field.comment.is_empty() && !field.declaration.contains('\n'));
     if is_short && line.len() + indent.len() <= LINE_MAX {
         return format!("{{ {line} }}");
     }
-    let lines: Vec<String> = fields.iter().map(|(comment, field)| format!("{comment}{indent}  {field};\n")).collect();
-    format!("{{\n{}{indent}}}", lines.concat())
+    let lines = fields.iter().map(|Member { comment, declaration }| format!("{comment}{indent}  {declaration};\n"));
+    format!("{{\n{}{indent}}}", lines.collect::<String>())
 }
 
 /// The documentation of a schema as a comment on lines of its own; empty if there is none.
 fn comment(schema: &Schema, indent: &str) -> String {
     let mut lines: Vec<String> = schema.description.lines().map(str::to_owned).collect();
-    lines.extend(schema.default.as_ref().map(|default| format!("@default {default}")));
-    lines.extend(schema.is_deprecated.then(|| "@deprecated".to_owned()));
+    if let Some(default) = &schema.default {
+        lines.push(format!("@default {default}"));
+    }
+    if schema.is_deprecated {
+        lines.push("@deprecated".to_owned());
+    }
     comment_lines(&lines, indent)
 }
 
 /// `lines` as a comment; empty if there are none.
 pub(super) fn comment_lines(lines: &[String], indent: &str) -> String {
+    // A `*/` would end the comment.
     let safe = |line: &String| line.replace("*/", "*\\/");
     match lines {
         [] => String::new(),
