@@ -64,10 +64,8 @@ impl<'a> Upgrade<'a> {
             let what = format!("the name of the version was `{old_name}`, and is `{new_name}`");
             let text =
                 "logs and snapshots know the version by its name: keep the prefix, or without one the trait's name";
-            changes.push((
-                change(Rule::Removed, "version", what).was(old_name).became(new_name),
-                ClusterImpact::error(text),
-            ));
+            let change = change(Rule::Removed, "version", what).was(old_name).became(new_name);
+            changes.push((change, ClusterImpact::error(text)));
         }
         if new.version < old.version {
             let change = change(Rule::LevelLowered, "version", "`version` has gone down".to_owned());
