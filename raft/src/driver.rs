@@ -45,7 +45,7 @@ use super::core::{
 use super::storage::{EntryAccess, SnapshotAccess, StorageError};
 use crate::outbound::PeerTransport;
 use crate::services::raft::{Index, NodeId};
-use crate::shared::answers::Answer;
+use crate::shared::batched_oneshot::Answer;
 use crate::shared::contacts::Contacts;
 use crate::shared::metrics::RaftMetrics;
 use crate::shared::problems::Problems;

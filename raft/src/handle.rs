@@ -19,7 +19,7 @@ use crate::error::{ChangeError, FatalError, RaftError};
 use crate::inbound::{OwnedCheck, RaftService, Reporter, ServiceParts};
 use crate::outbound::PeerTransport;
 use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
-use crate::shared::answers::Answer;
+use crate::shared::batched_oneshot::Answer;
 use crate::shared::contacts::Contacts;
 use crate::shared::loading::Loading;
 use crate::shared::membership::KnownMembership;

@@ -33,7 +33,8 @@ thread_local! {
 
 /// Puts a simulator in the place of this thread's machine, or removes it.
 ///
-/// A simulated node cannot block, so it fails to open a damaged directory. The simulator then runs `rsm::rejoin_from_peers`.
+/// A simulated node cannot block, so it fails to open a damaged directory. The simulator then runs
+/// `rsm::rejoin_from_peers`.
 #[cfg(feature = "bugs")]
 pub fn simulate(simulator: Option<Arc<dyn Simulator>>) {
     crate::services::raft::draw_ids_from_seed(simulator.is_some());

@@ -1,6 +1,6 @@
 //! What the driver, the handle and the services of a node all know: its profile, members, peers, problems and metrics.
 
-pub(crate) mod answers;
+pub(crate) mod batched_oneshot;
 pub(crate) mod contacts;
 pub(crate) mod loading;
 pub(crate) mod membership;

@@ -18,9 +18,9 @@
 //! Only `storage/disk/unix.rs` needs Unix. On other systems, opening a data directory fails.
 
 mod access;
+pub(crate) mod directory;
 pub mod disk;
 mod evicted;
-pub(crate) mod folder;
 pub(crate) mod format;
 mod identity_file;
 mod log_state;

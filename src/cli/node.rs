@@ -10,7 +10,7 @@ use traitwire_kv::kv_raft::server::{self, NodeState};
 use traitwire_kv::kv_single::server::{SingleKvServer, services_of};
 use traitwire_kv::rights::Rights;
 use traitwire_kv::watch::ReadState;
-use traitwire_raft::cli::extras::{Console, Extras, KeyRights, Started};
+use traitwire_raft::cli::extras::{Console, Extras, KeyPermissions, Started};
 
 use super::arguments::ETCD;
 
@@ -22,7 +22,7 @@ pub(super) fn extras() -> Extras {
         start: Some(start),
         services: Some(SERVICES.to_vec()),
         count_keys: Some(read_contents),
-        key_rights: Some(|read, write| Box::new(Prefixes(Rights { read, write }))),
+        key_permissions: Some(|read, write| Box::new(Prefixes(Rights { read, write }))),
         // The key need not exist.
         probe: Some(("get", r#"{"key":"status"}"#)),
         foreign: Some(ETCD),
@@ -55,7 +55,7 @@ fn start(config: Option<&NodeConfig>) -> Result<Started, OpenError> {
 struct Prefixes(Rights);
 
 #[traitwire::async_trait]
-impl KeyRights for Prefixes {
+impl KeyPermissions for Prefixes {
     async fn check(&self, caller: &str, call: &Call) -> RpcResult<Bytes> {
         let state = STATE.get().ok_or_else(|| RpcError::unavailable("the node is starting").not_executed())?;
         self.0.check(caller, call, &**state).await

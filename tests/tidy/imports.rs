@@ -96,7 +96,7 @@ impl Imports {
 
 #[test]
 fn modules_do_not_import_each_other() {
-    for folder in ["rpc-schema/src/", "lib/src/", "raft/src/", "src/"] {
+    for folder in super::CRATE_SOURCES {
         let cycles = Imports::read(folder).cycles();
         assert!(cycles.is_empty(), "these imports in {folder} form a cycle:\n{}", cycles.join("\n"));
     }

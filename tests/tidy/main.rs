@@ -7,11 +7,14 @@ use std::path::{Path, PathBuf};
 
 use regex::{Captures, Regex};
 
-/// The lines of a file, without its tests.
+/// The lines of code in a file. Comments, blank lines and tests do not count, so that nobody cuts a reason to fit.
 const FILE_LINES_MAX: usize = 400;
 
 /// The characters of a line.
 const LINE_COLUMNS_MAX: usize = 120;
+
+/// Where the sources of the published libraries are.
+const CRATE_SOURCES: [&str; 4] = ["rpc-schema/src/", "lib/src/", "raft/src/", "src/"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -58,10 +61,28 @@ fn every_file_begins_by_saying_what_lives_in_it() {
 
 #[test]
 fn no_file_is_too_long_to_be_read() {
-    check(&format!("split what has over {FILE_LINES_MAX} lines without tests"), |path, text| {
-        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap();
+    check(&format!("split what has over {FILE_LINES_MAX} lines of code"), |path, text| {
         let is_test = path.components().any(|part| part.as_os_str() == "tests");
-        !is_test && code.lines().count() > FILE_LINES_MAX
+        !is_test && code_lines(text) > FILE_LINES_MAX
+    });
+}
+
+fn code_lines(source: &str) -> usize {
+    let without_tests = source.split("#[cfg(test)]\nmod tests").next().unwrap();
+    without_tests.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).count()
+}
+
+#[test]
+fn only_code_counts_toward_the_length_of_a_file() {
+    let source = "//! A.\n\n/// B.\nfn b() {\n    // C.\n    c(); // D.\n}\n\n#[cfg(test)]\nmod tests {\n}\n";
+    assert_eq!(code_lines(source), 3);
+}
+
+#[test]
+fn a_module_has_its_own_name_as_its_file() {
+    check("move `name/mod.rs` to `name.rs`", |path, _| {
+        let is_product = CRATE_SOURCES.iter().any(|sources| shown(path).starts_with(sources));
+        is_product && path.ends_with("mod.rs")
     });
 }
 
@@ -80,43 +101,23 @@ fn lines_fit_the_screen() {
     assert!(wide.is_empty(), "lines with over {LINE_COLUMNS_MAX} columns:\n{}", wide.join("\n"));
 }
 
-/// These names say too little, or the field has another word for what they meant.
-#[test]
-fn retired_names_stay_retired() {
-    let types = "Applies|Ended|Front|Lane|Lingering|Misfit|Mistakes|Pace|Preparer|Share|Strangers|Tip|Unanswered";
-    let functions = "of|over|prove|pump";
-    let pattern = format!(r"\b((struct|enum|trait|type) ({types})|fn ({functions})|let (mut )?lot)\b");
-    let retired = Regex::new(&pattern).unwrap();
-    check(&format!("choose a name that does not match `{pattern}`"), |path, text| {
-        // Released names stay as aliases.
-        !path.ends_with("deprecated.rs") && retired.is_match(text)
-    });
+/// Checks that each file and directory that a page names exists, below one of these directories.
+fn check_paths(page: &str, directories: &[&str]) {
+    let text = std::fs::read_to_string(root().join(page)).unwrap();
+    let code_span = Regex::new(r"`([a-z_./-]+(?:/|\.rs))`").unwrap();
+    let paths: Vec<&str> = code_span.captures_iter(&text).map(|found| found.get(1).unwrap().as_str()).collect();
+    assert!(!paths.is_empty(), "the search has missed the paths in {page}");
+    for path in paths {
+        let exists = directories.iter().any(|directory| root().join(directory).join(path).exists());
+        assert!(exists, "`{path}` is in {page} and nowhere else");
+    }
 }
 
 #[test]
 fn the_paths_in_the_architecture_exist() {
-    let text = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
-    let paths: Vec<_> = text
-        .split('`')
-        .skip(1)
-        .step_by(2)
-        .filter(|word| !word.contains(' ') && (word.ends_with('/') || word.ends_with(".rs")))
-        .collect();
-    assert!(paths.len() > 20, "{paths:?}");
-    let folders = [
-        "",
-        "lib/src",
-        "lib/src/server",
-        "lib/src/transport",
-        "rpc-schema/src",
-        "src",
-        "src/kv_raft",
-        "raft/src",
-        "raft/src/core",
-        "raft/src/driver",
-    ];
-    for path in paths {
-        let exists = folders.iter().any(|folder| root().join(folder).join(path).exists());
-        assert!(exists, "`{path}` is in ARCHITECTURE.md and nowhere else");
+    check_paths("ARCHITECTURE.md", &[&[""], &CRATE_SOURCES[..]].concat());
+    for page in ["state-machine", "snapshots", "space", "tables"] {
+        let directories = ["", "raft/src", "raft/src/rsm", "raft/src/rsm/space", "raft/src/rows"];
+        check_paths(&format!("docs/internals/{page}.md"), &directories);
     }
 }

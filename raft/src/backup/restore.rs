@@ -92,8 +92,8 @@ fn foreign_entry(directory: &Path, entries: fs::ReadDir) -> io::Result<Option<St
     let mut names = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
-        let is_before_mark = name.to_str().is_some_and(Unfinished::is_before_mark);
-        if name != LOST_AND_FOUND && !is_before_mark {
+        let precedes_marker = name.to_str().is_some_and(Unfinished::precedes_marker);
+        if name != LOST_AND_FOUND && !precedes_marker {
             names.push(name);
         }
     }

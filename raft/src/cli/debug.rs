@@ -14,7 +14,7 @@ use super::application::Service;
 use super::failure::Failure;
 use super::output::write_failure;
 use crate::services::rsm::Rsm as _;
-use crate::storage::folder::{SnapshotScan, newest_state};
+use crate::storage::directory::{SnapshotScan, newest_state};
 use crate::storage::wal::{Inspection, Line, Verdict, inspect_to_last_entry, remains};
 use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 

@@ -20,7 +20,7 @@ pub type Start = fn(Option<&NodeConfig>) -> Result<Started, OpenError>;
 pub type CountKeys = fn(&Path) -> Result<Contents<u64>, BackupError>;
 
 /// Makes the permissions of a token from the prefixes that it may read, and those that it may write.
-pub type MakeKeyRights = fn(Vec<String>, Vec<String>) -> Box<dyn KeyRights>;
+pub type MakeKeyPermissions = fn(Vec<String>, Vec<String>) -> Box<dyn KeyPermissions>;
 
 #[derive(Default)]
 pub struct Extras {
@@ -28,7 +28,7 @@ pub struct Extras {
     /// The services for `schema` and `version`, if those are more than the application's own.
     pub services: Option<Vec<&'static ServiceDescriptor>>,
     pub count_keys: Option<CountKeys>,
-    pub key_rights: Option<MakeKeyRights>,
+    pub key_permissions: Option<MakeKeyPermissions>,
     /// A method and its arguments, which show whether a server without a status serves.
     pub probe: Option<(&'static str, &'static str)>,
     pub foreign: Option<Foreign>,
@@ -41,7 +41,7 @@ pub struct Extras {
 
 /// The permissions of a token for keys.
 #[traitwire::async_trait]
-pub trait KeyRights: Send + Sync {
+pub trait KeyPermissions: Send + Sync {
     /// Returns the arguments with which a call of this caller may go on.
     async fn check(&self, caller: &str, call: &Call) -> RpcResult<Bytes>;
 }

@@ -71,7 +71,7 @@ fn with_extras(command: Command) -> Command {
             let help = format!("{}. {}", option.get_help().map(ToString::to_string).unwrap_or_default(), foreign.help);
             option.help(help)
         }
-        ("read_prefixes" | "write_prefixes", _) => option.hide(extras.key_rights.is_none()),
+        ("read_prefixes" | "write_prefixes", _) => option.hide(extras.key_permissions.is_none()),
         _ => option,
     })
 }

@@ -297,7 +297,7 @@ impl Add {
     fn run(self) -> Result<(), Failure> {
         let Self { name, read, write, query, command, method: methods, admin, file, json } = self;
         let names_keys = !read.is_empty() || !write.is_empty();
-        if names_keys && application().extras.key_rights.is_none() {
+        if names_keys && application().extras.key_permissions.is_none() {
             return Err(Failure::usage("this binary has no keys: use --query, --command or --method"));
         }
         let mut tokens = Tokens::read_or_default(&file.path)?;

@@ -80,17 +80,17 @@ impl Session {
     }
 
     /// The request id of the next command, unless that would be too far ahead.
-    pub fn try_ticket(self: &Arc<Self>) -> Option<OpenTicket> {
+    pub fn try_ticket(self: &Arc<Self>) -> Option<OpenRequestId> {
         self.window.try_acquire().ok().map(|permit| self.issue(permit))
     }
 
     /// Waits for the request id of the next command.
-    pub async fn ticket(self: &Arc<Self>) -> OpenTicket {
+    pub async fn ticket(self: &Arc<Self>) -> OpenRequestId {
         self.issue(self.window.acquire().await.expect("the semaphore is never closed"))
     }
 
-    fn issue(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> OpenTicket {
-        // `OpenTicket::drop` returns the permit once this command and all before it are answered.
+    fn issue(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> OpenRequestId {
+        // `OpenRequestId::drop` returns the permit once this command and all before it are answered.
         permit.forget();
         let mut numbers = self.numbers();
         let number = numbers.next;
@@ -100,19 +100,19 @@ impl Session {
         numbers.unanswered.insert(number);
         let answered_below = numbers.answered_below();
         drop(numbers);
-        OpenTicket { ticket: Ticket { session: self.id, number, answered_below }, session: self.clone() }
+        OpenRequestId { ticket: Ticket { session: self.id, number, answered_below }, session: self.clone() }
     }
 }
 
 /// The request id of a command that is under way. Drop it once the reply has arrived or is no longer wanted, so that
 /// the servers can forget the reply.
 #[derive(Debug)]
-pub struct OpenTicket {
+pub struct OpenRequestId {
     ticket: Ticket,
     session: Arc<Session>,
 }
 
-impl Deref for OpenTicket {
+impl Deref for OpenRequestId {
     type Target = Ticket;
 
     fn deref(&self) -> &Ticket {
@@ -120,7 +120,7 @@ impl Deref for OpenTicket {
     }
 }
 
-impl Drop for OpenTicket {
+impl Drop for OpenRequestId {
     fn drop(&mut self) {
         let mut numbers = self.session.numbers();
         let before = numbers.answered_below();

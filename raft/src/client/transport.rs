@@ -21,7 +21,7 @@ use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
 use super::routing::{CLOSE, Route, Router, Tries};
-use super::session::{OpenTicket, Session};
+use super::session::{OpenRequestId, Session};
 use crate::COMMAND_BYTES_MAX;
 use crate::access::cluster_header::{self, CLUSTER_ID};
 use crate::bugs::RsmBug;
@@ -84,7 +84,7 @@ pub struct ClusterTransport {
 /// A command with a request id, which may have been sent.
 struct SentCommand {
     session: Arc<Session>,
-    ticket: OpenTicket,
+    ticket: OpenRequestId,
     /// Whether a copy with this request id may have taken effect.
     maybe_executed: bool,
 }

@@ -8,7 +8,7 @@ use traitwire::{RpcError, RpcResult};
 
 use crate::core::{ChangeResult, Core, EntrySpan, MembershipChange, ProposalResult, ReadResult, Reply, Request, Sent};
 use crate::services::raft::{Command, Entry, Index, Membership, NodeId, SnapshotMeta};
-use crate::shared::answers::Answer;
+use crate::shared::batched_oneshot::Answer;
 use crate::storage::StorageError;
 
 /// The greatest number of messages that wait for the driver.

@@ -7,7 +7,7 @@ use super::inbox::ProposalCallback;
 use super::{Driver, Inbound, MESSAGES_PER_ROUND};
 use crate::core::{ClientRefusal, Input, ProposalResult, ReadResult, Token};
 use crate::services::raft::Command;
-use crate::shared::answers::Answer;
+use crate::shared::batched_oneshot::Answer;
 
 /// Proposals that are made in one step.
 pub(super) struct Proposals {

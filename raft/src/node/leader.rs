@@ -239,7 +239,7 @@ impl DynLeaderClient {
         if leader == raft.id() {
             return Some(Route::Local);
         }
-        let is_url_of_other_cluster = raft.problems().misplaced(Some(leader)).is_some();
+        let is_url_of_other_cluster = raft.problems().leader_in_other_cluster(Some(leader)).is_some();
         if is_url_of_other_cluster {
             return None;
         }
@@ -266,7 +266,7 @@ impl DynLeaderClient {
         let ReplyErr::WrongLeader { leader: None, submitted } = error else { return error };
         let leader = self.rsm.raft().status().leader;
         let problems = self.rsm.raft().problems();
-        match problems.own().or_else(|| problems.misplaced(leader)) {
+        match problems.own().or_else(|| problems.leader_in_other_cluster(leader)) {
             Some(message) => ReplyErr::NoAnswer { message, submitted, cause: None },
             None => error,
         }

@@ -84,7 +84,7 @@ impl MemberService {
     fn reason_for_no_leader(&self) -> Option<String> {
         let raft = self.rsm.raft();
         let is_outside = raft.status().leader.is_none() && !raft.membership().borrow().is_member;
-        if is_outside { raft.problems().own() } else { raft.problems().misplaced(raft.status().leader) }
+        if is_outside { raft.problems().own() } else { raft.problems().leader_in_other_cluster(raft.status().leader) }
     }
 
     /// The leader, as far as this node knows.

@@ -77,7 +77,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
         truth(node.rsm.space().refuses_growth)
     });
     gauge("states_differ", "Whether the last comparison has found different replies or states", |node| {
-        truth(node.rsm.raft().problems().has(MachineProblem::Comparison))
+        truth(node.rsm.raft().problems().has(MachineProblem::ConsistencyCheck))
     });
     gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |node| {
         truth(node.rsm.versions().holds_version)

@@ -96,7 +96,7 @@ impl DynNode {
         let Some(leader) = self.rsm.raft().status().leader else {
             return Err("no leader known".to_owned());
         };
-        match self.rsm.raft().problems().misplaced(Some(leader)) {
+        match self.rsm.raft().problems().leader_in_other_cluster(Some(leader)) {
             Some(problem) => Err(problem),
             None => Ok(()),
         }

@@ -18,7 +18,7 @@ use self::running::{HistoryRunner, record};
 use super::machine::MachineAccess;
 use super::{Machine, Replicated};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
-use crate::rsm::machine::parts::{Described, Layout, Tree};
+use crate::rsm::machine::parts::{Layout, SavedParts, Tree};
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::{DynMachine, MACHINERY, MachineType, Parts};
@@ -353,7 +353,7 @@ fn restore(
     // A file of format 1 does not name its parts, so the methods that it calls identify them.
     let methods = commands(&file.lines).filter_map(|call| first_member(call));
     let called = methods.map(|(method, _)| method.to_owned()).collect();
-    let described = Described { layout: parts.as_ref(), commands: Some(&called) };
+    let described = SavedParts { layout: parts.as_ref(), commands: Some(&called) };
     let mut machine = initial_state();
     let positions = Parts::new(&*machine).restore(&mut *machine, described, &mut &bytes.0[..]).map_err(|error| {
         format!("its snapshot can no longer be read ({error}): keep old fields, and give new ones a default")

@@ -350,7 +350,7 @@ impl LocalNode {
         locked.revision += 1;
         let cx = self.context(locked, cluster);
         let reply = locked.undo.run(&mut *locked.state, &cx, method, arguments)?;
-        self.effects.take_from(&cx);
+        self.effects.carry_out(&cx);
         self.effects.note_changes(locked.revision);
         reply
     }
@@ -362,7 +362,7 @@ impl LocalNode {
         let answer = locked.state.answer(&cx, method, arguments);
         drop(locked);
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
-        QueryAnswer { json, is_personal: cx.is_personal(), has_read_time: cx.has_read_time() }
+        QueryAnswer { json, is_personal: cx.has_read_caller(), has_read_time: cx.has_read_time() }
     }
 }
 

@@ -58,7 +58,7 @@ impl StreamSource for ReplicaService {
     fn try_answer(&self, method: &str, arguments: &str) -> Option<QueryAnswer> {
         let (answer, is_personal, has_read_time) = self.rsm.try_peek(|cx, machine| {
             let answer = (self.access.answer)(machine, cx, method, arguments);
-            (answer, cx.is_personal(), cx.has_read_time())
+            (answer, cx.has_read_caller(), cx.has_read_time())
         })?;
         // The answer is encoded without the lock of the state, because that can take long.
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
@@ -93,7 +93,7 @@ impl ReplicaService {
                 Route::Remote(stub) => {
                     // This node has the same state once it has applied the same entries, and need not fetch the answer.
                     // That pays if many queries share the read index, or if the answer is large.
-                    let mut is_current = self.leader.catches_up_with_others().await;
+                    let mut is_current = self.leader.catch_up_by_shared_read().await;
                     if !is_current && self.rsm.large().expects(&(name, args)) {
                         let read_index = stub.read_index().await?.index;
                         is_current = self.rsm.catches_up(read_index).await;

@@ -278,7 +278,7 @@ impl Applier {
         if entries[..turn.entry_count].last().is_some_and(is_decision) {
             self.snapshotter.note_decision(&state);
             let problem = state.digests.problem().map(|(_, text)| text.to_owned());
-            self.raft.problems().set(self.raft.id(), MachineProblem::Comparison, problem);
+            self.raft.problems().set(self.raft.id(), MachineProblem::ConsistencyCheck, problem);
         }
         self.publish(&state);
         let applied = state.position.index;
@@ -297,8 +297,8 @@ impl Applier {
         Ok(turn.entry_count)
     }
 
-    /// Applies entries until the turn has taken long enough. It also ends after a decision, since a snapshot can only be
-    /// frozen right at the entry that begins a check. Callers have their replies up to the index `answered`.
+    /// Applies entries until the turn has taken long enough. It also ends after a decision, since a snapshot can only
+    /// be frozen right at the entry that begins a check. Callers have their replies up to the index `answered`.
     fn apply_entries(state: &mut AppliedState, first: Index, entries: &[raft::Entry], answered: Index) -> Turn {
         let deadline = state.handles.tables.are_stored().then(|| Instant::now() + TURN_TIME);
         let prepared: Vec<_> = entries.iter().map(PreparedEntry::new).collect();

@@ -20,7 +20,7 @@ use traitwire::sync::Mutex;
 pub use self::events::EVENT_BYTES_MAX;
 use self::events::Events;
 pub use self::log::{EventLog, events_gone};
-pub(super) use self::saved::{Outline, Records};
+pub(super) use self::saved::{EffectsHeader, RecordReader};
 pub use self::timers::TIMERS_MAX;
 pub(crate) use self::timers::{Queue, Timer};
 use self::timers::{Timers, UnrunnableTimers};
@@ -53,7 +53,7 @@ struct Shared {
 
 impl Effects {
     /// Carries out what a command has recorded.
-    pub(crate) fn take_from(&self, cx: &ApplyContext) {
+    pub(crate) fn carry_out(&self, cx: &ApplyContext) {
         let effects = cx.take_effects();
         if effects.is_empty() {
             return;

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use traitwire::log::LogThrottle;
 
-use super::effects::Records;
+use super::effects::RecordReader;
 use crate::bugs::keys::KeyBug;
 use crate::services::rsm::{CommandKey, ReplyErr};
 
@@ -305,7 +305,7 @@ impl IdempotencyCache {
             bytes = 0;
             chunks.clear();
         }
-        (bytes, Records::new(chunks.into_iter().map(Arc::unwrap_or_clone)))
+        (bytes, RecordReader::new(chunks.into_iter().map(Arc::unwrap_or_clone)))
     }
 
     /// Reads `bytes` of records from a snapshot, and keeps those that have not expired at its log time, `now_ms`.

@@ -42,7 +42,7 @@ const REJOIN_TIME: Duration = Duration::from_secs(10);
 const NO_LEADER_AFTER: Duration = Duration::from_secs(2);
 
 /// The task that keeps this node a member of its cluster.
-pub(super) struct Keeper {
+pub(super) struct MembershipKeeper {
     raft: Arc<RaftHandle>,
     identity: Arc<IdentityFile>,
     membership: watch::Receiver<Arc<KnownMembership>>,
@@ -66,7 +66,7 @@ pub(super) struct Keeper {
     unreachable_since: Instant,
 }
 
-impl Keeper {
+impl MembershipKeeper {
     pub(super) fn new(raft: Arc<RaftHandle>, identity: Arc<IdentityFile>, config: &NodeConfig) -> Self {
         Self {
             membership: raft.membership(),

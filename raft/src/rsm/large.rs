@@ -87,7 +87,7 @@ impl LargeAnswers {
     ///
     /// `None` means that the thread of the node does the work instead. The wait must end, because the next permit may
     /// go to a call that nobody polls at the moment.
-    pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
         // The same future serves all rounds, so that this call keeps its position in the queue.
         let mut acquire = Box::pin(self.permits.clone().acquire_owned());
         let mut wait = PERMIT_WAIT_MAX;
@@ -118,7 +118,7 @@ impl LargeAnswers {
 }
 
 /// Encodes an answer. A panic during encoding is returned as the answer, because retrying would not help.
-pub(super) fn written(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
+pub(super) fn encode_answer(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
     let written = catch_unwind(AssertUnwindSafe(|| write(buffer)));
     written.unwrap_or_else(|_| Err(RpcError::internal("the answer cannot be written: its serializer panicked")))
 }
@@ -132,7 +132,7 @@ mod tests {
         let (large, began) = (LargeAnswers::default(), Instant::now());
         large.permits.forget_permits(usize::MAX);
         let waited = async || {
-            assert!(large.turn().await.is_none());
+            assert!(large.permit().await.is_none());
             began.elapsed()
         };
         let mut times = <[_; 3]>::from(tokio::join!(waited(), waited(), waited()));

@@ -7,7 +7,7 @@ use super::apply::marker::{AppliedMarker, MarkerWriter, binary_id};
 use super::apply::replay::{Unfit, check_rows, check_timers, check_versions, new_row_store, open_base, verify_replay};
 use super::config::NodeConfig;
 use super::error::OpenError;
-use super::join::{Keeper, identity};
+use super::join::{MembershipKeeper, identity};
 use super::repair::rejoin::{block_on, rejoin_from_peers};
 use super::repair::scrub::Scrub;
 use super::space::memory::memory_limit;
@@ -18,7 +18,7 @@ use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
 use crate::rows::RowStore;
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
-use crate::storage::folder::SnapshotScan;
+use crate::storage::directory::SnapshotScan;
 use crate::storage::wal::{Signals, Wal, WalConfig};
 use crate::storage::{
     Disk, Identity, IdentityFile, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished,
@@ -99,7 +99,7 @@ impl DynRsm {
         };
         let transport = Arc::new(RpcTransport::new(profile.clone(), config.id, &peers));
         let (raft, apply_stream) = RaftHandle::start(profile, raft_config, log, transport).map_err(io_error)?;
-        tokio::spawn(Keeper::new(raft.clone(), identity_file.clone(), &config).run());
+        tokio::spawn(MembershipKeeper::new(raft.clone(), identity_file.clone(), &config).run());
 
         let rsm = Self::start_with(raft.clone(), apply_stream, start, config.rsm);
         let monitor = SpaceMonitor::new(rsm.clone(), disk.clone(), signals.clone(), quota);

@@ -28,7 +28,7 @@ use self::halt::Halt;
 use self::outcome::CommandOutcome;
 use self::panics::Panics;
 use self::parts::Parts;
-use self::sessions::{Opening, SessionNames, Sessions};
+use self::sessions::{NewSession, SessionNames, Sessions};
 use self::snapshot::RestoredSnapshot;
 use self::time::StateTime;
 use super::ApplyContext;
@@ -291,8 +291,8 @@ impl AppliedState {
                 // The random id of the entry is the session's name. The first release wrote no owner, and named
                 // sessions by their index.
                 let opening = match owner {
-                    Some(owner) => Opening { owner, name: Some(id) },
-                    None => Opening { owner: 0, name: None },
+                    Some(owner) => NewSession { owner, name: Some(id) },
+                    None => NewSession { owner: 0, name: None },
                 };
                 CommandOutcome::Reply(self.dedup.sessions.open(index, opening).to_string())
             }
@@ -343,6 +343,6 @@ impl AppliedState {
     /// Notes that a command or an upgrade has returned, and carries out the timers and events that it has recorded.
     fn commit_effects(&mut self, cx: &ApplyContext) {
         self.position.change_count += 1;
-        self.handles.effects.take_from(cx);
+        self.handles.effects.carry_out(cx);
     }
 }

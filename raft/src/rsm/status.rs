@@ -20,7 +20,8 @@ use crate::services::rsm::StateCheck;
 /// Invariant: the summary is published before `applied` rises, so it is never older than that.
 pub(super) struct ApplyStatus {
     pub(super) applied: Watermark,
-    /// The last entry whose decision is known. It is ahead of `applied` while a command that has panicked waits for one.
+    /// The last entry whose decision is known. It is ahead of `applied` while a command that has panicked waits for
+    /// one.
     pub(super) seen: Watermark,
     /// The last entry of the log when the node started.
     pub(super) last_index_at_start: Index,

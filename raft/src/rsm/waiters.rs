@@ -11,7 +11,7 @@ use traitwire::sync::Mutex;
 
 use crate::services::raft::Term;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
-use crate::shared::answers::Answer;
+use crate::shared::batched_oneshot::Answer;
 
 /// The greatest number of waiting callers.
 const WAITERS_MAX: usize = 65_536;
@@ -111,7 +111,7 @@ pub(in crate::rsm) struct Registration {
 
 /// Why a caller cannot begin to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::rsm) enum NoPlace {
+pub(in crate::rsm) enum WaitRefused {
     /// The node is stopping.
     Closed,
     /// Too many callers or entries are waiting.
@@ -126,15 +126,15 @@ impl Waiters {
 
     /// Begins to wait for the entries with these ids, of which there is at least one. This must happen before the
     /// entries can be applied.
-    pub(in crate::rsm) fn enter(&self, ids: Vec<u64>) -> Result<Registration, NoPlace> {
+    pub(in crate::rsm) fn register(&self, ids: Vec<u64>) -> Result<Registration, WaitRefused> {
         let mut table = self.lock();
         if table.closed {
-            return Err(NoPlace::Closed);
+            return Err(WaitRefused::Closed);
         }
         let id = ids[0];
         let batched = ids.len() - 1;
         if table.by_id.len() >= WAITERS_MAX || table.batched + batched > BATCHED_MAX {
-            return Err(NoPlace::Full);
+            return Err(WaitRefused::Full);
         }
         let (sender, outcomes) = oneshot::channel();
         let sender = Answer::new(sender);
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn every_wait_ends_and_abandoned_ones_are_freed() {
         let waiters = Waiters::default();
-        let [mut one, mut two, three] = [1, 2, 3].map(|id| waiters.enter(vec![id]).unwrap());
+        let [mut one, mut two, three] = [1, 2, 3].map(|id| waiters.register(vec![id]).unwrap());
         waiters.entry_has_term(1, 4);
         waiters.entry_has_term(2, 5);
         waiters.end_up_to(4, &lost());
@@ -257,17 +257,17 @@ mod tests {
         assert_eq!(replies(&mut two), Ok(vec![Some(2)]));
         drop(three);
         assert_eq!(waiters.len(), 0);
-        let mut four = waiters.enter(vec![4]).unwrap();
+        let mut four = waiters.register(vec![4]).unwrap();
         waiters.close(&lost());
         assert_eq!(replies(&mut four), Err(lost()));
-        assert_eq!(waiters.enter(vec![5]).err(), Some(NoPlace::Closed));
+        assert_eq!(waiters.register(vec![5]).err(), Some(WaitRefused::Closed));
     }
 
     #[test]
     fn a_batch_gets_only_its_own_outcomes() {
         for step in 1..=7 {
             let waiters = Waiters::default();
-            let [mut cut, mut whole] = [[1, 2, 3], [4, 5, 6]].map(|ids| waiters.enter(ids.into()).unwrap());
+            let [mut cut, mut whole] = [[1, 2, 3], [4, 5, 6]].map(|ids| waiters.register(ids.into()).unwrap());
             waiters.entry_has_term(1, 1);
             // Another leader has replaced the entry with id 3.
             [8, 1, 2, 9, 4, 5, 6].chunks(step).for_each(|ids| apply(&waiters, ids, 0));
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn a_full_reply_omits_the_remaining_outcomes() {
         let waiters = Waiters::default();
-        let mut place = waiters.enter(vec![1, 2, 3]).unwrap();
+        let mut place = waiters.register(vec![1, 2, 3]).unwrap();
         apply(&waiters, &[1, 2, 3], BATCH_REPLY_BYTES / 2);
         assert_eq!(replies(&mut place), Ok(vec![Some(1), Some(2), None]));
     }
@@ -288,10 +288,10 @@ mod tests {
     #[test]
     fn batches_leave_room_for_single_commands() {
         let waiters = Waiters::default();
-        let full = waiters.enter(vec![1; BATCHED_MAX + 1]).unwrap();
-        assert_eq!(waiters.enter(vec![2, 3]).err(), Some(NoPlace::Full));
-        assert!(waiters.enter(vec![2]).is_ok());
+        let full = waiters.register(vec![1; BATCHED_MAX + 1]).unwrap();
+        assert_eq!(waiters.register(vec![2, 3]).err(), Some(WaitRefused::Full));
+        assert!(waiters.register(vec![2]).is_ok());
         drop(full);
-        assert!(waiters.enter(vec![2, 3]).is_ok());
+        assert!(waiters.register(vec![2, 3]).is_ok());
     }
 }

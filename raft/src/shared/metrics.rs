@@ -22,7 +22,7 @@ pub struct RaftMetrics {
     /// Commands without a reply, counted by the state machine.
     pub(crate) failed_proposals: Counter,
     /// Commands that have panicked on a majority.
-    pub(crate) void_commands: Counter,
+    pub(crate) aborted_commands: Counter,
     /// The metrics of calls count a batch once. These count what is in it.
     pub(crate) batched_commands: Counter,
     pub(crate) batched_queries: Counter,
@@ -45,7 +45,7 @@ impl Default for RaftMetrics {
         Self {
             leader_changes: Counter::default(),
             failed_proposals: Counter::default(),
-            void_commands: Counter::default(),
+            aborted_commands: Counter::default(),
             batched_commands: Counter::default(),
             batched_queries: Counter::default(),
             forwarded_commands: Counter::default(),
@@ -91,7 +91,7 @@ impl RaftMetrics {
         let help = "Commands without a reply: refused, lost, or not committed in time";
         registry.register("traitwire_server_proposals_failed", help, self.failed_proposals.clone());
         let help = "Commands that have panicked, and have no effect";
-        registry.register("traitwire_server_commands_panicked", help, self.void_commands.clone());
+        registry.register("traitwire_server_commands_panicked", help, self.aborted_commands.clone());
         let help = "Commands that have arrived in calls of rsm.submit_batch";
         registry.register("traitwire_server_batched_commands", help, self.batched_commands.clone());
         let help = "Queries that have arrived in calls of rsm.query_batch";

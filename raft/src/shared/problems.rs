@@ -60,7 +60,7 @@ pub(crate) enum MachineProblem {
     /// A command has panicked, and the node waits for the others.
     Panic,
     /// A consistency check has found different replies or states.
-    Comparison,
+    ConsistencyCheck,
     /// The last snapshot could not be saved.
     Snapshot,
     /// The state machine cannot restore the snapshot of the leader.
@@ -208,7 +208,7 @@ impl Problems {
     }
 
     /// The problem if the URL of this node's leader leads to another cluster. Nothing is forwarded then.
-    pub(crate) fn misplaced(&self, leader: Option<NodeId>) -> Option<String> {
+    pub(crate) fn leader_in_other_cluster(&self, leader: Option<NodeId>) -> Option<String> {
         let wanted = Kind::Node(ProblemKind::OtherCluster(leader?));
         self.texts(|kind| kind == wanted)
     }

@@ -133,7 +133,7 @@ pub(super) const TEMPORARY_RESERVE_NAME: &str = "reserve.tmp";
 pub(super) const TEMPORARY_SEGMENT_NAME: &str = "segment.tmp";
 
 /// The file with the replies since the last consistency check.
-pub(crate) const ANSWERS_NAME: &str = "answers.json";
+pub(crate) const APPLIED_MARKER_NAME: &str = "answers.json";
 
 /// A directory of the file system. Its files are regular files: a symbolic link, a pipe, a device or a directory with
 /// the name of one of them is an error, and is neither followed nor replaced.
@@ -299,7 +299,7 @@ fn is_data(name: &str) -> bool {
         LOCK_NAME,
         "state.json",
         IDENTITY_NAME,
-        ANSWERS_NAME,
+        APPLIED_MARKER_NAME,
         RESERVE_NAME,
         TEMPORARY_RESERVE_NAME,
         TEMPORARY_SEGMENT_NAME,

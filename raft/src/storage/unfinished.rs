@@ -55,7 +55,7 @@ impl Unfinished {
     }
 
     /// Whether a restore creates this file before its marker. A directory with only such files counts as empty.
-    pub(crate) fn is_before_mark(name: &str) -> bool {
+    pub(crate) fn precedes_marker(name: &str) -> bool {
         name == TEMPORARY_MARKER_NAME || name == LOCK_NAME
     }
 

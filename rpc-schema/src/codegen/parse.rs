@@ -22,7 +22,16 @@ use super::model::{Extensions, Method, Names, Service};
 use super::names::{self, is_named};
 use super::validate::validate;
 pub(super) use effects::takes_typed_context;
-use method::Owner;
+
+/// What a method needs to know of its trait.
+#[derive(Clone, Copy)]
+struct Owner<'a> {
+    name: &'a Ident,
+    prefix: &'a str,
+    style: Style,
+    /// The name of its typed context, if it has one.
+    context: Option<&'a Ident>,
+}
 use upgrade::UpgradeSearch;
 
 /// How the methods of a trait are written.

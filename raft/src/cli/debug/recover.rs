@@ -13,7 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
 use crate::cli::restore::keeping_owner;
 use crate::storage::RealDisk;
-use crate::storage::folder::SnapshotScan;
+use crate::storage::directory::SnapshotScan;
 use crate::storage::wal::{remains, truncate_at_damage};
 
 /// Turn a node's data directory into a new cluster of one node. Use this only if a quorum of the nodes is lost forever.

@@ -14,7 +14,7 @@ use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};
 use crate::Caller;
 use crate::WatchPermit;
 use crate::cli::application::application;
-use crate::cli::extras::KeyRights;
+use crate::cli::extras::KeyPermissions;
 use crate::cli::failure::Failure;
 use crate::cli::token::{Entry, Hash, Tokens, hash};
 use crate::program_name::program_name;
@@ -54,7 +54,7 @@ struct Recognized {
     caller: Caller,
     entry: Entry,
     /// Its permissions for keys. `None` if the application has no keys, or if the token names only methods.
-    keys: Option<Box<dyn KeyRights>>,
+    keys: Option<Box<dyn KeyPermissions>>,
     /// Closes the watches of the caller when it is dropped.
     watches: Sender<()>,
 }
@@ -65,7 +65,7 @@ impl Recognized {
         let caller = if entry.admin { Caller::Admin(name) } else { Caller::Client(name) };
         let names_keys = !entry.read.is_empty() || !entry.write.is_empty();
         let names_only_methods = !entry.allow.is_empty() && !names_keys;
-        let keys = match application().extras.key_rights {
+        let keys = match application().extras.key_permissions {
             Some(make) if !names_only_methods => Some(make(entry.read.clone(), entry.write.clone())),
             Some(_) | None => None,
         };

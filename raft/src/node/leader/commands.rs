@@ -18,7 +18,7 @@ use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_safe_to
 use crate::access::caller_name;
 use crate::bugs::RsmBug;
 use crate::client::batch::{Attempt, Batcher};
-use crate::client::session::{OpenTicket, Session, Sessions};
+use crate::client::session::{OpenRequestId, Session, Sessions};
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{Submission, WAIT_MAX, deadline, deadline_within, time_for};
 use crate::services::replicated::key_header;
@@ -72,7 +72,7 @@ struct Pending<'a> {
 /// A request id from the session of this node. It counts as unanswered until it is dropped.
 struct OwnRequestId {
     session: Arc<Session>,
-    ticket: OpenTicket,
+    ticket: OpenRequestId,
 }
 
 impl DynLeaderClient {

@@ -14,7 +14,7 @@ use crate::client::batch::Counted;
 use crate::rsm::deadline;
 use crate::services::raft::Index;
 use crate::services::rsm::Rsm as _;
-use crate::shared::answers::Answer;
+use crate::shared::batched_oneshot::Answer;
 
 /// With fewer queries under way, it is as quick to let the leader answer.
 const CONCURRENT_QUERIES_MIN: usize = 4;
@@ -42,7 +42,7 @@ impl DynLeaderClient {
 
     /// Waits, together with other queries, until the state of this node contains every command acknowledged before this
     /// call. Returns `false` if that has failed or would not pay. The caller then asks the leader itself.
-    pub(crate) async fn catches_up_with_others(&self) -> bool {
+    pub(crate) async fn catch_up_by_shared_read(&self) -> bool {
         if self.reads.queries.load(Ordering::Relaxed) < CONCURRENT_QUERIES_MIN {
             return false;
         }

@@ -44,7 +44,7 @@ impl HistoryRunner {
     /// The context at the current index, which is also the seed of its random numbers.
     pub(super) fn context(&self) -> ApplyContext {
         let time = self.later_ms.map_or(Duration::from_secs(self.index), Duration::from_millis);
-        ApplyContext::new(self.index, time, self.index).in_log(self.versions.clone())
+        ApplyContext::new(self.index, time, self.index).with_log_versions(self.versions.clone())
     }
 
     /// Runs the next command. Returns its reply, and the digest of that reply.
@@ -55,8 +55,8 @@ impl HistoryRunner {
             cx = cx.with_caller(caller);
         }
         let mut digest = None;
-        let reply = cx.digesting(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
-        self.effects.take_from(&cx);
+        let reply = cx.run_with_digest(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
+        self.effects.carry_out(&cx);
         Ok((reply, digest.unwrap_or_default().sums()))
     }
 

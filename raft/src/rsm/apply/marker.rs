@@ -1,4 +1,5 @@
-//! The applied marker: how far a node has applied the log, and the digest of its replies since the last confirmed check.
+//! The applied marker: how far a node has applied the log, and the digest of its replies since the last confirmed
+//! check.
 //!
 //! Checks come about once a second. With this file, the next start also notices a changed reply to the very last
 //! command. It is `answers.json`, one line that is overwritten in place and never synced:
@@ -21,7 +22,7 @@ use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
 use crate::rsm::state::AppliedState;
 use crate::services::raft::{Incarnation, Index, Term};
-use crate::storage::disk::ANSWERS_NAME;
+use crate::storage::disk::APPLIED_MARKER_NAME;
 use crate::storage::{Disk, StorageError, format};
 
 const FORMAT: u32 = 1;
@@ -83,7 +84,9 @@ impl AppliedMarker {
         log: &Restored,
     ) -> Result<Option<Self>, StorageError> {
         let mut bytes = vec![0; FILE_BYTES_MAX];
-        let Ok(length) = disk.open(ANSWERS_NAME).and_then(|file| file.read_at(&mut bytes, 0)) else { return Ok(None) };
+        let Ok(length) = disk.open(APPLIED_MARKER_NAME).and_then(|file| file.read_at(&mut bytes, 0)) else {
+            return Ok(None);
+        };
         // The end of a longer, older line may follow.
         let line = bytes[..length].split(|byte| *byte == b'\n').next().unwrap_or_default();
         let envelope = serde_json::from_slice(line).ok().filter(Envelope::is_intact);
@@ -92,7 +95,7 @@ impl AppliedMarker {
             return Ok(None);
         }
         if let Err(error) = format::check(line, FORMAT) {
-            return Err(StorageError::Foreign { path: disk.path(ANSWERS_NAME), what: error.to_string() });
+            return Err(StorageError::Foreign { path: disk.path(APPLIED_MARKER_NAME), what: error.to_string() });
         }
         let Some(envelope) = envelope else { return Ok(None) };
         let Ok(marker) = serde_json::from_str::<Self>(envelope.marker.get()) else { return Ok(None) };
@@ -120,7 +123,7 @@ impl AppliedMarker {
         let crc32 = crc32fast::hash(marker.get().as_bytes());
         let mut line = serde_json::to_vec(&Envelope { format: FORMAT, crc32, marker })?;
         line.push(b'\n');
-        let file = disk.open(ANSWERS_NAME).or_else(|_| disk.create(ANSWERS_NAME))?;
+        let file = disk.open(APPLIED_MARKER_NAME).or_else(|_| disk.create(APPLIED_MARKER_NAME))?;
         file.write_at(&line, 0)
     }
 }
@@ -238,7 +241,7 @@ impl MarkerWriter {
         self.finish().await;
         if is_own {
             // The file may never have been written.
-            let _ = disk.remove(ANSWERS_NAME);
+            let _ = disk.remove(APPLIED_MARKER_NAME);
         }
     }
 }

@@ -181,7 +181,7 @@ impl Applier {
 
         let has_run_here = index <= state.position.index;
         if entry_index > state.lookahead.history_end {
-            self.raft.metrics().void_commands.inc();
+            self.raft.metrics().aborted_commands.inc();
             tracing::warn!(index, ?nodes, "a command has panicked on a quorum of the nodes, and has no effect");
             // This node may have told a caller that it succeeded. One that only replays history has not.
             if has_run_here {

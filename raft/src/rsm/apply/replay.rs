@@ -207,7 +207,8 @@ pub(crate) fn read_tables_header(snapshot: impl Read) -> Option<TablesHeader> {
     SnapshotHeader::read(snapshot).ok()?.tables
 }
 
-/// Lets `inspect` read the state machine's own bytes in a snapshot. Tables that it deserializes get their rows in memory.
+/// Lets `inspect` read the state machine's own bytes in a snapshot. Tables that it deserializes get their rows in
+/// memory.
 pub(crate) fn inspect_state<T>(
     snapshot: &mut dyn Read,
     inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>,

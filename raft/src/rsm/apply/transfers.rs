@@ -71,7 +71,8 @@ impl Transfers {
         slot.take_if(|transfer| transfer.meta != *meta || transfer.began.elapsed() >= TRANSFER_TIME_MAX);
         let mut transfer = match slot.take_if(|transfer| transfer.offset <= offset) {
             Some(transfer) => transfer,
-            // An earlier piece needs a new transfer. The old one stays if that cannot begin: the request may be a late one.
+            // An earlier piece needs a new transfer. The old one stays if that cannot begin: the request may be a late
+            // one.
             None => self.begin(meta)?,
         };
         let piece = transfer.piece(offset, bytes_max)?;

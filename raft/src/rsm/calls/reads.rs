@@ -13,7 +13,7 @@ use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
 
 use crate::bugs::RsmBug;
-use crate::rsm::large::{LargeAnswers, written};
+use crate::rsm::large::{LargeAnswers, encode_answer};
 use crate::rsm::state::AppliedState;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
 use crate::services::raft::Index;
@@ -78,8 +78,8 @@ impl DynRsm {
         raw.map_err(|error| undecodable(&error, false))
     }
 
-    /// Calls `read` on the state of this node, and encodes its value without the lock. `query` only identifies the query:
-    /// if its last answer was large, another thread encodes this one.
+    /// Calls `read` on the state of this node, and encodes its value without the lock. `query` only identifies the
+    /// query: if its last answer was large, another thread encodes this one.
     ///
     /// From the outside in, the errors are those of the node, of `read` (such as an invalid query), and of the method.
     pub(crate) async fn answer<E>(
@@ -90,7 +90,7 @@ impl DynRsm {
         // The permit comes before the read, so that only a few large values are in memory at a time.
         let mut large = None;
         if let Some(expected_bytes) = self.large.expected_bytes(query)
-            && let Some(permit) = self.large.turn().await
+            && let Some(permit) = self.large.permit().await
         {
             large = Some((permit, expected_bytes));
         }
@@ -100,12 +100,13 @@ impl DynRsm {
             Err(error) => return Ok(Err(error)),
         };
         let answer = match large {
-            None => written(&mut value, String::new()),
+            None => encode_answer(&mut value, String::new()),
             Some((permit, expected_bytes)) => {
-                // The other thread gets the buffer and returns the value: an allocator reuses memory sooner if the thread
-                // that has allocated it frees it. The permit stays with the work, whether or not the caller still waits.
+                // The other thread gets the buffer and returns the value: an allocator reuses memory sooner if the
+                // thread that has allocated it frees it. The permit stays with the work, whether or not the caller
+                // still waits.
                 let buffer = String::with_capacity(expected_bytes);
-                let encoding = self.raft.with_disk(move || (written(&mut value, buffer), value, permit));
+                let encoding = self.raft.with_disk(move || (encode_answer(&mut value, buffer), value, permit));
                 let (answer, _value, _permit) = encoding.await.map_err(|_| stopping())?;
                 answer
             }

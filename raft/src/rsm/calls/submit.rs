@@ -10,7 +10,7 @@ use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
-use crate::rsm::waiters::NoPlace;
+use crate::rsm::waiters::WaitRefused;
 use crate::rsm::{DynRsm, deadline, entry_id, not_submitted, refused, stopping};
 use crate::services::raft::{Command, Index, Term};
 use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
@@ -210,9 +210,9 @@ impl DynRsm {
         let first_id = ids[0];
         let count = ids.len() as u64;
         // The wait begins before the proposal, so that no reply can come first.
-        let mut registration = self.waiters.enter(ids).map_err(|error| match error {
-            NoPlace::Closed => not_submitted("the node is stopping"),
-            NoPlace::Full => ReplyErr::Exhausted("too many commands wait".into()),
+        let mut registration = self.waiters.register(ids).map_err(|error| match error {
+            WaitRefused::Closed => not_submitted("the node is stopping"),
+            WaitRefused::Full => ReplyErr::Exhausted("too many commands wait".into()),
         })?;
 
         let waiters = self.waiters.clone();

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-/// The time between two checks while some replies are unconfirmed. A node with wrong replies serves for about this long.
+/// The time between two checks while some replies are unconfirmed. A node with wrong replies serves for about this
+/// long.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The same while all are confirmed. Each check is an entry, so an idle cluster still notes the log time.

@@ -1,7 +1,7 @@
 //! Timers and events in a snapshot.
 //!
-//! The header of the snapshot has an [`Outline`], and records follow it: the timers by time, those by date and the
-//! failed ones, each in the order in which they run, and then the events.
+//! The header of the snapshot has an [`EffectsHeader`], and records follow it: the timers by time, those by date and
+//! the failed ones, each in the order in which they run, and then the events.
 //!
 //! A record is a number and two texts, each text after its length. These three numbers have 8 bytes
 //! (little-endian). A timer has its time, its key and its call; an item has its revision, its stream and its JSON.
@@ -22,7 +22,7 @@ use crate::services::raft::Index;
 
 /// How many records of each kind follow the header of a snapshot.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::rsm) struct Outline {
+pub(in crate::rsm) struct EffectsHeader {
     /// The timers in [`Queue::Time`]. The next two fields count the other queues.
     timers: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -55,12 +55,12 @@ pub(in crate::rsm) struct SavedEffects {
 impl Effects {
     /// Captures the timers for a snapshot, and the events too if the snapshot's `index` is given. Returns their outline
     /// and a reader of their records, which later commands do not change.
-    pub(in crate::rsm) fn save(&self, index: Option<Index>) -> (Outline, impl Read + Send + use<>) {
+    pub(in crate::rsm) fn save(&self, index: Option<Index>) -> (EffectsHeader, impl Read + Send + use<>) {
         let locked_timers = self.0.timers.lock();
         let no_timers = Timers::default();
         // A snapshot includes the timers, because it replaces the entries that have set them.
         let timers = if EffectBug::SnapshotForgetsTimers.is_seeded() { &no_timers } else { &*locked_timers };
-        let mut outline = Outline {
+        let mut outline = EffectsHeader {
             timers: timers.queue(Queue::Time).len() as u64,
             dated: timers.queue(Queue::Date).len() as u64,
             failed: timers.queue(Queue::Failed).len() as u64,
@@ -77,7 +77,7 @@ impl Effects {
         let event_records = streams.into_iter().flat_map(|(name, stream)| {
             stream.since(0).map(|(revision, (), item)| encode_record(revision, &name, item)).collect::<Vec<_>>()
         });
-        (outline, Records::new(timer_records.chain(event_records)))
+        (outline, RecordReader::new(timer_records.chain(event_records)))
     }
 
     /// Replaces everything by what the snapshot at `index` holds.
@@ -110,7 +110,7 @@ impl EventsHeader {
     }
 }
 
-impl Outline {
+impl EffectsHeader {
     pub(in crate::rsm) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -140,8 +140,8 @@ impl Outline {
         self.check(snapshot, accept_any_timer).map(drop)
     }
 
-    /// Like [`Outline::skip`], and passes the call of each timer to `check_timer`. The outer result says whether the
-    /// records can be read, and the inner one whether this binary can run all timers.
+    /// Like [`EffectsHeader::skip`], and passes the call of each timer to `check_timer`. The outer result says whether
+    /// the records can be read, and the inner one whether this binary can run all timers.
     pub(in crate::rsm) fn check(
         &self,
         snapshot: &mut dyn Read,
@@ -215,19 +215,19 @@ fn read_text(snapshot: &mut dyn Read) -> io::Result<String> {
 
 /// Reads the byte strings of an iterator one after the other. So a record is encoded only when it is read, which
 /// happens while commands continue.
-pub(in crate::rsm) struct Records<I> {
+pub(in crate::rsm) struct RecordReader<I> {
     rest: I,
     /// The unread part of the current record.
     current: bytes::Bytes,
 }
 
-impl<I> Records<I> {
+impl<I> RecordReader<I> {
     pub(in crate::rsm) fn new(rest: I) -> Self {
         Self { rest, current: bytes::Bytes::new() }
     }
 }
 
-impl<I: Iterator<Item = Vec<u8>>> Read for Records<I> {
+impl<I: Iterator<Item = Vec<u8>>> Read for RecordReader<I> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {

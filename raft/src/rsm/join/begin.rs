@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Keeper, waits_to_be_added};
+use super::{MembershipKeeper, waits_to_be_added};
 use crate::outbound::protocol::Protocols;
 use crate::rsm::join::bootstrap::{EmptyNode, IdentifyAnswer, NextStep, decide, ids};
 use crate::services::raft::{ClusterId, Membership, NodeId};
@@ -25,7 +25,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(4);
 /// How long after bootstrapping a cluster alone a node still reports other clusters that claim it as a member.
 const RIVAL_TIME: Duration = Duration::from_secs(600);
 
-impl Keeper {
+impl MembershipKeeper {
     /// One attempt of a node without a membership to get one.
     pub(super) async fn seek_membership(&mut self) {
         let identity = self.identity.get();

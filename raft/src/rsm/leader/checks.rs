@@ -81,8 +81,8 @@ impl LeaderTasks {
         None
     }
 
-    /// Polls the members until their reports decide a panic or the open check. Gives the check up if no quorum can report
-    /// for it any more. Returns `None` then, and also after a while, so that the next poll includes new members.
+    /// Polls the members until their reports decide a panic or the open check. Gives the check up if no quorum can
+    /// report for it any more. Returns `None` then, and also after a while, so that the next poll includes new members.
     async fn collect_reports(&self, open_check: &mut Option<Index>) -> Option<Decision> {
         let mut poll = self.poll();
         let began = Instant::now();

@@ -40,7 +40,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Frees expired keys. One entry frees only a few milliseconds' worth, so the next follows at once if more are left.
+    /// Frees expired keys. One entry frees only a few milliseconds' worth, so the next follows at once if more are
+    /// left.
     pub(super) async fn free_keys(&self, term: Term) {
         loop {
             let first_expiry_ms = self.status.summary().state.keys.frees_at_ms;

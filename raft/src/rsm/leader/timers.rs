@@ -16,8 +16,9 @@ use crate::services::raft::Term;
 /// How many timers are in the log and not yet applied. Other commands get their turn between two such batches.
 const BATCH_MAX: usize = 128;
 
-/// A new leader continues from the log time of the last entry, so the time after that is lost with the old one. A leader
-/// therefore writes an entry whenever this part of the wait for the next timer has passed, or [`UNRECORDED_MIN_MS`].
+/// A new leader continues from the log time of the last entry, so the time after that is lost with the old one. A
+/// leader therefore writes an entry whenever this part of the wait for the next timer has passed, or
+/// [`UNRECORDED_MIN_MS`].
 const UNRECORDED_PART: u64 = 8;
 const UNRECORDED_MIN_MS: u64 = 250;
 
@@ -81,8 +82,8 @@ impl LeaderTasks {
     }
 }
 
-/// The log time at which to write the next entry, if the last one has `recorded_ms` and the first timer `due_ms`. With a
-/// timer 80 s ahead, that is after 10 s: a failed leader then delays the timer by no more than that.
+/// The log time at which to write the next entry, if the last one has `recorded_ms` and the first timer `due_ms`. With
+/// a timer 80 s ahead, that is after 10 s: a failed leader then delays the timer by no more than that.
 fn next_entry_ms(recorded_ms: u64, due_ms: u64) -> u64 {
     let unrecorded_max_ms = (due_ms.saturating_sub(recorded_ms) / UNRECORDED_PART).max(UNRECORDED_MIN_MS);
     due_ms.min(recorded_ms.saturating_add(unrecorded_max_ms))

@@ -13,7 +13,8 @@ use crate::rsm::{refused, stopping};
 use crate::services::raft::{NodeReport, Term};
 use crate::services::rsm::ReplyErr;
 
-/// How long the leader of a new cluster waits to learn whether a member runs an older binary. The first commands wait too.
+/// How long the leader of a new cluster waits to learn whether a member runs an older binary. The first commands wait
+/// too.
 const BEGIN_WAIT: Duration = Duration::from_millis(300);
 
 /// How often a leader asks the members whether they are ready for a version that its own binary has.
@@ -55,8 +56,8 @@ impl LeaderTasks {
         Ok(())
     }
 
-    /// The newest versions that all members have. Those that do not answer are taken to run this binary, as the nodes of
-    /// a new cluster should.
+    /// The newest versions that all members have. Those that do not answer are taken to run this binary, as the nodes
+    /// of a new cluster should.
     async fn first_versions(&self) -> BTreeMap<String, u32> {
         let supported = &self.reporter.supported;
         let mut poll = self.poll();

@@ -18,7 +18,7 @@ const TOLERANCE_MS: u64 = 10;
 #[derive(Clone, Debug, Default)]
 pub(in crate::rsm) struct Calendar(Arc<SharedSetting>);
 
-/// The fields of a [`Setting`], which other tasks read without a lock.
+/// The fields of a [`CalendarSetting`], which other tasks read without a lock.
 #[derive(Debug, Default)]
 struct SharedSetting {
     offset_ms: AtomicU64,
@@ -27,7 +27,7 @@ struct SharedSetting {
 
 /// What a snapshot holds of a calendar, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::rsm) struct Setting {
+pub(in crate::rsm) struct CalendarSetting {
     /// The date at which log time was 0.
     pub(in crate::rsm) offset_ms: u64,
     /// The latest date by an earlier offset. If a leader's clock is behind that, the calendar waits for it.
@@ -35,21 +35,21 @@ pub(in crate::rsm) struct Setting {
 }
 
 impl Calendar {
-    pub(in crate::rsm) fn setting(&self) -> Setting {
-        Setting {
+    pub(in crate::rsm) fn setting(&self) -> CalendarSetting {
+        CalendarSetting {
             offset_ms: self.0.offset_ms.load(Ordering::Relaxed),
             floor_ms: self.0.floor_ms.load(Ordering::Relaxed),
         }
     }
 
-    pub(in crate::rsm) fn restore(&self, setting: Setting) {
+    pub(in crate::rsm) fn restore(&self, setting: CalendarSetting) {
         self.0.offset_ms.store(setting.offset_ms, Ordering::Relaxed);
         self.0.floor_ms.store(setting.floor_ms, Ordering::Relaxed);
     }
 
     /// The date at a log time, in milliseconds since 1970.
     pub(in crate::rsm) fn date_ms(&self, time_ms: u64) -> u64 {
-        let Setting { offset_ms, floor_ms } = self.setting();
+        let CalendarSetting { offset_ms, floor_ms } = self.setting();
         time_ms.saturating_add(offset_ms).max(floor_ms)
     }
 
@@ -65,17 +65,17 @@ impl Calendar {
     /// Applies the correction in an entry: log time `at_ms` is the date `date_ms`. The date never goes back, so it
     /// stays at least what it was at `before_ms`, the log time before the entry.
     pub(in crate::rsm) fn correct(&self, before_ms: u64, at_ms: u64, date_ms: u64) {
-        self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: self.date_ms(before_ms) });
+        self.restore(CalendarSetting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: self.date_ms(before_ms) });
     }
 
     /// Like [`Calendar::correct`], but the date may go back.
     pub(in crate::rsm) fn reset(&self, at_ms: u64, date_ms: u64) {
-        self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: 0 });
+        self.restore(CalendarSetting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: 0 });
     }
 
     /// For how long the date stands still from this log time on, because an earlier clock was ahead.
     pub(in crate::rsm) fn ahead_ms(&self, time_ms: u64) -> u64 {
-        let Setting { offset_ms, floor_ms } = self.setting();
+        let CalendarSetting { offset_ms, floor_ms } = self.setting();
         floor_ms.saturating_sub(time_ms.saturating_add(offset_ms))
     }
 }
@@ -86,7 +86,7 @@ pub(in crate::rsm) fn system_ms() -> Option<u64> {
     u64::try_from(since_1970.as_millis()).ok()
 }
 
-impl Setting {
+impl CalendarSetting {
     /// Whether no entry has set the date yet.
     pub(in crate::rsm) fn is_unset(&self) -> bool {
         *self == Self::default()

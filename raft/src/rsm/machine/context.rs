@@ -304,7 +304,7 @@ impl ApplyContext {
     }
 
     /// Whether a query has asked who calls.
-    pub(crate) fn is_personal(&self) -> bool {
+    pub(crate) fn has_read_caller(&self) -> bool {
         self.caller.get().is_some()
     }
 
@@ -359,13 +359,13 @@ impl ApplyContext {
     }
 
     /// The same context with the versions of a log.
-    pub(crate) fn in_log(self, versions: Versions) -> Self {
+    pub(crate) fn with_log_versions(self, versions: Versions) -> Self {
         Self { versions: Some(versions), ..self }
     }
 
     /// Runs a command, and adds its reply to `digest`. If the state machine has not added it with its type, it is added
     /// as JSON, in which every object is a map.
-    pub(crate) fn digesting<E>(
+    pub(crate) fn run_with_digest<E>(
         &self,
         digest: &mut Option<Box<Digest>>,
         run: impl FnOnce() -> Result<String, E>,

@@ -1,7 +1,7 @@
 //! The parts of a state, one for each service. Snapshots name them, so a release can add services.
 //!
 //! Services are combined in pairs, so the parts form a binary tree. A snapshot joins the two halves of each pair with
-//! [`pieces`]. The *place* of a part is its position among the leaves of this binary's tree, counted from 0.
+//! [`pieces`]. The *position* of a part is its position among the leaves of this binary's tree, counted from 0.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -37,7 +37,7 @@ pub struct PartType {
 
 /// What a snapshot says about its parts.
 #[derive(Clone, Copy)]
-pub(crate) struct Described<'a> {
+pub(crate) struct SavedParts<'a> {
     /// `None` if the snapshot does not name its parts.
     pub(crate) layout: Option<&'a Layout>,
     /// The names of the commands of its cluster. Without a layout, they show which service a part belongs to.
@@ -45,38 +45,38 @@ pub(crate) struct Described<'a> {
 }
 
 /// Checks that each part of a snapshot can be restored.
-pub(crate) fn check(types: &Tree<PartType>, described: Described<'_>, snapshot: &mut dyn Read) -> io::Result<()> {
+pub(crate) fn check(types: &Tree<PartType>, described: SavedParts<'_>, snapshot: &mut dyn Read) -> io::Result<()> {
     let types_by_place = types.leaves();
-    read_parts(types, described, snapshot, &mut |place, part| (types_by_place[place].check)(part))?;
+    read_parts(types, described, snapshot, &mut |position, part| (types_by_place[position].check)(part))?;
     Ok(())
 }
 
-/// Reads one part of a snapshot, given its place in this binary.
+/// Reads one part of a snapshot, given its position in this binary.
 type ReadPart<'a> = dyn FnMut(usize, &mut dyn Read) -> io::Result<()> + 'a;
 
 /// Passes each part of a snapshot to `read`. Returns the places of those parts, nested as they are in the snapshot.
 pub(in crate::rsm) fn read_parts(
     types: &Tree<PartType>,
-    described: Described<'_>,
+    described: SavedParts<'_>,
     snapshot: &mut dyn Read,
     read: &mut ReadPart<'_>,
 ) -> io::Result<Tree<usize>> {
     let Some(layout) = described.layout else { return read_unnamed(types, 0, described, snapshot, read) };
     let own_names: Vec<String> = types.leaves().into_iter().map(PartType::name).collect();
-    let places = match_names(&layout.leaves(), &own_names)?;
-    let tree = layout.filter_map(&mut 0, &mut |position, _| Some(places[position])).expect("a tree has a leaf");
+    let positions = match_names(&layout.leaves(), &own_names)?;
+    let tree = layout.filter_map(&mut 0, &mut |position, _| Some(positions[position])).expect("a tree has a leaf");
     tree.read(snapshot, read)?;
     Ok(tree)
 }
 
 /// Like [`read_parts`] for a snapshot without a layout, which is taken to be nested like `types`. That is a subtree of
-/// this binary's parts, whose first leaf has the place `first_place`.
+/// this binary's parts, whose first leaf has the position `first_place`.
 ///
 /// Where this binary has a pair, the snapshot may have a single part, because a service has been added since.
 fn read_unnamed(
     types: &Tree<PartType>,
     first_place: usize,
-    described: Described<'_>,
+    described: SavedParts<'_>,
     snapshot: &mut dyn Read,
     read: &mut ReadPart<'_>,
 ) -> io::Result<Tree<usize>> {
@@ -98,10 +98,10 @@ fn read_unnamed(
     }
 
     // A single part belongs to the first service that has one of the cluster's commands, or else to the first of all.
-    let owner = types.leaves().iter().position(|part| part.has_any(described.commands));
-    let place = first_place + owner.unwrap_or(0);
-    read(place, &mut snapshot)?;
-    Ok(Tree::Leaf(place))
+    let owner = types.leaves().iter().position(|part| part.has_any_command(described.commands));
+    let position = first_place + owner.unwrap_or(0);
+    read(position, &mut snapshot)?;
+    Ok(Tree::Leaf(position))
 }
 
 /// The place of each saved part, given the names of the saved parts and of this binary's own.
@@ -109,20 +109,20 @@ fn read_unnamed(
 /// Parts are matched by name, and equal names in their order. A part without a match counts as renamed if the number of
 /// parts is the same, and this binary has a new name at its position. Otherwise its state would be lost, which fails.
 fn match_names(saved: &[&String], own: &[String]) -> io::Result<Vec<usize>> {
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     for (position, &name) in saved.iter().enumerate() {
-        let same_name = (0..own.len()).find(|place| own[*place] == *name && !places.contains(place));
+        let same_name = (0..own.len()).find(|position| own[*position] == *name && !positions.contains(position));
         let is_renamed = saved.len() == own.len() && !saved.contains(&&own[position]);
-        if let Some(place) = same_name {
-            places.push(place);
+        if let Some(position) = same_name {
+            positions.push(position);
         } else if is_renamed {
-            places.push(position);
+            positions.push(position);
         } else {
             let message = format!("it holds the state of the service `{}`, which this binary lacks", Excerpt(name));
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
     }
-    Ok(places)
+    Ok(positions)
 }
 
 /// Joins the snapshots of all parts into one.
@@ -143,7 +143,7 @@ impl PartType {
     }
 
     /// Whether a service of this part has a method with one of these names.
-    pub(in crate::rsm) fn has_any(&self, commands: Option<&BTreeSet<String>>) -> bool {
+    pub(in crate::rsm) fn has_any_command(&self, commands: Option<&BTreeSet<String>>) -> bool {
         let Some(commands) = commands else { return false };
         commands.iter().any(|name| self.services.iter().any(|service| service.method(name).is_some()))
     }
@@ -185,10 +185,10 @@ impl<T> Tree<T> {
 }
 
 impl Tree<usize> {
-    /// Splits a snapshot that is nested like this tree of places, and passes each part to `read`.
+    /// Splits a snapshot that is nested like this tree of positions, and passes each part to `read`.
     fn read(&self, snapshot: &mut dyn Read, read: &mut ReadPart<'_>) -> io::Result<()> {
         match self {
-            Self::Leaf(place) => read(*place, snapshot),
+            Self::Leaf(position) => read(*position, snapshot),
             Self::Pair(pair) => {
                 pieces::read_first(snapshot, &mut |first| pair[0].read(first, read))?;
                 pair[1].read(snapshot, read)
@@ -196,10 +196,10 @@ impl Tree<usize> {
         }
     }
 
-    /// Adds the parts at these places to a digest, as a binary with only those would.
+    /// Adds the parts at these positions to a digest, as a binary with only those would.
     pub(crate) fn add_parts_to(&self, digest: &mut Digest, parts: &[&dyn Snapshot]) {
         match self {
-            Self::Leaf(place) => parts[*place].add_to_digest(digest),
+            Self::Leaf(position) => parts[*position].add_to_digest(digest),
             Self::Pair(pair) => {
                 digest.add_part("0", |digest| pair[0].add_parts_to(digest, parts));
                 digest.add_part("1", |digest| pair[1].add_parts_to(digest, parts));
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn services_can_be_added_moved_and_renamed_but_not_removed() {
-        for (saved, own, places) in [
+        for (saved, own, positions) in [
             ("a", "ba", Some(vec![1])),
             ("ab", "bca", Some(vec![2, 0])),
             ("aa", "aab", Some(vec![0, 1])),
@@ -224,7 +224,7 @@ mod tests {
             ("a", "xy", None),
         ] {
             let [saved, own] = [saved, own].map(|names| names.chars().map(String::from).collect::<Vec<_>>());
-            assert_eq!(match_names(&saved.iter().collect::<Vec<_>>(), &own).ok(), places, "{saved:?} in {own:?}");
+            assert_eq!(match_names(&saved.iter().collect::<Vec<_>>(), &own).ok(), positions, "{saved:?} in {own:?}");
         }
     }
 }

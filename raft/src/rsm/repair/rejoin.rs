@@ -1,7 +1,7 @@
 //! Repairs a data directory that is too damaged to open, from the other nodes.
 //!
-//! The node gives up its data and its incarnation, and returns as one whose directory was wiped: it votes for nobody until
-//! it has caught up. It does so only after a leader has committed a new entry without this node. A quorum of the
+//! The node gives up its data and its incarnation, and returns as one whose directory was wiped: it votes for nobody
+//! until it has caught up. It does so only after a leader has committed a new entry without this node. A quorum of the
 //! others then has everything that was ever committed. Heartbeats would not show that: a follower may be far behind.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use crate::rsm::config::NodeConfig;
 use crate::services::member::{Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{Rsm as _, RsmStub};
-use crate::storage::folder::remove_data;
+use crate::storage::directory::remove_data;
 use crate::storage::wal::{Remains, remains};
 use crate::storage::{Disk, IdentityFile, NodeIdentity, Standing, StorageError, lock};
 
@@ -131,7 +131,8 @@ async fn ask_peer(client: RpcClient, own: &NodeConfig, own_cluster_id: Option<Cl
     let cluster_id = list.cluster_id?;
     let is_own_cluster = match own_cluster_id.or(own.join) {
         Some(expected) => expected == cluster_id,
-        // A directory that no longer names its cluster is like an empty one: a cluster of that name must know this node.
+        // A directory that no longer names its cluster is like an empty one: a cluster of that name must know this
+        // node.
         None => list.cluster == own.cluster && list.members.iter().any(|member| member.id == own.id),
     };
     if !is_own_cluster || list.node == own.id {

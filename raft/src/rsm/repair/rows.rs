@@ -54,7 +54,8 @@ async fn list_files(rsm: &DynRsm) -> Vec<FileVerifier> {
     rsm.raft.with_disk(move || store.file_verifiers()).await.unwrap_or_default()
 }
 
-/// Reports damaged rows, hands over, and has the node exit if the others have a quorum that has applied as much as it has.
+/// Reports damaged rows, hands over, and has the node exit if the others have a quorum that has applied as much as it
+/// has.
 async fn act_on_damage(rsm: &DynRsm) {
     let raft = &rsm.raft;
     let store = &rsm.handles.tables.store;

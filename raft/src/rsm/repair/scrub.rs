@@ -16,8 +16,8 @@ use crate::rsm::DynRsm;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::services::raft::Index;
 use crate::shared::problems::MachineProblem;
+use crate::storage::directory::{SnapshotScan, evict_cold_files};
 use crate::storage::disk::IDENTITY_NAME;
-use crate::storage::folder::{SnapshotScan, evict_cold_files};
 use crate::storage::wal::Signals;
 use crate::storage::{Disk, IdentityFile, StorageError, snapshot_name};
 
@@ -126,7 +126,8 @@ impl Scrub {
         self.verify_names().await
     }
 
-    /// Reads the entries that are committed now. A busy log is compacted faster than that, and what is left of it is new.
+    /// Reads the entries that are committed now. A busy log is compacted faster than that, and what is left of it is
+    /// new.
     async fn verify_log(&self, segment_pause: Duration) -> Result<(), StorageError> {
         let status = self.rsm.raft.status();
         let last = status.commit_index.min(status.durable_index);
@@ -196,8 +197,8 @@ impl Scrub {
             let is_requested = self.signals.are_replaced_by(requested_index);
             let has_failed = rsm.raft.problems().has(MachineProblem::Snapshot);
             if !is_requested || has_failed {
-                // The snapshot must contain an entry of the new segment. A follower gets one within ten seconds, when its
-                // leader begins a check. A leader writes one, and asks again later if it cannot commit that now.
+                // The snapshot must contain an entry of the new segment. A follower gets one within ten seconds, when
+                // its leader begins a check. A leader writes one, and asks again later if it cannot commit that now.
                 if rsm.raft.is_leader() {
                     let _ = timeout(REPAIR_PAUSE, rsm.note_time()).await;
                 }

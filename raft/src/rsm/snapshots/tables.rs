@@ -148,8 +148,9 @@ impl Flush {
         None
     }
 
-    /// Whether to try again after a failure, instead of leaving the rows to the next checkpoint. A node that has stopped
-    /// applying entries waits for this flush, which bounds its memory. A damaged or closed base will never take them.
+    /// Whether to try again after a failure, instead of leaving the rows to the next checkpoint. A node that has
+    /// stopped applying entries waits for this flush, which bounds its memory. A damaged or closed base will never take
+    /// them.
     pub(in crate::rsm) fn must_be_retried(&self) -> bool {
         let store = &self.tables.store;
         self.tables.stops_applying() && store.damage().is_none() && !store.is_closed()

@@ -131,8 +131,8 @@ impl Budget {
         }
     }
 
-    /// Waits until these bytes would still fit into the log if its disk filled up now. The caller holds the permit until
-    /// they are written. `None` if the node has no such limit.
+    /// Waits until these bytes would still fit into the log if its disk filled up now. The caller holds the permit
+    /// until they are written. `None` if the node has no such limit.
     pub(in crate::rsm) async fn reserve_unwritten(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         let UnwrittenLimit { bytes_max, permits } = self.unwritten.get()?;
         // A larger command takes all permits, and so goes alone.

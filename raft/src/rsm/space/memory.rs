@@ -6,7 +6,8 @@ use std::path::Path;
 /// What `ulimit` counts beside the memory in use: the stacks of threads, and pages that the allocator has reserved.
 const RESERVED_BYTES: u64 = 64 << 20;
 
-/// The files that limit the memory of a control group, each with its controller. Version 2 of cgroups has no name for it.
+/// The files that limit the memory of a control group, each with its controller. Version 2 of cgroups has no name for
+/// it.
 const GROUP_LIMIT_FILES: [(&str, &str); 3] =
     [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")];
 

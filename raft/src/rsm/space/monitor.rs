@@ -114,7 +114,8 @@ impl SpaceMonitor {
         SpaceMeasurement { size, usage, segment_bytes, own, others, waiting_bytes, demand }
     }
 
-    /// Asks the state machine for its size. Returns false, and keeps the last estimate, while the state is being rebuilt.
+    /// Asks the state machine for its size. Returns false, and keeps the last estimate, while the state is being
+    /// rebuilt.
     fn update_estimate(&mut self) -> bool {
         let peeked = self.rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
         if self.rsm.handles.tables.are_stored() {
@@ -190,7 +191,7 @@ impl SpaceMonitor {
         if !grant.refuses_demand {
             self.last_refusal = None;
         }
-        self.signals.is_short.store(grant.is_disk_low, Ordering::Relaxed);
+        self.signals.is_disk_low.store(grant.is_disk_low, Ordering::Relaxed);
         let is_snapshot_pending = self.request_snapshot_if_useful(&grant, size.plain);
 
         let raft = &self.rsm.raft;

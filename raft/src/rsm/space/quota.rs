@@ -24,8 +24,8 @@ const TABLE_CACHE_BYTES_MAX: u64 = 256 << 20;
 /// Idempotency keys are part of the state, and take at most this part of its quota.
 const KEYS_QUOTA_PART: u64 = 4;
 
-/// They are always in memory, and the quota of a state with tables is one of disk. So this part of the memory bounds them
-/// too.
+/// They are always in memory, and the quota of a state with tables is one of disk. So this part of the memory bounds
+/// them too.
 const KEYS_MEMORY_PART: u64 = 16;
 
 /// How a state is saved, which decides how many copies of it can be in memory at once.
@@ -117,7 +117,8 @@ impl DefaultQuota {
             self.allowed = self.allowed.min(size.least);
             self.resident_at_lowering = resident_bytes;
         } else {
-            // The process has not grown. Its allocator may keep what deletes have freed, and the state can use that again.
+            // The process has not grown. Its allocator may keep what deletes have freed, and the state can use that
+            // again.
             self.resident_at_lowering = self.resident_at_lowering.min(resident_bytes);
         }
         self.allowed.clamp(self.memory / FLOOR_PART, self.ceiling)

@@ -11,7 +11,7 @@ use crate::bugs::versions::VersionBug;
 use crate::rows::meter::{self, Limit};
 use crate::rsm::checks::tracker::OnMismatch;
 use crate::rsm::log::decision::{CheckResult, Decision, InitialState};
-use crate::rsm::machine::parts::Described;
+use crate::rsm::machine::parts::SavedParts;
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::machine::version::{MACHINERY, TABLE};
 use crate::rsm::snapshots::reason::SnapshotReason;
@@ -161,7 +161,7 @@ impl AppliedState {
         if self.initial_state().is_ok_and(|own| own.as_ref() == Some(state)) {
             return Ok(());
         }
-        let described = Described { layout: state.parts.as_ref(), commands: None };
+        let described = SavedParts { layout: state.parts.as_ref(), commands: None };
         if let Err(error) = self.parts.restore(&mut *self.machine, described, &mut &state.bytes.0[..]) {
             return Err(format!(
                 "this binary cannot read the state with which the cluster began: {error}. Keep old services and \

@@ -72,7 +72,7 @@ impl MachineType {
     /// Checks the state machine's own bytes in a snapshot.
     fn check_parts(&self, header: &SnapshotHeader, bytes: &mut dyn Read) -> io::Result<()> {
         match (self.part_types)() {
-            Some(types) => parts::check(&types, header.described(), bytes),
+            Some(types) => parts::check(&types, header.saved_parts(), bytes),
             None => (self.check_snapshot)(bytes),
         }
     }

@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use super::panics::Panics;
 use super::sessions::Sessions;
 use crate::rows::TablesHeader;
-use crate::rsm::effects::Outline;
+use crate::rsm::effects::EffectsHeader;
 use crate::rsm::idempotency::IdempotencyCache;
-use crate::rsm::log::calendar::Setting;
-use crate::rsm::machine::parts::{Described, Layout};
+use crate::rsm::log::calendar::CalendarSetting;
+use crate::rsm::machine::parts::{Layout, SavedParts};
 use crate::rsm::machine::pieces;
 use crate::rsm::machine::version::Versions;
 use crate::storage::format;
@@ -32,7 +32,8 @@ const NEWEST_FORMAT: u32 = 4;
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
 const HEADER_BYTES_MAX: u64 = 256 << 20;
 
-/// A release that knows only format 1 ignores unknown fields. It fails at this text in place of a number, and quotes it.
+/// A release that knows only format 1 ignores unknown fields. It fails at this text in place of a number, and quotes
+/// it.
 const STOPS_FORMAT_1: &str = "needs format 2";
 
 #[derive(Serialize, Deserialize)]
@@ -49,10 +50,10 @@ pub(in crate::rsm) struct SnapshotHeader {
     pub(in crate::rsm) versions: Versions,
     #[serde(default, skip_serializing_if = "Panics::is_empty")]
     pub(super) panics: Panics,
-    #[serde(default, skip_serializing_if = "Setting::is_unset")]
-    pub(super) calendar: Setting,
-    #[serde(default, skip_serializing_if = "Outline::is_empty")]
-    pub(in crate::rsm) effects: Outline,
+    #[serde(default, skip_serializing_if = "CalendarSetting::is_unset")]
+    pub(super) calendar: CalendarSetting,
+    #[serde(default, skip_serializing_if = "EffectsHeader::is_empty")]
+    pub(in crate::rsm) effects: EffectsHeader,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) parts: Option<Layout>,
     /// The command time, if a timer holds it back.
@@ -83,7 +84,12 @@ pub(in crate::rsm) struct SnapshotBody<'a> {
 
 impl SnapshotHeader {
     /// A header of the lowest format that holds all this, so that the previous release can read it during an upgrade.
-    pub(super) fn new(versions: Versions, first_format_crc: u32, calendar: Setting, effects: Outline) -> Self {
+    pub(super) fn new(
+        versions: Versions,
+        first_format_crc: u32,
+        calendar: CalendarSetting,
+        effects: EffectsHeader,
+    ) -> Self {
         let format = if versions.rsm().names_state_parts() {
             Some(4)
         } else if !calendar.is_unset() || !effects.is_empty() {
@@ -115,8 +121,8 @@ impl SnapshotHeader {
     }
 
     /// What tells which services the state machine's bytes hold.
-    pub(super) fn described(&self) -> Described<'_> {
-        Described { layout: self.parts.as_ref(), commands: self.commands.as_ref() }
+    pub(super) fn saved_parts(&self) -> SavedParts<'_> {
+        SavedParts { layout: self.parts.as_ref(), commands: self.commands.as_ref() }
     }
 
     pub(super) fn first_format_crc(&self) -> u32 {
@@ -142,8 +148,8 @@ impl SnapshotHeader {
         self.encode().chain(pieces::join(plain, rows))
     }
 
-    /// Divides what follows this header in a snapshot. With tables, the plain part is copied to memory, because the rows
-    /// behind it must be restored first.
+    /// Divides what follows this header in a snapshot. With tables, the plain part is copied to memory, because the
+    /// rows behind it must be restored first.
     pub(in crate::rsm) fn split<'a>(&self, snapshot: &'a mut dyn Read) -> io::Result<SnapshotBody<'a>> {
         if self.tables.is_none() {
             return Ok(SnapshotBody { plain: Box::new(snapshot), rows: Box::new(io::empty()) });

@@ -48,7 +48,7 @@ impl Panics {
     }
 
     /// Notes that a command has panicked, and returns the message for its caller.
-    pub(in crate::rsm) fn note(&mut self, command: &str, source: Option<&str>, now_ms: u64) -> String {
+    pub(in crate::rsm) fn note_panic(&mut self, command: &str, source: Option<&str>, now_ms: u64) -> String {
         let method = self.method_of(command);
         let message = format!("`{}` has panicked, and the command has no effect", Excerpt(&method));
         let Some(source) = source else {
@@ -150,7 +150,7 @@ mod tests {
         let (mut panics, mut now) = (Panics::default(), 5_000);
         for seconds in [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 256] {
             assert_eq!(panics.refusal(SHARE, None, now), None);
-            panics.note(SHARE, None, now);
+            panics.note_panic(SHARE, None, now);
             assert_eq!(panics.refusal(r#"{"pot.add":{}}"#, None, now), None);
             now += seconds * 1_000;
             assert!(seconds == 0 || panics.refusal(r#"{ "pot.\u0073hare": 7 }"#, None, now - 1).is_some(), "{seconds}");
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn callers_who_choose_the_names_fill_no_memory_and_are_refused_too() {
         let mut panics = Panics::default();
-        (0..1_000).for_each(|name| drop(panics.note(&format!("\"{name}\""), None, 0)));
+        (0..1_000).for_each(|name| drop(panics.note_panic(&format!("\"{name}\""), None, 0)));
         assert_eq!(panics.0.len(), METHODS_MAX + 1);
         assert!(panics.refusal("\"new\"", None, 0).is_some());
     }
@@ -170,11 +170,11 @@ mod tests {
     #[test]
     fn a_method_is_refused_for_everybody_only_after_many_callers_have_made_it_panic() {
         let mut panics = Panics::default();
-        (0..20).for_each(|_| drop(panics.note(SHARE, Some("eve"), 0)));
+        (0..20).for_each(|_| drop(panics.note_panic(SHARE, Some("eve"), 0)));
         assert_eq!(panics.refused_until(SHARE, Some("eve"), 0), Some(256_000));
         for caller in 0..=SOURCES_TOLERATED {
             assert_eq!(panics.refusal(SHARE, Some("ada"), 0), None);
-            panics.note(SHARE, Some(&caller.to_string()), 0);
+            panics.note_panic(SHARE, Some(&caller.to_string()), 0);
         }
         assert_eq!(panics.refused_until(SHARE, Some("ada"), 0), Some(1_000));
     }

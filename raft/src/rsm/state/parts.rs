@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::dyn_machine::DynMachine;
 use crate::rows::serde_context::PLACEHOLDER_FIELD;
-use crate::rsm::machine::parts::{Described, Layout, PartType, Tree, join, read_parts};
+use crate::rsm::machine::parts::{Layout, PartType, SavedParts, Tree, join, read_parts};
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::machine::supported::Fields;
 use crate::rsm::machine::version::{TABLE, Versions};
@@ -102,7 +102,7 @@ impl Parts {
     pub(crate) fn restore(
         &mut self,
         machine: &mut dyn DynMachine,
-        described: Described<'_>,
+        described: SavedParts<'_>,
         snapshot: &mut dyn Read,
     ) -> io::Result<Tree<usize>> {
         let Some(types) = &self.types else {
@@ -131,7 +131,7 @@ impl Parts {
         let Some(types) = &self.types else { return };
         let types = types.leaves();
         // Commands that belong to no part say nothing about which parts are in use.
-        if types.iter().any(|part_type| part_type.has_any(commands)) {
+        if types.iter().any(|part_type| part_type.has_any_command(commands)) {
             self.unused = (0..types.len()).filter(|position| has_commands(types[*position])).collect();
         }
     }
@@ -142,7 +142,7 @@ impl Parts {
         let Some(types) = &self.types else { return false };
         let types = types.leaves();
         let is_used = |part_type: &PartType| {
-            part_type.has_any(commands)
+            part_type.has_any_command(commands)
                 || part_type.services.iter().any(|service| versions.get(service.version_name()) > 1)
         };
         let unused_before = self.unused.len();

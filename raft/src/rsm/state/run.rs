@@ -10,7 +10,7 @@ use traitwire::log::Excerpt;
 use super::AppliedState;
 use super::halt::Halt;
 use super::outcome::{CommandOutcome, NOT_RUN};
-use super::sessions::Verdict;
+use super::sessions::SessionCheck;
 use crate::bugs::RsmBug;
 use crate::bugs::effects::EffectBug;
 use crate::bugs::keys::KeyBug;
@@ -71,18 +71,18 @@ impl AppliedState {
     ) -> Result<CommandOutcome, Halt> {
         let Some(request_id) = request_id else { return self.run(cx, command).map(CommandOutcome::Reply) };
         let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command) {
-            Verdict::Run => {
+            SessionCheck::Run => {
                 let reply = self.run(cx, command)?;
                 self.dedup.sessions.keep(request_id, command, &reply);
                 return Ok(CommandOutcome::Reply(reply));
             }
-            Verdict::Done(_) if RsmBug::TicketRunsTwice.is_seeded() => {
+            SessionCheck::Done(_) if RsmBug::TicketRunsTwice.is_seeded() => {
                 return self.run(cx, command).map(CommandOutcome::Reply);
             }
-            Verdict::Done(reply) => ("copy", CommandOutcome::Reply(reply)),
-            Verdict::NoSession => ("no session", CommandOutcome::Error(ReplyErr::NoSession)),
-            Verdict::TooManyUnanswered => ("too many", CommandOutcome::Error(ReplyErr::TooManyUnanswered)),
-            Verdict::NumberTaken => {
+            SessionCheck::Done(reply) => ("copy", CommandOutcome::Reply(reply)),
+            SessionCheck::NoSession => ("no session", CommandOutcome::Error(ReplyErr::NoSession)),
+            SessionCheck::TooManyUnanswered => ("too many", CommandOutcome::Error(ReplyErr::TooManyUnanswered)),
+            SessionCheck::NumberTaken => {
                 let number = request_id.number;
                 let message = format!(
                     "another command of the session already used number {number}: give each command its own number"
@@ -157,7 +157,7 @@ impl AppliedState {
         let limit = if self.supported.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
         let (returned, meter) = meter::run(limit, || {
             if self.versions.rsm().checks_consistency() {
-                cx.digesting(&mut self.digests.since_check, || self.machine.apply_raw(cx, command))
+                cx.run_with_digest(&mut self.digests.since_check, || self.machine.apply_raw(cx, command))
             } else {
                 self.machine.apply_raw(cx, command)
             }
@@ -203,7 +203,7 @@ impl AppliedState {
             return Some(refusal);
         }
         if self.lookahead.aborted.contains(&cx.revision()) {
-            return Some(self.panics.note(command, source, now_ms));
+            return Some(self.panics.note_panic(command, source, now_ms));
         }
         None
     }

@@ -122,7 +122,7 @@ impl From<&Session> for SavedSession {
 
 /// The details of a new session.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::rsm) struct Opening {
+pub(in crate::rsm) struct NewSession {
     /// The client, as a hash of its name.
     pub(in crate::rsm) owner: u64,
     /// The name of the session. If there is none, the index of the entry is its name.
@@ -131,7 +131,7 @@ pub(in crate::rsm) struct Opening {
 
 /// What a session says about a command with a request id.
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::rsm) enum Verdict {
+pub(in crate::rsm) enum SessionCheck {
     /// The command is new.
     Run,
     /// The command has run before, with this reply.
@@ -151,29 +151,33 @@ impl Session {
     }
 
     /// Decides about the command with this serial number, by the replies that the session keeps.
-    fn classify(&self, number: u64, command: &str) -> Verdict {
+    fn classify(&self, number: u64, command: &str) -> SessionCheck {
         if let Some(kept) = self.replies.get(number) {
             let is_other_command = kept.command_crc.is_some_and(|crc| crc != crc32fast::hash(command.as_bytes()));
-            return if is_other_command { Verdict::NumberTaken } else { Verdict::Done(kept.reply.to_string()) };
+            return if is_other_command {
+                SessionCheck::NumberTaken
+            } else {
+                SessionCheck::Done(kept.reply.to_string())
+            };
         }
         if number < self.answered_below {
             // This is a late copy of a command whose reply the client has acknowledged. Nobody waits for it.
-            return Verdict::NoSession;
+            return SessionCheck::NoSession;
         }
         if self.replies.iter().len() >= REPLIES_MAX {
-            return Verdict::TooManyUnanswered;
+            return SessionCheck::TooManyUnanswered;
         }
-        Verdict::Run
+        SessionCheck::Run
     }
 }
 
 impl Sessions {
     /// Begins a session for the entry at `index`, and returns the name for the client.
-    pub(in crate::rsm) fn open(&mut self, index: Index, opening: Opening) -> u64 {
+    pub(in crate::rsm) fn open(&mut self, index: Index, opening: NewSession) -> u64 {
         if self.by_id.len() >= SESSIONS_MAX {
             self.evict_one();
         }
-        let Opening { owner, name } = opening;
+        let NewSession { owner, name } = opening;
         let session =
             Session { last_used: index, ranked_at: index, answered_below: 1, owner, name, ..Session::default() };
         let name = session.name(index);
@@ -271,25 +275,25 @@ impl Sessions {
 
     /// Decides whether the command with this request id runs, in the entry at `index`. This counts as a use of its
     /// session, and drops the replies that the client acknowledges. If the command runs, call [`Sessions::keep`] next.
-    pub(in crate::rsm) fn check(&mut self, ticket: &Ticket, index: Index, command: &str) -> Verdict {
+    pub(in crate::rsm) fn check(&mut self, ticket: &Ticket, index: Index, command: &str) -> SessionCheck {
         let id = ticket.session;
-        let Some(session) = self.by_id.get_mut(&id) else { return Verdict::NoSession };
+        let Some(session) = self.by_id.get_mut(&id) else { return SessionCheck::NoSession };
         let is_first_use = session.last_used == id;
         session.last_used = index;
         if ticket.answered_below > session.answered_below {
             session.answered_below = ticket.answered_below;
             self.reply_bytes -= session.replies.drop_below(ticket.answered_below);
         }
-        let verdict = session.classify(ticket.number, command);
+        let checked = session.classify(ticket.number, command);
         if is_first_use {
             // The session is in use from now on, and therefore protected.
             self.rank(id);
         }
-        if verdict != Verdict::Run {
-            return verdict;
+        if checked != SessionCheck::Run {
+            return checked;
         }
         let has_room = self.make_room_for_reply(id);
-        if has_room { Verdict::Run } else { Verdict::TooManyUnanswered }
+        if has_room { SessionCheck::Run } else { SessionCheck::TooManyUnanswered }
     }
 
     /// Ends the session with the most bytes of replies for as long as all replies together are too large. Returns
@@ -337,7 +341,7 @@ impl Sessions {
 
     /// Puts these sessions, which come from a snapshot, in the place of `current`. Other tasks hold the
     /// [`SessionNames`] of `current`, so that map stays, and receives the new names.
-    pub(in crate::rsm) fn replace(mut self, current: &mut Self) {
+    pub(in crate::rsm) fn install_into(mut self, current: &mut Self) {
         let new_names = std::mem::take(&mut *self.names.lock());
         self.names = current.names();
         *self.names.lock() = new_names;
@@ -384,17 +388,17 @@ mod tests {
         Ticket { session, number, answered_below }
     }
 
-    fn by(owner: u64) -> Opening {
-        Opening { owner, name: None }
+    fn by(owner: u64) -> NewSession {
+        NewSession { owner, name: None }
     }
 
     /// Runs a command of a session, as a replica does.
-    fn run(sessions: &mut Sessions, ticket: &Ticket, index: Index, command: &str) -> Verdict {
-        let verdict = sessions.check(ticket, index, command);
-        if verdict == Verdict::Run {
+    fn run(sessions: &mut Sessions, ticket: &Ticket, index: Index, command: &str) -> SessionCheck {
+        let checked = sessions.check(ticket, index, command);
+        if checked == SessionCheck::Run {
             sessions.keep(ticket, command, command);
         }
-        verdict
+        checked
     }
 
     fn copy(sessions: &Sessions) -> Sessions {
@@ -405,14 +409,14 @@ mod tests {
     fn a_command_is_run_once_and_its_reply_kept_until_the_client_has_it() {
         let mut sessions = Sessions::default();
         sessions.open(5, by(1));
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 6, "a"), Verdict::Run);
+        assert_eq!(sessions.check(&ticket(5, 1, 1), 6, "a"), SessionCheck::Run);
         sessions.keep(&ticket(5, 1, 1), "a", "one");
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "a"), Verdict::Done("one".into()));
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "b"), Verdict::NumberTaken);
-        assert_eq!(sessions.check(&ticket(5, 2, 2), 8, "c"), Verdict::Run);
+        assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "a"), SessionCheck::Done("one".into()));
+        assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "b"), SessionCheck::NumberTaken);
+        assert_eq!(sessions.check(&ticket(5, 2, 2), 8, "c"), SessionCheck::Run);
         // A copy that comes after the client said that it has the reply is not run again.
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 9, "a"), Verdict::NoSession);
-        assert_eq!(sessions.check(&ticket(4, 1, 1), 9, "a"), Verdict::NoSession);
+        assert_eq!(sessions.check(&ticket(5, 1, 1), 9, "a"), SessionCheck::NoSession);
+        assert_eq!(sessions.check(&ticket(4, 1, 1), 9, "a"), SessionCheck::NoSession);
     }
 
     #[test]
@@ -420,11 +424,11 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.open(1, by(1));
         for number in 1..=REPLIES_MAX as u64 {
-            assert_eq!(run(&mut sessions, &ticket(1, number, 1), 2, ""), Verdict::Run);
+            assert_eq!(run(&mut sessions, &ticket(1, number, 1), 2, ""), SessionCheck::Run);
         }
         let next = REPLIES_MAX as u64 + 1;
-        assert_eq!(sessions.check(&ticket(1, next, 1), 3, ""), Verdict::TooManyUnanswered);
-        assert_eq!(sessions.check(&ticket(1, next, next), 4, ""), Verdict::Run);
+        assert_eq!(sessions.check(&ticket(1, next, 1), 3, ""), SessionCheck::TooManyUnanswered);
+        assert_eq!(sessions.check(&ticket(1, next, next), 4, ""), SessionCheck::Run);
         assert_eq!(sessions.reply_bytes, 0);
     }
 
@@ -435,18 +439,18 @@ mod tests {
         let mut sessions = Sessions::default();
         let long = "x".repeat(1 << 20);
         sessions.open(1, by(1));
-        assert_eq!(run(&mut sessions, &ticket(1, 1, 1), 2, "small"), Verdict::Run);
+        assert_eq!(run(&mut sessions, &ticket(1, 1, 1), 2, "small"), SessionCheck::Run);
         sessions.open(3, by(2));
         for number in 1..200 {
             let _ = run(&mut sessions, &ticket(3, number, 1), 3 + number, &long);
             assert!(sessions.reply_bytes < REPLY_BYTES_MAX + 2 * long.len());
         }
-        assert_eq!(sessions.check(&ticket(3, 500, 1), 900, "more"), Verdict::TooManyUnanswered);
+        assert_eq!(sessions.check(&ticket(3, 500, 1), 900, "more"), SessionCheck::TooManyUnanswered);
         // Another client still gets space: the session that has most ends.
         sessions.open(1_000, by(3));
-        assert_eq!(run(&mut sessions, &ticket(1_000, 1, 1), 1_001, &long), Verdict::Run);
-        assert_eq!(sessions.check(&ticket(3, 1, 1), 1_002, &long), Verdict::NoSession);
-        assert_eq!(sessions.check(&ticket(1, 1, 1), 1_003, "small"), Verdict::Done("small".into()));
+        assert_eq!(run(&mut sessions, &ticket(1_000, 1, 1), 1_001, &long), SessionCheck::Run);
+        assert_eq!(sessions.check(&ticket(3, 1, 1), 1_002, &long), SessionCheck::NoSession);
+        assert_eq!(sessions.check(&ticket(1, 1, 1), 1_003, "small"), SessionCheck::Done("small".into()));
     }
 
     #[test]
@@ -458,10 +462,10 @@ mod tests {
             let _ = run(&mut sessions, &ticket(index, 1, 1), count + index, "");
         }
         // The first one is used, so the second one is the oldest.
-        assert_eq!(run(&mut sessions, &ticket(1, 2, 1), 3 * count, ""), Verdict::Run);
+        assert_eq!(run(&mut sessions, &ticket(1, 2, 1), 3 * count, ""), SessionCheck::Run);
         sessions.open(3 * count + 1, by(2));
-        assert_eq!(run(&mut sessions, &ticket(1, 3, 1), 3 * count + 2, ""), Verdict::Run);
-        assert_eq!(sessions.check(&ticket(2, 1, 1), 3 * count + 3, ""), Verdict::NoSession);
+        assert_eq!(run(&mut sessions, &ticket(1, 3, 1), 3 * count + 2, ""), SessionCheck::Run);
+        assert_eq!(sessions.check(&ticket(2, 1, 1), 3 * count + 3, ""), SessionCheck::NoSession);
         assert_eq!(sessions.by_id.len(), SESSIONS_MAX);
         assert_eq!(copy(&sessions), sessions);
     }
@@ -474,7 +478,7 @@ mod tests {
             let mut sessions = Sessions::default();
             for client in 0..50 {
                 sessions.open(1 + client, by(1_000_000_000 + client));
-                assert_eq!(run(&mut sessions, &ticket(1 + client, 1, 1), 100 + client, "put"), Verdict::Run);
+                assert_eq!(run(&mut sessions, &ticket(1 + client, 1, 1), 100 + client, "put"), SessionCheck::Run);
             }
             for index in 1_000..41_000 {
                 sessions.open(index, by(index % owners));
@@ -484,7 +488,7 @@ mod tests {
             }
             for client in 0..50 {
                 let again = sessions.check(&ticket(1 + client, 1, 1), 200_000 + client, "put");
-                assert_eq!(again, Verdict::Done("put".into()), "{owners} owners, {uses}");
+                assert_eq!(again, SessionCheck::Done("put".into()), "{owners} owners, {uses}");
             }
             assert!(sessions.by_id.len() <= SESSIONS_MAX);
         }
@@ -506,10 +510,10 @@ mod tests {
             for _ in 0..count {
                 index += 1;
                 let ticket = ticket(random.u64(1..index), index, index);
-                let verdicts = [run(&mut one, &ticket, index, ""), run(&mut two, &ticket, index, "")];
-                assert!(round == 0 || verdicts[0] == verdicts[1]);
+                let checkeds = [run(&mut one, &ticket, index, ""), run(&mut two, &ticket, index, "")];
+                assert!(round == 0 || checkeds[0] == checkeds[1]);
             }
-            copy(&one).replace(&mut two);
+            copy(&one).install_into(&mut two);
             for _ in 0..1_000 {
                 index += 1;
                 let opening = by(random.u64(..600));
@@ -525,13 +529,13 @@ mod tests {
     fn a_session_has_a_name() {
         let mut sessions = Sessions::default();
         let names = sessions.names();
-        assert_eq!(sessions.open(7, Opening { owner: 1, name: Some(u64::MAX - 3) }), u64::MAX - 3);
+        assert_eq!(sessions.open(7, NewSession { owner: 1, name: Some(u64::MAX - 3) }), u64::MAX - 3);
         assert_eq!(sessions.open(8, by(1)), 8);
         assert_eq!((names.find(u64::MAX - 3), names.find(7), names.find(8)), (Some(7), None, Some(8)));
         let mut restored = Sessions::default();
         let shared = restored.names();
         restored.open(1, by(3));
-        copy(&sessions).replace(&mut restored);
+        copy(&sessions).install_into(&mut restored);
         assert_eq!((shared.find(u64::MAX - 3), shared.find(8), shared.find(1)), (Some(7), Some(8), None));
         sessions.end(7);
         assert_eq!(names.find(u64::MAX - 3), None);
@@ -543,8 +547,8 @@ mod tests {
         let text = r#"[[3,{"last_used":9,"answered_below":2,"replies":{"2":"\"ok\""}}]]"#;
         let mut sessions: Sessions = serde_json::from_str(text).unwrap();
         assert_eq!(sessions.names().find(3), Some(3));
-        assert_eq!(sessions.check(&ticket(3, 2, 1), 10, "any"), Verdict::Done("\"ok\"".into()));
-        assert_eq!(sessions.check(&ticket(3, 3, 1), 11, "any"), Verdict::Run);
+        assert_eq!(sessions.check(&ticket(3, 2, 1), 10, "any"), SessionCheck::Done("\"ok\"".into()));
+        assert_eq!(sessions.check(&ticket(3, 3, 1), 11, "any"), SessionCheck::Run);
     }
 
     /// Random work on two replicas, one of which is restored from a snapshot now and then, against what each client
@@ -568,18 +572,18 @@ mod tests {
                 let number = rng.u64(1..20);
                 let ticket = ticket(session, number, rng.u64(1..=number));
                 let command = format!("{}", rng.u8(..3));
-                let verdict = run(&mut one, &ticket, index, &command);
-                assert_eq!(run(&mut two, &ticket, index, &command), verdict, "seed {seed}");
-                match verdict {
-                    Verdict::Run => {
+                let checked = run(&mut one, &ticket, index, &command);
+                assert_eq!(run(&mut two, &ticket, index, &command), checked, "seed {seed}");
+                match checked {
+                    SessionCheck::Run => {
                         assert_eq!(ran.insert((session, number), command), None, "seed {seed}: ran twice");
                     }
-                    Verdict::Done(reply) => assert_eq!(ran.get(&(session, number)), Some(&reply)),
-                    Verdict::NumberTaken => assert_ne!(ran[&(session, number)], command),
-                    Verdict::NoSession | Verdict::TooManyUnanswered => {}
+                    SessionCheck::Done(reply) => assert_eq!(ran.get(&(session, number)), Some(&reply)),
+                    SessionCheck::NumberTaken => assert_ne!(ran[&(session, number)], command),
+                    SessionCheck::NoSession | SessionCheck::TooManyUnanswered => {}
                 }
                 if rng.u8(..200) == 0 {
-                    copy(&one).replace(&mut two);
+                    copy(&one).install_into(&mut two);
                 }
                 if index % 100 == 0 {
                     assert_eq!(one, two, "seed {seed}");

@@ -99,7 +99,7 @@ impl AppliedState {
         (header.into_snapshot(Box::new(plain), rows), tables.note_freeze(frozen_rows))
     }
 
-    fn header(&self, effects: effects::Outline) -> SnapshotHeader {
+    fn header(&self, effects: effects::EffectsHeader) -> SnapshotHeader {
         let calendar = self.handles.calendar.setting();
         let mut header = SnapshotHeader::new(self.versions.clone(), self.digests.first_format_crc, calendar, effects);
         if VersionBug::SnapshotForgetsVersions.is_seeded() {
@@ -159,7 +159,7 @@ impl AppliedState {
         let began = Instant::now();
         let (result, restored_tables) =
             serde_context::restore(&self.handles.tables.store, &header.tables_header(), || {
-                self.parts.restore(&mut *self.machine, header.described(), plain)
+                self.parts.restore(&mut *self.machine, header.saved_parts(), plain)
             });
         result?;
         self.restored.tables = restored_tables;
@@ -177,7 +177,7 @@ impl AppliedState {
         self.move_date_timers();
         self.handles.clock.restore(header.time_ms);
         self.time.last_seen_ms = header.held_ms.unwrap_or(header.time_ms);
-        header.sessions.replace(&mut self.dedup.sessions);
+        header.sessions.install_into(&mut self.dedup.sessions);
         self.handles.commands.restore(header.commands);
         self.versions = header.versions;
         self.panics = header.panics;

@@ -1,7 +1,7 @@
 //! The contexts that commands and queries get, and the time that they see in them.
 //!
-//! A timer runs a little after it is due, because its entry must be committed first. If commands saw log time, one could
-//! find a deadline passed whose timer has not run. So *command time* waits at the first pending timer.
+//! A timer runs a little after it is due, because its entry must be committed first. If commands saw log time, one
+//! could find a deadline passed whose timer has not run. So *command time* waits at the first pending timer.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ impl AppliedState {
         let version = self.supported.services().next().map_or(1, |service| versions.get(service));
         ApplyContext::new(index, Duration::from_millis(log_time_ms), seed)
             .with_version(version)
-            .in_log(versions)
+            .with_log_versions(versions)
             .with_date_ms(self.handles.calendar.date_ms(log_time_ms))
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Signals {
     /// Segments before this one may be damaged. The log leaves them, and keeps none as a spare.
     trusted_from: AtomicU64,
     /// Space is short, so the log should keep no segments for recycling.
-    pub(crate) is_short: AtomicBool,
+    pub(crate) is_disk_low: AtomicBool,
     pub(super) segments: Mutex<SegmentIndex>,
 }
 

@@ -66,7 +66,7 @@ impl Wal {
 
     /// Whether obsolete segments must go, because space is short or the oldest one may be damaged.
     fn keeps_no_spares(&self) -> bool {
-        if self.signals.is_short.load(Ordering::Relaxed) {
+        if self.signals.is_disk_low.load(Ordering::Relaxed) {
             return true;
         }
         let oldest = self.segments.oldest_obsolete(self.head.base_index, 0);

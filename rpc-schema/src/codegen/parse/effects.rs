@@ -2,8 +2,8 @@
 
 use syn::{FnArg, Ident, ReturnType, Signature, Type};
 
+use super::Owner;
 use super::Style;
-use super::method::Owner;
 use super::parameters::is_context;
 use crate::codegen::attributes::MethodAttributes;
 use crate::codegen::diagnostics::Diagnostics;

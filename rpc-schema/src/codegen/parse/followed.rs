@@ -58,7 +58,7 @@ fn events_method(service: &Service, event: &Type, index: usize, diagnostics: &mu
             after: ::core::option::Option<u64>,
         ) -> RpcResult<RpcStream<::traitwire_raft::replicated::Emitted<#event>>>;
     };
-    let owner = method::Owner { name: &service.ident, prefix: &service.prefix, style: Style::Async, context: None };
+    let owner = super::Owner { name: &service.ident, prefix: &service.prefix, style: Style::Async, context: None };
     let (mut method, _) = method::parse(index, &mut item, owner, diagnostics)?;
     method.stream.as_mut()?.heartbeat_ms = HEARTBEAT_MS;
     Some(method)

@@ -9,23 +9,13 @@ use syn::{
 use super::output::{is_stream, output, plain_output, without_tonic};
 use super::parameters::{is_message, parameters};
 use super::types::{Role, check_owned, owned, stream_item};
-use super::{Style, docs, effects, is_computed_doc};
+use super::{Owner, Style, docs, effects, is_computed_doc};
 use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{Method, ParameterList, WireName};
 use crate::codegen::names;
-
-/// What a method needs to know of its trait.
-#[derive(Clone, Copy)]
-pub(super) struct Owner<'a> {
-    pub(super) name: &'a Ident,
-    pub(super) prefix: &'a str,
-    pub(super) style: Style,
-    /// The name of its typed context, if it has one.
-    pub(super) context: Option<&'a Ident>,
-}
 
 /// The options of a method that its model has no fields for.
 pub(super) struct Flags {

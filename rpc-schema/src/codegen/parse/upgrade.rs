@@ -3,8 +3,8 @@
 use quote::ToTokens;
 use syn::{FnArg, Ident, Receiver, ReceiverKind, ReturnType, Safety, Signature, TraitItemFn, Type};
 
+use super::Owner;
 use super::Style;
-use super::method::Owner;
 use super::parameters::is_context;
 use super::types::last_segment;
 use crate::codegen::attributes::{is_rpc, reject_conditional, upgrade_options};
