@@ -89,9 +89,9 @@ fn decide(list: &MemberList, id: Option<NodeId>, cluster: Option<&str>) -> Resul
              start it with --peers instead of --join"
         ));
     }
-    let highest = ids().max().unwrap_or(0);
-    let next = highest.checked_add(1).ok_or("there is no free id above those of the members: choose one with --id")?;
-    Ok(Joining { id: id.unwrap_or(next), cluster: list.cluster.clone(), cluster_id })
+    let next = ids().max().unwrap_or(0).checked_add(1);
+    let id = id.or(next).ok_or("there is no free id above those of the members: choose one with --id")?;
+    Ok(Joining { id, cluster: list.cluster.clone(), cluster_id })
 }
 
 #[cfg(test)]
@@ -127,6 +127,7 @@ mod tests {
         assert_eq!(decide(&list(&[1, 2, 3]), None, None), joining(4));
         assert_eq!(decide(&list(&[9, 2]), None, Some("c")), joining(10));
         assert_eq!(decide(&list(&[9, 2]), Some(3), None), joining(3));
+        assert_eq!(decide(&list(&[u64::MAX]), Some(3), None), joining(3));
     }
 
     #[test]
