@@ -158,7 +158,7 @@ pub struct AppendEntriesReply {
     pub round: Round,
     /// Whether the follower's log contained the entry before the sent ones.
     pub outcome: AppendOutcome,
-    /// A digest of format 1. Only followers whose program lacks `raft.report` send one, and it is not judged.
+    /// Sent only by nodes of the first release, which lack `raft.report`. Consistency checks do not use it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<StateDigest>,
 }
