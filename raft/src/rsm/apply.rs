@@ -35,7 +35,6 @@ use crate::core::{Committed, RaftRole};
 use crate::services::raft::{self, Index, Payload, Term};
 use crate::services::rsm::{Agreement, StateCheck};
 use crate::shared::problems::MachineProblem;
-use crate::storage::StorageError;
 use crate::{ApplyStream, FatalError, RaftHandle, Status};
 
 /// The most entries that are applied before other tasks run. Heartbeats share the thread.
@@ -52,7 +51,7 @@ pub(super) enum StopRequest {
     /// The node is about to stop. The sender is dropped once the last snapshot is saved or given up.
     Prepare(oneshot::Sender<()>),
     /// The node must exit, to replace its damaged rows at the next start.
-    Damaged(StorageError),
+    Damaged,
 }
 
 /// The task.
@@ -168,10 +167,7 @@ impl Applier {
             // new leader.
             tokio::select! {
                 biased;
-                Some(request) = stops.recv() => match request {
-                    StopRequest::Prepare(waiting) => self.begin_shutdown(waiting),
-                    StopRequest::Damaged(damage) => return Err(FatalError::Disk(damage.into())),
-                },
+                Some(request) = stops.recv() => self.on_stop_request(request)?,
                 committed = stream.next() => {
                     // The node makes progress again, whatever snapshot it has refused.
                     self.raft.problems().set(self.raft.id(), MachineProblem::RefusedSnapshot, None);
@@ -206,6 +202,21 @@ impl Applier {
             Some(_) | None => None,
         };
         [marker_due, check_deadline].into_iter().flatten().min()
+    }
+
+    /// # Errors
+    /// If the node must exit for its damaged rows.
+    fn on_stop_request(&mut self, request: StopRequest) -> Result<(), FatalError> {
+        match request {
+            StopRequest::Prepare(waiting) => self.begin_shutdown(waiting),
+            StopRequest::Damaged => {
+                // A snapshot from the leader may have replaced the damaged base since the request was sent.
+                if let Some(damage) = self.handles.tables.store.damage() {
+                    return Err(FatalError::Disk(damage.into()));
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn on_entries(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
@@ -388,7 +399,7 @@ impl Applier {
         match &mut self.shutdown {
             Some(shutdown) => shutdown.waiting.push(waiting),
             None => {
-                self.snapshotter.begin_shutdown(&self.state.lock());
+                self.snapshotter.begin_shutdown(&self.state.lock(), self.seen);
                 let check_deadline = Instant::now() + LAST_CHECK_WAIT;
                 self.shutdown = Some(Shutdown { waiting: vec![waiting], check_deadline });
             }

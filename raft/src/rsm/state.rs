@@ -244,7 +244,7 @@ impl AppliedState {
         {
             return Ok(Some(outcome));
         }
-        let is_strict = self.versions.rsm().refuses_unknown_formats();
+        let is_strict = self.versions.rsm().reads_entries_strictly();
         match Entry::read(command, is_strict) {
             Ok(Some(entry)) => self.apply_parsed(index, entry).map(Some),
             Ok(None) => {
@@ -310,9 +310,9 @@ impl AppliedState {
         self.digest_skipped(index);
     }
 
-    /// Notes that the initial state is about to change. A log without versions has version 1 of everything, so this is
-    /// the first moment at which this binary must have the rules of that.
-    fn begin_use(&mut self, index: Index) -> Result<(), Halt> {
+    /// Marks the state as used, because it is about to change. A log without versions has version 1 of everything, so
+    /// this is the first moment at which this binary must have the rules of that.
+    fn mark_as_used(&mut self, index: Index) -> Result<(), Halt> {
         self.position.is_used = true;
         if self.versions.is_empty() {
             self.supported.can_run(&self.versions).map_err(|reason| Halt::Version { index, reason })?;

@@ -17,7 +17,8 @@ use crate::services::rsm::StateCheck;
 
 /// How far the applier has come. What each command asks is atomic, and the rest is in the summary.
 ///
-/// Invariant: the summary is published before `applied` rises, so it is never older than that.
+/// Invariant: the summaries of the state and of the checks are published before `applied` rises, so they are never
+/// older.
 pub(super) struct ApplyStatus {
     pub(super) applied: Watermark,
     /// The last entry whose decision is known. It is ahead of `applied` while a command that has panicked waits for

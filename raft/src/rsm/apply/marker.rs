@@ -3,7 +3,8 @@
 //!
 //! Checks come about once a second. With this file, the next start also notices a changed reply to the very last
 //! command. It is `answers.json`, one line that is overwritten in place and never synced:
-//! `{"format":1,"crc32":N,"answered":{…}}`. A file that is missing, old or torn only makes that check shorter.
+//! `{"format":1,"crc32":N,"answered":{…}}`. An old file makes that check shorter. Without an intact file, the node
+//! starts unchecked, and exits at the first check in its log that it disagrees with.
 
 use std::io;
 use std::sync::Arc;

@@ -51,7 +51,8 @@ pub(super) struct Snapshotter {
 struct NewestSnapshot {
     index: Index,
     began: Instant,
-    /// Its size, once it was read to its end. It stays 0 if saving fails, so the next attempt comes at the least limit.
+    /// Its size, once it was read to its end. If saving fails before that, it stays 0, and the next attempt comes
+    /// early.
     bytes: Arc<AtomicUsize>,
     /// Those of the newest snapshot that is really on the disk.
     extras: SnapshotExtras,
@@ -151,11 +152,13 @@ impl Snapshotter {
         replay_is_slow(self.log.since_snapshot, self.newest_bytes())
     }
 
-    pub(super) fn begin_shutdown(&mut self, state: &AppliedState) {
+    /// Decides whether the node takes a last snapshot. `seen` is the last entry that Raft has delivered as committed.
+    pub(super) fn begin_shutdown(&mut self, state: &AppliedState, seen: Index) {
         let has_stale_timers = self.has_stale_timers(state);
         self.shutdown = Some(last_snapshot(&ShutdownInputs {
             is_enabled: self.is_enabled(),
             applied: state.position.index,
+            seen,
             newest_snapshot: self.newest.index,
             requests: &state.handles.snapshot_requests.lock(),
             replay_is_slow: self.replay_is_slow(),
@@ -371,7 +374,11 @@ impl Snapshotter {
                 raft.problems().set(raft.id(), MachineProblem::Snapshot, Some(problem));
                 return None;
             }
-            raft.metrics().snapshot_taken(reason.name());
+            // Saving also succeeds, without a file, if a newer snapshot has come from the leader or the node has
+            // stopped.
+            if raft.newest_snapshot().is_some_and(|meta| meta.last_index == index) {
+                raft.metrics().snapshot_taken(reason.name());
+            }
             if TAKEN_LOG.permit().is_some() {
                 let bytes = size.load(Ordering::Relaxed);
                 tracing::info!(index, bytes, took = ?began.elapsed(), reason = %reason.name(), "snapshot taken");

@@ -25,13 +25,16 @@ impl LeaderTasks {
         self.raft.transfer(successor).await;
     }
 
-    /// Hands over to a voter that is ready, as long as this new leader is still applying the entries of earlier ones.
+    /// Hands over if this new leader is slow to apply the entries of earlier ones, and another voter has them applied.
+    /// Slow means that it has not reached what was committed [`APPLY_TIME`] ago. Returns once it has caught up.
     pub(super) async fn hand_over_while_behind(&self) {
+        // This is the applied index, except that it does not stop at a command that has panicked.
+        let progress = &self.status.seen;
         let inherited = self.raft.status().last_index;
-        while self.status.seen.get() < inherited {
+        while progress.get() < inherited {
             let committed = self.raft.status().commit_index;
-            let is_behind = || self.status.seen.get() < committed;
             sleep(APPLY_TIME).await;
+            let is_behind = || progress.get() < committed;
             if !is_behind() {
                 continue;
             }

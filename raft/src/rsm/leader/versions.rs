@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::{LeaderTasks, RETRY_PAUSE};
 use crate::bugs::versions::VersionBug;
 use crate::rsm::log::decision::Decision;
-use crate::rsm::machine::version::{MACHINERY, TABLE, Versions};
+use crate::rsm::machine::version::{Versions, is_service};
 use crate::rsm::{refused, stopping};
 use crate::services::raft::{NodeReport, Term};
 use crate::services::rsm::ReplyErr;
@@ -76,7 +76,7 @@ impl LeaderTasks {
         }
         if !poll.unable().is_empty() {
             // A member without reports knows only version 1 of `rsm`, and has no tables.
-            versions.retain(|name, _| name != MACHINERY && !name.starts_with(TABLE));
+            versions.retain(|name, _| is_service(name));
         }
         versions
     }

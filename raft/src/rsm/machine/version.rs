@@ -12,6 +12,11 @@ pub const MACHINERY: &str = "rsm";
 /// Each table of an initial state has a version too, such as `table:jobs.open`: 1 as a map, and 2 on disk.
 pub(crate) const TABLE: &str = "table:";
 
+/// Whether the name of a version is that of a service, and not Traitwire's own or that of a table.
+pub(crate) fn is_service(name: &str) -> bool {
+    name != MACHINERY && !name.starts_with(TABLE)
+}
+
 /// The version of each service, by its name. It is a part of the replicated state, and 1 for a name that is absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, u32>", into = "BTreeMap<String, u32>")]
@@ -77,8 +82,9 @@ impl RsmVersion {
         self.0 >= 2
     }
 
-    /// A node exits at an entry of an unknown format. Without this, it skips the entry, as the first release does.
-    pub(crate) fn refuses_unknown_formats(self) -> bool {
+    /// A node exits at an entry with an unknown field or action. Without this, it ignores the field or skips the entry,
+    /// as the first release does.
+    pub(crate) fn reads_entries_strictly(self) -> bool {
         self.0 >= 2
     }
 }

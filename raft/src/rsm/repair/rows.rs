@@ -78,9 +78,8 @@ async fn act_on_damage(rsm: &DynRsm) {
     let reports = rsm.leader.reports().await;
     let has_all_data = |node| node != raft.id() && reports.get(&node).is_some_and(|report| report.applied >= applied);
     let can_be_spared = raft.membership().borrow().membership.has_quorum(has_all_data);
-    // A snapshot from the leader may have replaced the damaged base meanwhile.
-    if can_be_spared && let Some(damage) = store.damage() {
+    if can_be_spared {
         // If the channel is full, the node is about to stop anyway, or the next round asks again.
-        let _ = rsm.stops.try_send(StopRequest::Damaged(damage));
+        let _ = rsm.stops.try_send(StopRequest::Damaged);
     }
 }

@@ -121,6 +121,8 @@ pub(in crate::rsm) fn next_step(replies: CheckState, needs_successor: bool) -> S
 pub(in crate::rsm) struct ShutdownInputs<'a> {
     pub(in crate::rsm) is_enabled: bool,
     pub(in crate::rsm) applied: Index,
+    /// The last entry that Raft has delivered as committed. After a start, the replayed state may be ahead of it.
+    pub(in crate::rsm) seen: Index,
     pub(in crate::rsm) newest_snapshot: Index,
     pub(in crate::rsm) requests: &'a Requests,
     /// See [`replay_is_slow`].
@@ -132,7 +134,9 @@ pub(in crate::rsm) struct ShutdownInputs<'a> {
 
 /// Whether a node takes a snapshot before it stops.
 pub(in crate::rsm) fn last_snapshot(inputs: &ShutdownInputs<'_>) -> LastSnapshot {
-    let is_requested = inputs.requests.open(inputs.newest_snapshot, inputs.applied).next().is_some();
+    // A state that is ahead of `seen` cannot be saved yet, so its requests would only delay the stop.
+    let can_be_saved = inputs.applied <= inputs.seen;
+    let is_requested = can_be_saved && inputs.requests.open(inputs.newest_snapshot, inputs.applied).next().is_some();
     let is_useful = is_requested || inputs.replay_is_slow || inputs.has_stale_timers;
     if !inputs.is_enabled || !is_useful {
         return LastSnapshot::Unneeded;
@@ -284,6 +288,7 @@ mod tests {
         let calm = ShutdownInputs {
             is_enabled: true,
             applied: 20,
+            seen: 20,
             newest_snapshot: 10,
             requests: &met,
             replay_is_slow: false,
@@ -297,6 +302,7 @@ mod tests {
             (slow, LastSnapshot::Due),
             (ShutdownInputs { has_stale_timers: true, ..calm }, LastSnapshot::Due),
             (ShutdownInputs { requests: &open, ..calm }, LastSnapshot::Due),
+            (ShutdownInputs { requests: &open, seen: 19, ..calm }, LastSnapshot::Unneeded),
             (ShutdownInputs { is_saving: true, ..slow }, LastSnapshot::Begun),
             (ShutdownInputs { is_enabled: false, ..slow }, LastSnapshot::Unneeded),
         ] {

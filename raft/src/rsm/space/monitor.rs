@@ -13,7 +13,7 @@ use super::policy::{
     Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, PlainSize, SpaceLimits, SpaceMeasurement, StateSize,
     disk_room, early_snapshot, grant, quorum_room,
 };
-use super::quota::Quota;
+use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
 use crate::services::raft::{Index, NodeId};
@@ -94,17 +94,20 @@ impl SpaceMonitor {
         let disk = self.disk.clone();
         let usage = match self.rsm.raft.with_disk(move || Usage::measure(&*disk)).await {
             Ok(Ok(usage)) => usage,
-            // A disk that cannot be listed sets no limit. The scrub reports it.
+            // A disk that cannot be listed sets no limit.
             Ok(Err(_)) | Err(_) => Usage::default(),
         };
 
         let is_state_readable = self.update_estimate();
-        let size = self.state_size(&usage, unsaved_log_bytes);
-        let segment_bytes = self.disk.segment_bytes();
-        let own = SpaceLimits {
-            quota: self.own_quota(&size, &usage, is_state_readable),
-            room: usage.free_bytes.map(|free| disk_room(free, &size, segment_bytes)),
+        let checkpoint_bytes = self.rsm.handles.tables.plain_bytes();
+        let size = self.state_size(checkpoint_bytes, &usage, unsaved_log_bytes);
+        let quota = match checkpoint_bytes {
+            Some(_) => self.quota.with_tables(size.plain),
+            None => self.quota_without_tables(is_state_readable.then_some(size.total), &usage),
         };
+        let segment_bytes = self.disk.segment_bytes();
+        let room = usage.free_bytes.map(|free| disk_room(free, &size, segment_bytes));
+        let own = SpaceLimits { quota, room };
 
         let waiting_bytes = self.rsm.budget.take_waiting_bytes();
         if waiting_bytes > 0 {
@@ -128,11 +131,13 @@ impl SpaceMonitor {
         peeked.is_some()
     }
 
-    fn state_size(&self, usage: &Usage, unsaved_log_bytes: u64) -> StateSize {
+    /// Takes the size from the best source that the node has. `checkpoint_bytes` is the size of the plain state in the
+    /// last checkpoint, and `None` without stored tables.
+    fn state_size(&self, checkpoint_bytes: Option<u64>, usage: &Usage, unsaved_log_bytes: u64) -> StateSize {
         let tables = &self.rsm.handles.tables;
         let effects = self.rsm.effects();
         let summary = self.rsm.status.summary().clone();
-        let plain = if let Some(bytes) = tables.plain_bytes() {
+        let plain = if let Some(bytes) = checkpoint_bytes {
             PlainSize::Saved { bytes: bytes + effects.timer_bytes(), unsaved_log_bytes }
         } else if let Some(bytes) = self.estimate {
             PlainSize::Estimated(bytes)
@@ -144,17 +149,15 @@ impl SpaceMonitor {
         StateSize::new(plain, tables.row_bytes(), summary.state.reply_bytes, effects.event_bytes())
     }
 
-    fn own_quota(&mut self, size: &StateSize, usage: &Usage, is_state_readable: bool) -> Option<u64> {
-        if self.rsm.handles.tables.are_stored() {
-            return self.quota.with_tables(size.plain);
-        }
+    /// The quota of a node that has no stored tables so far. `size` is `None` while its state is being rebuilt.
+    fn quota_without_tables(&mut self, size: Option<SizeRange>, usage: &Usage) -> Option<u64> {
         // A node that has yet to load its state, from its snapshot or from the leader, cannot tell how much of it is in
         // tables. If it reported the default quota, that might stop a cluster with many rows.
         let is_used = self.rsm.status.summary().state.is_used;
         if !is_used && (usage.snapshot_bytes > 0 || !self.rsm.raft.is_leader()) {
             return self.quota.with_tables(0);
         }
-        self.quota.in_memory(is_state_readable.then_some(size.total), resident_bytes())
+        self.quota.in_memory(size, resident_bytes())
     }
 
     /// What a leader must respect: the lowest quota of the others, and the room that enough of them have for a quorum.

@@ -13,7 +13,7 @@ use crate::rsm::checks::tracker::OnMismatch;
 use crate::rsm::log::decision::{CheckResult, Decision, InitialState};
 use crate::rsm::machine::parts::SavedParts;
 use crate::rsm::machine::snapshot::read_now;
-use crate::rsm::machine::version::{MACHINERY, TABLE};
+use crate::rsm::machine::version::is_service;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::{Digest, Snapshot};
 use crate::services::raft::{Command, Index, SnapshotBytes, Term};
@@ -79,13 +79,14 @@ impl AppliedState {
         Ok(())
     }
 
-    /// Raises the version of a service, of a table or of `rsm`. Versions rise by single steps, so any other is ignored.
+    /// Raises the version of a service, of a table or of `rsm`, runs the upgrade method of a service, and requests a
+    /// snapshot. Versions rise by single steps, so any other is ignored.
     fn raise(&mut self, index: Index, name: &str, to: u32) -> Result<(), Halt> {
         if self.versions.get(name).checked_add(1) != Some(to) {
             return Ok(());
         }
         self.supported.knows(name, to).map_err(|reason| Halt::Version { index, reason })?;
-        self.begin_use(index)?;
+        self.mark_as_used(index)?;
         let old_rules = self.versions.rsm();
         if old_rules.keeps_failed_timers() {
             // The new version may have fixed what has made them panic.
@@ -96,10 +97,9 @@ impl AppliedState {
             self.time.last_seen_ms = self.handles.clock.applied_ms();
         }
         self.versions.set(name, to);
-        self.note_used_parts();
+        self.include_new_services();
         self.handles.snapshot_requests.request(SnapshotReason::VersionRaised, index);
-        let is_service = name != MACHINERY && !name.starts_with(TABLE);
-        if is_service {
+        if is_service(name) {
             self.upgrade(index, name, to)?;
         }
         Ok(())
@@ -168,7 +168,7 @@ impl AppliedState {
                  fields, and give new fields a default"
             ));
         }
-        self.note_used_parts();
+        self.include_new_services();
         self.position.change_count += 1;
         Ok(())
     }
@@ -185,14 +185,14 @@ impl AppliedState {
             self.parts.note_first_commands(commands.get().as_ref());
         }
         // A service that an upgrade has added begins with an initial state that the log does not hold.
-        let has_new_service = self.note_used_parts();
+        let has_new_service = self.include_new_services();
         if has_new_service && !are_first {
             self.handles.snapshot_requests.request(SnapshotReason::NewState, index);
         }
     }
 
     /// Adds the services that the log now allows to the snapshots. Returns whether there is a new one.
-    pub(super) fn note_used_parts(&mut self) -> bool {
+    pub(super) fn include_new_services(&mut self) -> bool {
         self.parts.note_used(self.handles.commands.get().as_ref(), &self.versions)
     }
 

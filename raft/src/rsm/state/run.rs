@@ -145,7 +145,7 @@ impl AppliedState {
     /// Calls the state machine, and returns its reply. That begins with [`NOT_RUN`] if a panic keeps it from running.
     fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, Halt> {
         let index = cx.revision();
-        self.begin_use(index)?;
+        self.mark_as_used(index)?;
         if let Some(message) = self.reason_not_to_run(cx, command) {
             self.digest_own_step(index, &"not run");
             return Ok(format!("{NOT_RUN}{message}"));

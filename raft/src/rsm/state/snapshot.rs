@@ -148,7 +148,7 @@ impl AppliedState {
         self.machine.note_restored(index);
         self.restore_from_header(header);
         self.position = Position { index, term, is_used: index > 0, change_count: self.position.change_count + 1 };
-        self.note_used_parts();
+        self.include_new_services();
         self.restored.index = index;
         self.restored.extras = self.extras();
         Ok(())

@@ -102,11 +102,14 @@ async fn recovery_and_snapshots_are_logged() {
     let data = folder.path().to_str().unwrap();
     let arguments = ["serve", "--listen", "127.0.0.1:0", "--data", data, "--snapshot-log-bytes", "1000"];
     let mut node = traitwire(arguments);
-    let client = SingleKvClient::new(traitwire::RpcClient::new(node.url().await, 1));
+    let url = node.url().await;
+    let client = SingleKvClient::new(traitwire::RpcClient::new(url.clone(), 1));
     for version in 0..20 {
         soon(traitwire::KvClient::put(&client, "k", &"v".repeat(200), version)).await.unwrap();
     }
-    node.logged(&["snapshot taken", "index=", "bytes="]).await;
+    node.logged(&["snapshot taken", "index=", "bytes=", "reason=log_size"]).await;
+    let metrics = reqwest::get(format!("{url}/metrics")).await.unwrap().text().await.unwrap();
+    assert!(metrics.contains(r#"traitwire_server_snapshots_taken_total{reason="log_size"}"#), "{metrics}");
     node.signal("KILL").await;
     node.ended().await;
     let mut node = traitwire(arguments);
