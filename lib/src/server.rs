@@ -2,7 +2,7 @@
 //!
 //! A call passes these modules on its way in:
 //!
-//! 1. `sockets` accepts the connection, and `connection` speaks HTTP/1.1 or HTTP/2 on it.
+//! 1. `accept` accepts the connection, `sockets` keeps track of it, and `connection` speaks HTTP/1.1 or HTTP/2 on it.
 //! 2. `admission` decides, within named limits, which requests are read.
 //! 3. `protocols` turns a request into ordinary calls with JSON arguments, whatever its protocol.
 //! 4. `state` runs the layers and the handler.
@@ -13,7 +13,8 @@
 //!
 //! - `executed: no` is a promise that the request never takes effect. A server that cannot be certain answers
 //!   `unknown`.
-//! - A handler that may change state runs to completion even if its caller disconnects, and a shutdown waits for it.
+//! - A handler that may change state runs to completion even if its caller disconnects. A shutdown waits for it, but
+//!   only up to `Limits::shutdown_timeout`.
 //! - Every body, batch, queue, connection and wait has a named bound: a field of [`Limits`], or a constant beside the
 //!   code that enforces it.
 //! - A stream that is cut off ends with an error, in both directions.

@@ -19,7 +19,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often refused connections are logged. A flood of connections must not become a flood of log lines.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Accepts connections without end, and serves each in a task of its own.
+/// Accepts connections, and serves each in a task of its own. Never returns.
+///
+/// A full server closes idle or stalled connections to make room. If there are none, it drops the new one.
 pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &ServerState, pool: &Pool) {
     let limits = state.limits();
     let reserved = limits.reserved_descriptors.saturating_add(pool.descriptors());
@@ -36,6 +38,7 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
                     let socket =
                         Socket::new(socket, open.connection.clone(), limits.write_timeout).movable(L::register_here);
                     if let Some(worker) = pool.pick_worker() {
+                        // The socket was accepted on this runtime, and must register with the worker's.
                         open.connection.note_move();
                         worker.serve(serve_connection(socket, info, open, state.clone(), Some(Handle::current())));
                     } else {

@@ -102,7 +102,8 @@ pub(super) async fn serve_connection<S>(
     }
 }
 
-/// Looks at the first bytes of a connection. `None` if it has ended before they came.
+/// Whether the connection begins with the preface of HTTP/2. The bytes stay available to the protocol. Returns `None`
+/// if the socket fails, the caller sends too little in time, or the server aborts the connection.
 async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, context: &ConnectionContext) -> Option<bool> {
     let mut begun = pin!(timeout(context.state.limits().header_timeout, socket.begins_with(HTTP2_PREFACE)));
     let begun = tokio::select! {
@@ -125,6 +126,9 @@ async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, context: &Co
 }
 
 /// Serves HTTP/1.1, and then the WebSocket that the connection may have become.
+///
+/// A caller may ask for a *farewell*: an error response that the server sends before it closes an idle connection. It
+/// tells the caller that a request which was on its way has not been executed.
 async fn serve_http1<S>(
     socket: Socket<S>,
     context: &Arc<ConnectionContext>,
@@ -146,13 +150,13 @@ async fn serve_http1<S>(
     let connection = &context.connection;
     let http = http1_settings(context.state.limits());
     let mut serving = http.serve_connection(TokioIo::new(socket), respond).with_upgrades();
-    // Only between two requests is it true that the next one is not executed.
+    // A farewell promises that the next request is not executed, which is only certain between two requests.
     let is_farewell_due = || wants_farewell.load(Ordering::Relaxed) && connection.is_idle();
     let mut is_closing = false;
     loop {
         tokio::select! {
             biased;
-            // No request may begin whose reply would be dropped.
+            // An aborted connection is not polled: it could begin a request whose reply would be dropped.
             ended = poll_fn(|task| if connection.is_aborted() { Poll::Pending } else { serving.poll_unpin(task) }) => {
                 if let Err(error) = ended {
                     tracing::debug!(%error, "a connection ended");
@@ -176,13 +180,15 @@ async fn serve_http1<S>(
                 CloseRequest::Graceful => {
                     is_closing = true;
                     if connection.is_idle() {
-                        // It stays open as long as the server runs, so that a request on its way gets an error.
+                        // The shutdown need not wait for this connection. It stays open until the server stops, so that
+                        // a request on its way gets an error.
                         open.release();
                     } else {
                         Pin::new(&mut serving).graceful_shutdown();
                     }
                 }
             },
+            // A shutdown does not wait for a caller that has stopped reading.
             () = tokio::time::sleep(SHUTDOWN_STALL_MAX), if is_closing => {
                 if connection.stalled_for() >= SHUTDOWN_STALL_MAX {
                     return;
@@ -190,6 +196,7 @@ async fn serve_http1<S>(
             }
         }
     }
+    // HTTP has ended. If the last request has opened a WebSocket, that continues on the connection.
     let Some(continuation) = connection.take_continuation() else { return };
     if let Some(runtime) = for_peers
         && connection.is_peer()
@@ -210,7 +217,8 @@ fn http1_settings(limits: &Limits) -> http1::Builder {
     settings
 }
 
-/// Runs another protocol until it ends, which it does by itself when the server shuts down.
+/// Runs `continuation`, the session of a WebSocket, until it ends or the connection is aborted. A graceful close is
+/// ignored here, because the session notices a shutdown by itself.
 async fn continue_connection(open: OpenConnection, mut continuation: BoxFuture<'static, ()>) {
     let connection = &open.connection;
     let _active = connection.begin_request();

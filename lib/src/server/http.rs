@@ -345,6 +345,7 @@ impl HttpServer {
             state.connections().finish().await;
             state.calls_ended().await;
         };
+        // This waits at most for `shutdown_timeout`. The connections that are left then are closed.
         state.finish(finished).await;
         state.connections().abort();
         Ok(())

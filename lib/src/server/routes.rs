@@ -41,7 +41,8 @@ pub(super) struct Route {
 
 impl Routes {
     /// # Panics
-    /// If a service has invalid numbers, or a file of numbers that lacks a field. The message names a remedy.
+    /// If a service has invalid Protobuf field numbers, or if the file that records them lacks a field. The message
+    /// names a remedy.
     pub(super) fn new(services: &[&'static ServiceDescriptor], health: &Arc<HealthChecks>) -> Self {
         let packages = method::packages(services).unwrap_or_else(|error| panic!("this server cannot start: {error}"));
         Self { own: by_path(&packages, None), packages, health: Arc::clone(health), standard: OnceLock::new() }
@@ -85,6 +86,7 @@ impl Routes {
     }
 }
 
+/// The routes of all methods in `packages`, each under all of its paths.
 fn by_path(packages: &[Package], handler: Option<&Arc<Handler>>) -> HashMap<String, Route> {
     let mut routes = HashMap::new();
     for method in GrpcMethod::all(packages) {

@@ -339,7 +339,7 @@ impl ServerState {
         }
     }
 
-    /// Waits until no call is under way, and lets none begin.
+    /// Waits until no call is under way, without a time limit. Call `begin_shutdown` first, so that no new ones begin.
     pub(super) async fn calls_ended(&self) {
         let Limits { concurrent_calls, concurrent_peer_calls, .. } = self.shared.limits;
         let permits = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
@@ -348,7 +348,7 @@ impl ServerState {
         let _all_of_peers = self.shared.peer_calls.acquire_many(permits(concurrent_peer_calls)).await;
     }
 
-    /// Waits for `finished` as long as a shutdown may take.
+    /// Waits for `finished`, at most for `shutdown_timeout`. Logs a warning if that passes first.
     pub(super) async fn finish(&self, finished: impl Future<Output = ()>) {
         let timeout = self.limits().shutdown_timeout;
         if tokio::time::timeout(timeout, finished).await.is_err() {

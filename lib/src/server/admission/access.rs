@@ -126,11 +126,13 @@ impl Access {
         self.check_origin(head, own_host)
     }
 
-    /// Like [`Access::check`], for a call in native gRPC, whose host and metadata can be anything.
+    /// Like [`Access::check`], for a call in native gRPC. Such a client may send any host and any metadata, so its call
+    /// is accepted unless it may come from a browser.
     ///
-    /// A page can imitate such a call, and a proxy can make one of gRPC-Web. But a browser names the page in each
-    /// `POST`, so the rules apply to every call with a header that a browser may have written.
+    /// A page can imitate such a call, and a proxy can translate a page's gRPC-Web into one. But a browser names the
+    /// page in each `POST`, so the rules apply to every call with a header that a browser may have written.
     pub(in crate::server) fn check_grpc(&self, address: LocalAddress, head: &Parts) -> Result<CorsHeaders, Rejection> {
+        // gRPC metadata can be named `origin`, too. Only a value that a browser could send counts.
         let is_page = |origin: &HeaderValue| origin.is_empty() || origin == "null" || origin.as_bytes().contains(&b':');
         let is_http2_post = head.method == Method::POST && head.version == Version::HTTP_2;
         let has_browser_header = head.headers.get_all(header::ORIGIN).iter().any(is_page)
@@ -142,7 +144,9 @@ impl Access {
         Ok(CorsHeaders { allow_origin: None, varies: false })
     }
 
-    /// Accepts requests of allowed origins, of pages from `own_host`, and of programs that are not browsers.
+    /// Accepts requests of allowed origins, of the server's own pages, and of programs that are not browsers.
+    ///
+    /// `own_host` returns the host that the request names, or `None` if that is not a name of this server.
     fn check_origin<'a>(
         &self,
         head: &Parts,
@@ -189,18 +193,18 @@ impl Access {
 }
 
 impl CorsHeaders {
-    /// Adds the headers to a response.
+    /// Adds the headers to a response. Call this last: the page may read only the headers that are there already.
     pub(in crate::server) fn apply(self, response: &mut Response<Body>) {
         if self.varies {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("origin"));
         }
         let Some(origin) = self.allow_origin else { return };
         let headers = response.headers_mut();
-        // By name, because `*` means nothing to a request with credentials.
+        // The exposed headers are listed by name, because `*` is not a wildcard for a request with credentials.
         let names = headers.keys().map(HeaderName::as_str).filter(|name| !name.starts_with("access-control-"));
         let names = HeaderValue::try_from(names.collect::<Vec<_>>().join(", ")).expect("names are visible ASCII");
         headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, names);
-        // Any page can take the origin `null`, with a sandboxed frame.
+        // The origin `null` gets no credentials, because any page can take it with a sandboxed frame.
         if origin != "null" {
             headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
@@ -208,7 +212,8 @@ impl CorsHeaders {
     }
 }
 
-/// The hosts that a request names: the one in its target, if any, and the one in its header.
+/// The hosts that a request names: the one in its URL, and the one in its header `Host`. Fails if it has several such
+/// headers.
 fn hosts(head: &Parts) -> Result<[Option<&str>; 2], Rejection> {
     let mut headers = head.headers.get_all(header::HOST).iter();
     let header = headers.next().map(|host| host.to_str().unwrap_or("\u{fffd}"));

@@ -146,7 +146,8 @@ fn default_port(scheme: &str) -> Option<u16> {
 }
 
 impl Authority {
-    /// Reads `host`, `host:port` or `[IPv6 address]:port`. Returns `None` for any other text.
+    /// Reads a name, an IPv4 address or an `[IPv6 address]`, each with an optional `:port`. An empty port, as in
+    /// `host:`, counts as none. Returns `None` if the host or the port is invalid.
     pub(in crate::server) fn parse(text: &str) -> Option<Self> {
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
@@ -171,7 +172,8 @@ impl Authority {
         Some(Self { host, port })
     }
 
-    /// Whether no web page can use this host as its own name: nobody can point `localhost` or an address elsewhere.
+    /// Whether this host is safe from DNS rebinding. That holds for IP addresses and `localhost`, which the owner of a
+    /// web page cannot point at another machine.
     pub(super) fn is_safe(&self) -> bool {
         match &self.host {
             Host::Ip(_) => true,

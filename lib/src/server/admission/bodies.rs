@@ -60,7 +60,8 @@ impl Bodies {
         ))
     }
 
-    /// Makes room for a body that arrives in one chunk. Returns `None` if there is none, even without slow bodies.
+    /// Reserves room for `bytes` of a body. If the budget is full, gives up bodies that are arriving slowly. Returns
+    /// `None` if that does not free enough.
     pub(in crate::server) fn reserve(&self, bytes: usize) -> Option<Reservation> {
         let mut reservation = self.budget.reserve(bytes);
         if reservation.is_none() {
@@ -73,7 +74,10 @@ impl Bodies {
         reservation
     }
 
-    /// Begins a body of several chunks, which has the size `announced` if that is not 0.
+    /// Begins a body of several chunks, which others may give up if it arrives slowly.
+    ///
+    /// `reservation` is the room that it has so far. `announced` is the size that its caller has stated, or 0 if that
+    /// is unknown. `since` is when it began to arrive.
     pub(in crate::server) fn begin(
         &self,
         reservation: Reservation,
@@ -117,7 +121,8 @@ pub(in crate::server) struct BodyBuffer<'a> {
 }
 
 impl BodyBuffer<'_> {
-    /// Adds a chunk. Returns `false` if there is no room for it.
+    /// Adds a chunk, and gives up other slow bodies if it needs their room. Returns `false` if there is still no room,
+    /// or if this body has been given up itself.
     pub(in crate::server) fn push(&self, chunk: &[u8]) -> bool {
         if self.try_push(chunk) {
             return true;

@@ -12,7 +12,8 @@ const SMALL_BYTES: usize = 64 << 10;
 /// Replies of up to this size are not counted: a connection takes more memory than that anyway.
 pub(in crate::server) const UNCOUNTED_BYTES: usize = 1 << 10;
 
-/// An unread reply is counted by its length, so its buffer must not be much larger.
+/// Shrinks the buffer of a reply if it is mostly unused. An unread reply is counted by its length, so it must not hold
+/// much more memory than that.
 pub(in crate::server) fn without_spare_room(mut reply: Vec<u8>) -> Vec<u8> {
     if reply.capacity() > 2 * reply.len() + UNCOUNTED_BYTES {
         reply.shrink_to_fit();
@@ -74,8 +75,8 @@ impl Budget {
         has_room.then_some(reservation)
     }
 
-    /// Reserves `bytes` even if that exceeds the limit. Only for small replies that must not be withheld, such as
-    /// errors, or after a look at [`Budget::is_full`].
+    /// Reserves `bytes` even if that exceeds the limit. This is for replies that must not be withheld, such as errors,
+    /// and for those that have passed another check, such as [`Budget::is_full`].
     pub(in crate::server) fn reserve_unchecked(self: &Arc<Self>, bytes: usize) -> Reservation {
         self.take_unchecked(bytes);
         Reservation { budget: Arc::clone(self), bytes }
@@ -88,7 +89,8 @@ impl Budget {
         }
     }
 
-    /// Takes `bytes` for a reservation that then has `total_bytes`, if there is room for them here and in the whole.
+    /// Takes `bytes` for a reservation that then has `total_bytes`. Returns `false`, and takes nothing, unless there is
+    /// room both in this budget and in the one that it is a part of.
     fn take(&self, bytes: usize, total_bytes: usize) -> bool {
         let room = if total_bytes <= SMALL_BYTES { self.limit } else { self.limit_for_large() };
         let add = |used: usize| used.checked_add(bytes).filter(|used| *used <= room);
@@ -112,7 +114,7 @@ impl Budget {
 }
 
 impl Reservation {
-    /// Reserves `more` bytes, if there is room for them.
+    /// Reserves `more` bytes. Returns `false`, and changes nothing, if there is no room for them.
     pub(in crate::server) fn grow(&mut self, more: usize) -> bool {
         // The total size counts, so that a large message cannot take the last quarter in small steps.
         let has_room = self.budget.take(more, self.bytes.saturating_add(more));

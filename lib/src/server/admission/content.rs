@@ -23,8 +23,10 @@ pub(in crate::server) const CONNECT_JSON: &str = "application/connect+json";
 /// The media types of JSON lines.
 pub(in crate::server) const JSON_LINES: [&str; 2] = ["application/jsonl", "application/x-ndjson"];
 
-/// Rejects bodies that are not plain JSON, as far as the headers tell. Many clients describe JSON as a form or as text,
-/// and some do not describe it at all; the parser finds out. Returns whether the body is in gzip.
+/// Rejects bodies that are not plain JSON, as far as the headers tell. Returns whether the body is in gzip.
+///
+/// Many clients describe JSON as a form or as text, or not at all, so those are left to the parser. With
+/// `accepts_envelopes`, the framed JSON of Connect's streams is accepted too.
 pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> Result<bool, Rejection> {
     let mut is_gzip = false;
     for encoding in list_items(headers, &header::CONTENT_ENCODING) {
@@ -93,7 +95,7 @@ pub(in crate::server) fn deadline(headers: &HeaderMap) -> RpcResult<Option<Insta
     Ok(deadline_after(left))
 }
 
-/// A body without the byte order mark that it has if it is a file from Windows.
+/// Removes the byte order mark that files from Windows begin with. Fails if the body is UTF-16.
 pub(in crate::server) fn text(body: Bytes) -> Result<Bytes, RpcError> {
     if is_utf16(&body) {
         return Err(RpcError::invalid_argument("the body is UTF-16: send it as UTF-8"));
@@ -144,7 +146,9 @@ pub(in crate::server) fn query_value<'a>(query: &'a str, name: &str) -> Option<&
     query.split('&').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name).map(|(_, value)| value)
 }
 
-/// The message in a query, in one of these encodings and compressions.
+/// The decoded value of `message` in a query such as `message=%7B%7D&encoding=json`; `None` if there is none.
+///
+/// Fails if the query names an encoding or a compression that is not listed. The message is not decompressed here.
 pub(in crate::server) fn query_message_in(
     query: &str,
     encodings: &[&str],

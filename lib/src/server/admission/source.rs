@@ -20,8 +20,8 @@ pub(in crate::server) struct RequestSource<'a> {
 }
 
 impl RequestSource<'_> {
-    /// The response to a request whose caller may still be sending the body. A connection of HTTP/1.1 ends then, and
-    /// the response says so.
+    /// Prepares `response` for a request whose body will not be read. If the caller may still be sending it, adds
+    /// `Connection: close`, and tells the socket to go on reading for a moment before it closes.
     pub(in crate::server) fn leave_unread(self, body: &Body, mut response: Response<Body>) -> Response<Body> {
         if let Some(connection) = self.connection
             && !body.is_end_stream()
@@ -32,7 +32,7 @@ impl RequestSource<'_> {
         response
     }
 
-    /// The extensions of a request's calls: those of the connection, and those that an application has added.
+    /// The extensions of a request's calls: those of the connection, plus the request's `own`, which take precedence.
     pub(in crate::server) fn extensions(self, own: Extensions) -> Arc<Extensions> {
         match self.extensions {
             None => Arc::new(own),

@@ -116,6 +116,7 @@ impl<S> FairSocket<S> {
         Ok(())
     }
 
+    /// Counts a frame of settings. Fails if there have been too many within a second.
     fn count_settings(&mut self) -> io::Result<()> {
         if self.settings_since.elapsed() >= Duration::from_secs(1) {
             self.settings_count = 0;

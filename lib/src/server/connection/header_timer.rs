@@ -43,7 +43,8 @@ impl Future for Deadline {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let mut timer = self.timer.0.lock();
         let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(self.at)));
-        // The timer is still set for an earlier request.
+        // The timer is still set for an earlier request. It moves only after it has gone off, which most requests never
+        // wait for.
         if timer.deadline() < self.at {
             ready!(timer.as_mut().poll(context));
             timer.as_mut().reset(self.at);

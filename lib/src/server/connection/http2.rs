@@ -59,6 +59,8 @@ pub(super) async fn serve(
     }
 }
 
+/// Serves requests, and checks the time limits of the connection at intervals. Returns `Ok` also if the server drops
+/// the connection: it was aborted or idle, or its caller has stopped reading or answering pings.
 async fn try_serve(
     socket: FairSocket<impl AsyncRead + AsyncWrite + Unpin>,
     context: Arc<ConnectionContext>,
@@ -72,7 +74,7 @@ async fn try_serve(
     let mut keep_alive = KeepAlive { pings, has_read, since: Instant::now(), has_pinged: false };
     let mut requests =
         Requests { context: Arc::clone(&context), pending_writes: Arc::default(), arriving: FuturesUnordered::new() };
-    // The checks run twice within the shortest time limit that they enforce.
+    // The checks run at least twice within the shortest time limit that they enforce.
     let shortest = limits.write_timeout.min(limits.header_timeout).min(limits.http2_ping_interval);
     let period = (shortest / 2).clamp(Duration::from_millis(1), CHECK_INTERVAL);
     let mut checks = interval_at(Instant::now() + period, period);
@@ -81,6 +83,7 @@ async fn try_serve(
     let mut closing_since = None;
     let mut is_shutting_down = false;
     loop {
+        // `requests.poll` does the work. `flush` then wakes the handlers that wait for their headers to be written.
         let serving = poll_fn(|task| connection.queued_headers.flush(task, |task| requests.poll(&mut http, task)));
         tokio::select! {
             biased;
@@ -97,15 +100,15 @@ async fn try_serve(
             http.graceful_shutdown();
         }
         let stalled = connection.stalled_for();
-        // A caller that does not answer GOAWAY is not waited for.
+        // After GOAWAY, a connection without requests gets only a short time, even if its caller does not answer.
         let is_done = closing_since.is_some_and(|since| since.elapsed().min(idle) >= SHUTDOWN_STALL_MAX);
-        let gives_up = is_shutting_down && stalled >= SHUTDOWN_STALL_MAX;
-        if gives_up {
-            // The other calls of the connection still get their replies.
+        let is_stalled_at_shutdown = is_shutting_down && stalled >= SHUTDOWN_STALL_MAX;
+        if is_stalled_at_shutdown {
+            // Only the stalled streams are reset, so the other calls of the connection still get their replies.
             requests.pending_writes.reset_after(SHUTDOWN_STALL_MAX);
         }
         let has_sent_all = stalled.is_zero();
-        if is_done && (has_sent_all || gives_up) {
+        if is_done && (has_sent_all || is_stalled_at_shutdown) {
             return Ok(());
         }
         let is_reading = requests.pending_writes.check(connection, limits.write_timeout);
@@ -151,7 +154,8 @@ impl Requests {
         }
     }
 
-    /// Answers a request on a task of its own.
+    /// Answers a request on a task of its own. Resets its stream instead if the server has no memory left for requests,
+    /// and this connection has its guaranteed number open already.
     fn begin(&mut self, request: Request<RecvStream>, mut sender: SendResponse<Piece>) {
         let context = Arc::clone(&self.context);
         let pending_writes = Arc::clone(&self.pending_writes);
@@ -162,6 +166,7 @@ impl Requests {
             // Clients know from this that the request was not executed.
             return sender.send_reset(Reason::REFUSED_STREAM);
         }
+        // Until the response has been sent, these keep the request counted as active and its memory reserved.
         let held = (context.connection.begin_request(), room);
         let mut body = RequestBody::new(body, &head.headers);
         let mut body_in_use = None;
@@ -171,7 +176,7 @@ impl Requests {
         }
         let limit = header_bytes(context.state.limits());
         let is_head = head.method == Method::HEAD;
-        // The future is large, and tokio moves that of a task several times.
+        // The future is boxed because it is large, and tokio moves the future of a task several times.
         let response = Box::pin(async move {
             if text_bytes + LISTED_HEADER_BYTES * head.headers.len() > limit {
                 return router::refuse(&context.state, &head, large_headers(limit));

@@ -157,9 +157,10 @@ impl Receiver {
         tokio::select! {
             biased;
             () = poll_fn(|task| self.0.lock().poll_fill(task)) => return,
-            // With a budget, many bodies would wake the connection again and again.
+            // Under tokio's cooperative budget, many bodies would wake the connection again and again.
             _ = tokio::task::coop::unconstrained(unused) => {}
         }
+        // Discarding takes memory, too. Without room for it, or during a shutdown, the stream is dropped at once.
         let Some(_room) = state.reserve_request(DISCARDING_BYTES) else { return };
         if state.is_shutting_down() {
             return;

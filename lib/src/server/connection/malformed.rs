@@ -12,7 +12,8 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const PROTOCOL_ERROR: [u8; 4] = [0, 0, 0, 1];
 
-/// Looks at frames that the server writes. Returns whether they answer a request, so that later ones do not matter.
+/// Logs a warning if the first answer among `frames`, which the server is writing, refuses a malformed request. Returns
+/// whether they contain any answer, so that later frames need no check.
 pub(super) fn check_first_answer(frames: &[u8]) -> bool {
     static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
     let is_refusal = is_refusal(frames);

@@ -60,15 +60,15 @@ struct WaitingPiece {
 }
 
 impl PendingWrites {
-    /// Resets the streams that have waited for `timeout`, and tells the connection whether any waits. Returns `false`
-    /// if a piece has outlasted the reset of its stream.
+    /// Resets the streams that have waited for `timeout`, and marks `connection` as stalled while any piece waits.
+    /// Returns `false` if a piece has waited twice as long, so that the whole connection must be closed.
     pub(super) fn check(&self, connection: &Connection, timeout: Duration) -> bool {
         self.reset_after(timeout);
         let mut pieces = self.0.lock();
         let oldest = pieces.waiting.keys().next().copied();
         let has_progressed = pieces.oldest != oldest;
         pieces.oldest = oldest;
-        // The socket ends a stall of its own at a flush, even if pieces still wait for the window.
+        // The socket clears the mark whenever it has flushed, even if pieces still wait for the flow-control window.
         let is_stall_unnoted = oldest.is_some() && connection.stalled_for().is_zero();
         if has_progressed || is_stall_unnoted {
             connection.set_stalled(oldest.is_some());

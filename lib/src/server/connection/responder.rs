@@ -27,8 +27,8 @@ impl Responder {
         Self { sender, omits_body, reset: Some(Reason::CANCEL) }
     }
 
-    /// Waits for `response` and sends it, with the body that `watch` makes of its own. Gives up as soon as the caller
-    /// resets the stream.
+    /// Waits for `response` and sends it. `watch` wraps its body, so that a caller that stops reading is noticed. Fails
+    /// as soon as the caller resets the stream.
     pub(super) async fn send(
         &mut self,
         mut response: impl Future<Output = Response<Body>> + Unpin,
@@ -39,6 +39,7 @@ impl Responder {
             Poll::Ready(response) => Poll::Ready(Ok(response)),
             Poll::Pending => sender.poll_reset(task).map(reset_error),
         });
+        // From here on, `self.reset` always holds the reason that the caller gets if this ends early.
         let (mut head, body) = response.await?.into_parts();
         self.reset = Some(Reason::INTERNAL_ERROR);
         if let Some(bytes) = body.size_hint().exact().filter(|bytes| *bytes > 0) {
@@ -68,6 +69,8 @@ impl Drop for Responder {
     }
 }
 
+/// Sends the pieces of `body` as flow control allows, and then its trailers or its end. Fails if the body does, or if
+/// the caller resets the stream.
 async fn send_body(mut stream: SendStream<Piece>, mut body: WatchedBody) -> Result<(), h2::Error> {
     loop {
         // The body is polled even while the window is closed, because a call may run inside it.
@@ -82,6 +85,7 @@ async fn send_body(mut stream: SendStream<Piece>, mut body: WatchedBody) -> Resu
                 remove_forbidden(&mut trailers);
                 return stream.send_trailers(trailers);
             }
+            // The body has ended without trailers, so an empty piece ends the stream.
             None => return stream.send_data(body.next_piece(), true),
         };
         // h2 would queue any amount. It grants a byte only while the window and its buffer have room.

@@ -124,6 +124,7 @@ impl Documents {
         })
     }
 
+    /// The files for Protobuf and gRPC by their paths. The first call generates all of them.
     fn protobuf(&self) -> &BTreeMap<String, String> {
         self.protobuf.get_or_init(|| {
             let mut files = BTreeMap::new();

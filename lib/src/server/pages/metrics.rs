@@ -143,7 +143,8 @@ impl Metrics {
     }
 }
 
-/// How much a request wants a media type that it names, from 0 to 1 (RFC 9110, section 12.4.2).
+/// The weight (`q`) that the header `Accept` gives a media type, from 0 to 1 (RFC 9110, section 12.4.2). It is 0 if the
+/// type is not listed by name.
 fn weight(headers: &HeaderMap, wanted: &str) -> f32 {
     let named = list_items(headers, &header::ACCEPT).filter(|item| media_type(item) == wanted);
     let weight = |item: &str| item.split(';').find_map(|part| part.trim().strip_prefix("q=")?.parse().ok());

@@ -59,8 +59,8 @@ const SLOW_AFTER_CAREFUL: Duration = Duration::from_millis(100);
 /// A batch of more calls is long.
 const SHORT_BATCH_CALLS: usize = 32;
 
-/// Starts a batch whose replies are combined into one message after the last call has ended. If `refusal` is set,
-/// all calls fail with that error.
+/// Starts a batch on a task of its own. The receiver gets all replies as one message after the last call has ended. If
+/// `refusal` is set, all calls fail with that error. Fails if the body is not a valid batch.
 pub(super) fn gather(
     state: &ServerState,
     body: &Bytes,
@@ -203,7 +203,8 @@ impl Batch {
         }
     }
 
-    /// Whether another call may be started: only after the caller has read most of the replies so far.
+    /// Whether another call may start: the unread replies, and those expected from fresh calls, must leave room. A call
+    /// is *fresh* until it has ended or has proved to be slow.
     fn may_start(&self) -> bool {
         // The remaining calls are only refused, which needs no room.
         if self.replies.refusal().is_some() {
@@ -223,7 +224,7 @@ impl Batch {
         fresh < self.max_fresh() && expected_bytes < room
     }
 
-    /// How many calls may be fresh now.
+    /// How many calls may be fresh now. If replies may be large, the number starts low and grows with `proven`.
     fn max_fresh(&self) -> usize {
         let allowed = if self.is_careful() {
             // 1, 2, 3, and so on.
@@ -272,9 +273,10 @@ impl Batch {
         owes_reply
     }
 
-    /// Writes the reply of a call that has ended. If it finds no room, the reads that are under way are given up.
+    /// Writes the reply of a call that has ended. If it finds no room, the read-only calls that are under way fail.
     fn write(&mut self, reply: Reply) {
         self.turns.add(reply.result.as_ref().map_or(0, Bytes::len));
+        // The call that has ended may have been a slow one.
         self.slow = self.slow.min(self.running.len());
         self.proven += 1;
         let was_refusing = self.replies.refusal().is_some();
@@ -322,7 +324,7 @@ impl Batch {
         }
     }
 
-    /// Gives up all calls that cannot change state: their caller has gone.
+    /// Drops all read-only calls, both queued and running, because their caller has gone.
     fn give_up(&mut self) {
         let is_read_only = |item: &Bytes| {
             let Ok(request) = serde_json::from_slice::<Request<'_>>(item) else { return false };
@@ -381,8 +383,8 @@ impl Batch {
         let _ = caller.send(self.replies);
     }
 
-    /// Sends the replies as they are made, until the caller has all of them or gives up. Calls that are under way go on
-    /// whether or not the caller reads; the others wait until it does.
+    /// Runs the rest of the batch, and sends the replies to `chunks` as they are made. Calls that are under way go on
+    /// whether or not the caller reads; the queued ones wait until it does, and never start if it has gone.
     async fn stream_replies(mut self, chunks: mpsc::UnboundedSender<Bytes>) {
         loop {
             self.start_queued(|| !chunks.is_closed()).await;
@@ -405,6 +407,7 @@ impl Batch {
                 continue;
             }
             self.turns.release_permit();
+            // With no call left to start, only a reply matters. Otherwise `step` also waits for room for more calls.
             if self.queue.is_empty() {
                 tokio::select! {
                     Some(reply) = self.running.next() => self.write(reply),

@@ -48,7 +48,8 @@ pub(super) async fn receive(
     Ok(state.count_body(body)?)
 }
 
-/// Reads a body, and reserves room for it in `bodies`.
+/// Reads a body, and reserves room for it in `bodies` until the result is dropped. Fails if the body is too large, too
+/// slow or cut off, if there is no room, or if the server shuts down meanwhile.
 async fn read(state: &ServerState, bodies: &Bodies, headers: &HeaderMap, mut body: Body) -> Result<Bytes, Rejection> {
     let limits = state.limits();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
@@ -107,8 +108,8 @@ fn add<'a>(before: Arrived<'a>, chunk: Bytes, bodies: &'a Bodies, announced: usi
 
 type NextFrame = Option<Result<hyper::body::Frame<Bytes>, axum::Error>>;
 
-/// Waits for more of a body, unless it is too slow or the server shuts down. The body began to arrive at `since`, and
-/// `total` bytes have come so far.
+/// Waits for the next frame of a body; `None` at its end. Fails if the body is too slow or the server shuts down. The
+/// body began to arrive at `since`, and `total` bytes have come so far.
 pub(super) async fn next_frame(
     state: &ServerState,
     body: &mut Body,

@@ -28,8 +28,9 @@ impl ConnectCall {
     }
 }
 
+/// Parses `message` as JSON, lets `translate` change it, and serializes it again.
 fn translate(message: Bytes, translate: impl FnOnce(&mut Value)) -> Bytes {
-    // The method reports what is not JSON.
+    // Invalid JSON is passed on unchanged, so that the method reports the error.
     let Ok(mut value) = serde_json::from_slice(&message) else { return message };
     translate(&mut value);
     value.to_string().into()

@@ -45,7 +45,8 @@ pub(super) struct GrpcRequest<'a> {
 }
 
 impl<'a> GrpcRequest<'a> {
-    /// `None` for requests that are about something else.
+    /// Recognizes a request at the path of a gRPC method, or one that expects its error in such a protocol. Returns
+    /// `None` for any other request, which is left to the router.
     pub(super) fn recognize(state: &'a ServerState, head: &Parts) -> Option<Self> {
         let path = head.uri.path();
         if !path.strip_prefix('/')?.contains('/') {
@@ -97,12 +98,14 @@ impl<'a> GrpcRequest<'a> {
             Err(rejection) => return replies.refuse(rejection),
         };
         call.reply_headers = Some(replies.metadata.clone());
+        // Health and reflection have a handler of their own, which bypasses the layers and the limit on calls.
         let run = |call| match &route.handler {
             Some(handler) => handler.run(call, ()).into(),
             None => state.call(call),
         };
         match route.method.descriptor().stream {
             None => {
+                // Only in native gRPC may a handler send its headers ahead of its reply.
                 let early = (wire.protocol == Protocol::Grpc).then(|| replies.metadata.offer_early());
                 replies.single(state, source, run(call), early).await
             }
@@ -218,7 +221,7 @@ async fn read_call(
     let method = &route.method;
     let descriptor = method.descriptor();
     let deadline = wire.deadline(&head.headers)?;
-    // An unknown compression is reported only after a single message has been read.
+    // This is a `Result`. For a call with a single message, its error is returned only after the body has been read.
     let is_gzip = wire.is_gzip(&head);
     let mut arguments = Bytes::new();
     let mut input = None;
@@ -268,7 +271,8 @@ async fn read_call(
     })
 }
 
-/// The flags and the message of a call that takes exactly one, with the codes that gRPC prescribes for other bodies.
+/// The flags and the message of the only envelope in `body`. If there is not exactly one, the error has the code that
+/// gRPC prescribes.
 fn only_message(body: &Bytes) -> RpcResult<(u8, Bytes)> {
     let wrong_count = |count| RpcError::unimplemented(format!("this method takes one message, but got {count}"));
     envelope::only(body).map_err(|_| match envelope::head(body) {

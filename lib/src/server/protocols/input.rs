@@ -30,6 +30,7 @@ pub(super) struct Input {
 }
 
 impl Input {
+    /// Begins to read the stream in `body`. Fails if too many streams from callers are open.
     pub(super) fn new(
         state: &ServerState,
         source: RequestSource<'_>,
@@ -46,7 +47,8 @@ impl Input {
         Ok(Self { state: state.clone(), body, chunk: Bytes::new(), silence_max, _permit: permit })
     }
 
-    /// The items that `next` reads. An error is the last one, and the handler may have acted on those before it.
+    /// The stream of the items that `next` reads. `next` returns an item and hands the input back, or `None` at the
+    /// end. An error ends the stream, and says that the call may have run: the handler may have acted on earlier items.
     pub(super) fn into_items<F>(self, next: impl Fn(Self) -> F + Send + 'static) -> Items
     where
         F: Future<Output = RpcResult<Option<(Bytes, Self)>>> + Send + 'static,
@@ -109,7 +111,8 @@ impl Input {
         Ok(bytes)
     }
 
-    /// Waits until the next item begins. Returns `false` at the end of the stream.
+    /// Waits until the next item begins. Returns `false` at the end of the stream. Fails if the caller is silent for
+    /// too long, the body is cut off, or the server shuts down.
     async fn wait(&mut self) -> RpcResult<bool> {
         while self.chunk.is_empty() {
             let frame = tokio::select! {

@@ -70,6 +70,8 @@ fn check(head: &Parts) -> Result<bool, Rejection> {
     content::check(&head.headers, false)
 }
 
+/// Answers a parsed request. In the stateless revision of MCP there is no `initialize`: each request names its
+/// revision, and each result names the server.
 async fn serve(
     state: &ServerState,
     source: RequestSource<'_>,
@@ -121,7 +123,8 @@ fn to_tool(call: Call, tool: &Tool) -> Call {
     Call { method: tool.method.name.into(), descriptor: Some(tool.method), ..call }
 }
 
-/// The result of any request but `tools/call`.
+/// The result of any request but `tools/call`, for a caller that may see `tools`. `is_stateless` says whether it speaks
+/// the revision without the `initialize` handshake.
 fn describe(state: &ServerState, request: &Request<'_>, tools: &[&Tool], is_stateless: bool) -> Result<Value, Failure> {
     let mut services: Vec<_> = tools.iter().map(|tool| tool.service_docs).filter(|docs| !docs.is_empty()).collect();
     services.dedup();
@@ -184,6 +187,7 @@ async fn call_tool(
     if let Some(trace) = params.meta.traceparent.as_deref().and_then(|trace| HeaderValue::from_str(trace).ok()) {
         call.set_header(TRACEPARENT.clone(), trace);
     }
+    // `has_key` says whether the arguments have an idempotency key, with which the call is safe to repeat.
     let (has_key, result) = match arguments::translate(tool, &mut call) {
         Ok(has_key) => (has_key, state.call(call).await),
         Err(error) => (false, Err(error)),

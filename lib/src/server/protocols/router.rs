@@ -85,7 +85,7 @@ pub(in crate::server) fn refuse(state: &ServerState, head: &Parts, rejection: Re
     }
 }
 
-/// Whether a response is worth compressing.
+/// Whether a response is worth compressing: its size is known, and at least `compressed_reply_bytes`.
 fn is_large(state: &ServerState, response: &Response<Body>) -> bool {
     response.body().size_hint().exact().is_some_and(|bytes| bytes >= state.limits().compressed_reply_bytes as u64)
 }
@@ -191,7 +191,7 @@ async fn json_rpc(
     let deadline = content::deadline(&head.headers)?;
     let headers = Arc::new(head.headers);
     let extensions = source.extensions(head.extensions);
-    // The calls of a batch share one response.
+    // Only a single call may set headers, because the calls of a batch share one response.
     let reply_headers = (!is_array(&body)).then(ReplyHeaders::default);
     let context = RequestContext {
         headers,
@@ -258,7 +258,7 @@ async fn call(
     Ok(response)
 }
 
-/// Runs a call whose reply is not a stream.
+/// Runs a call whose reply is not a stream. `connect` translates its messages, if it came to a path of Connect.
 async fn single_reply(state: &ServerState, mut call: Call, connect: Option<ConnectCall>) -> Response<Body> {
     let descriptor = call.descriptor;
     // A path such as `shop.v1.Shop/Order` belongs to Connect, in which an unknown one is not found.

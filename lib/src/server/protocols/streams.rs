@@ -77,7 +77,8 @@ impl Framing for JsonFraming {
     }
 }
 
-/// Answers a call of a method whose reply is a stream.
+/// Answers a call of a method whose reply is a stream. `is_event_source` says that the caller may be a browser's
+/// `EventSource`, which reconnects by itself. `connect` translates the messages at a path of Connect.
 pub(super) async fn answer(
     state: &ServerState,
     is_event_source: bool,
@@ -116,7 +117,8 @@ pub(super) fn accepts_events(headers: &HeaderMap) -> bool {
     list_items(headers, &header::ACCEPT).any(|accepted| media_type(accepted) == Encoding::Events.media_type())
 }
 
-/// Lets `run` make a call, and returns its stream as the body of a response.
+/// Makes `call` through `run`, and returns the stream of its handler as the body of a response. Fails if too many
+/// streams are open, or if the call fails before its stream begins.
 pub(super) async fn open(
     state: &ServerState,
     stream: StreamDescriptor,
@@ -127,6 +129,7 @@ pub(super) async fn open(
     let method = call.descriptor;
     let deadline = call.deadline;
     let permit = state.stream_permit().map_err(|error| error.for_method(method))?;
+    // The handler puts its stream into this slot, instead of returning it.
     let slot = StreamSlot::default();
     call.stream = Some(slot.clone());
     run(call).await?;
@@ -223,7 +226,8 @@ impl StreamBody {
         if self.has_large_items { Room::Granted } else { Room::Unchecked }
     }
 
-    /// Writes what is ready to `out`. Heartbeats and the end need no room.
+    /// Writes to `out` the items that are ready, up to about one chunk, or else a heartbeat if one is due. Ends the
+    /// stream after its last item, at an error, at a shutdown and at its deadline. Only items need `room`.
     fn poll_write(&mut self, context: &mut Context<'_>, room: Room, out: &mut Vec<u8>) {
         if !self.has_begun {
             self.has_begun = true;

@@ -12,8 +12,8 @@
 //! The last one ends the subscription; its error is null if the stream is complete. `rpc.cancel` with the id of a
 //! subscription ends it early. Existing clients of JSON-RPC understand all of that.
 //!
-//! `inputs.rs` has the streams that a caller sends. Stubs speak a variant that makes calls cheaper: see
-//! [`STUB_PROTOCOL`].
+//! `inputs.rs` has the streams that a caller sends. Stubs, which are Traitwire's own generated clients, speak a variant
+//! that makes calls cheaper: see [`STUB_PROTOCOL`].
 
 mod handshake;
 mod incoming;
@@ -79,16 +79,16 @@ struct Session {
     batches: FuturesUnordered<oneshot::Receiver<ReplyWriter>>,
     subscriptions: Subscriptions,
     inputs: Inputs,
-    /// The bytes of the results since the last call was started.
+    /// The bytes of the results since the session last decided whether to yield.
     reply_bytes: usize,
     /// The replies to a stub that have not been sent yet. `None` if the caller is not one.
     stub_replies: Option<ReplyWriter>,
-    /// Whether a stub was asked to close the connection.
+    /// Whether the session has noticed that the server is shutting down. A stub has then been asked to close.
     is_closing: bool,
     keep_alive: Interval,
-    /// Whether a message has arrived since the last tick of `keep_alive`.
+    /// Whether a message has arrived, or waiting output has been flushed, since the last tick of `keep_alive`.
     has_heard: bool,
-    /// Whether the caller has been silent since it got a ping.
+    /// Whether the last tick of `keep_alive` has sent a ping.
     has_pinged: bool,
 }
 
@@ -101,7 +101,7 @@ enum Event {
     /// All calls of a batch have ended.
     Gathered(Result<ReplyWriter, oneshot::error::RecvError>),
     Notification(Notification),
-    /// A handler has taken an item that had no room.
+    /// An item of the caller that had no room has been passed on to its handler, or given up.
     Unblocked,
     KeepAlive,
     Shutdown,
@@ -160,7 +160,7 @@ impl Session {
     /// Handles events until the connection ends.
     async fn run(&mut self) -> Disconnect {
         loop {
-            // A caller that always has something to do must not delay this.
+            // The shutdown is checked first, or a caller that keeps sending could delay it.
             if !self.is_closing
                 && self.state.is_shutting_down()
                 && let Err(ended) = self.handle(Event::Shutdown).await
@@ -178,8 +178,8 @@ impl Session {
             if let Err(ended) = self.handle(event).await {
                 return ended;
             }
-            // Many large replies may be ready to be made. Others get their turn between them, and so do the small ones
-            // behind them, which a pause would delay.
+            // Many large replies may be ready at once, so other tasks get a turn after each. Small replies do not
+            // yield, because that would delay those behind them.
             let reply_bytes = std::mem::take(&mut self.reply_bytes);
             if reply_bytes >= RESULT_CHUNK_BYTES {
                 tokio::task::yield_now().await;
@@ -206,6 +206,7 @@ impl Session {
             }
             return Err(Disconnect::Closed(CloseCode::GOING_AWAY, "the server is shutting down"));
         }
+        // A full server may close a connection without calls and subscriptions to make room.
         self.set_quiet(self.is_idle() && self.subscriptions.is_empty());
         Ok(())
     }
@@ -231,8 +232,8 @@ impl Session {
         let is_stub = self.is_stub();
         let is_idle = self.is_idle();
         let Self { socket, calls, batches, subscriptions, inputs, state, .. } = self;
-        // However many calls are under way, the next message may cancel one. The server's limit of concurrent calls
-        // bounds them, but not what waits in batches.
+        // Reading goes on however many calls are under way, because the next message may cancel one. The server's limit
+        // bounds those calls, but not the ones that wait in batches, so batches have a limit here.
         let takes_requests = is_stub || (!self.is_closing && batches.len() < BATCHES_MAX);
         let is_reading = takes_requests && !inputs.is_blocked();
         let is_sending = socket.unsent_bytes() > 0;
@@ -260,6 +261,7 @@ impl Session {
         }
     }
 
+    /// Handles one event. An error ends the connection.
     async fn handle(&mut self, event: Event) -> Result<(), Disconnect> {
         match event {
             Event::Message(message) => {
@@ -355,7 +357,8 @@ impl Session {
         if self.context.is_peer { Ok(counted) } else { self.state.count_body(counted) }
     }
 
-    /// Handles a request that is not part of a batch. Only such a one can open or continue a stream of the caller.
+    /// Handles a request that is not part of a batch. Only such a request can open or continue a stream of the caller.
+    /// If `refusal` is set, the call or the stream fails with that error.
     fn start_alone(
         &mut self,
         body: &Bytes,
@@ -375,6 +378,7 @@ impl Session {
             },
             BatchItem::Unparsed(_) => {}
         }
+        // The context passes a new stream to this call only.
         let started = self.start(body, item, refusal.as_ref());
         self.context.input = None;
         started
@@ -386,7 +390,8 @@ impl Session {
         self.reply(Reply { id: RequestId::from_request(request), method: None, result, stream: None })
     }
 
-    /// Starts a call. Most calls end at once.
+    /// Starts a call, and replies at once if it ends without waiting, as most do. Handles `rpc.cancel` itself. If
+    /// `refusal` is set, any other call fails with that error.
     fn start(&mut self, body: &Bytes, item: BatchItem<'_>, refusal: Option<&RpcError>) -> Result<(), Disconnect> {
         if let BatchItem::Parsed(request) = &item
             && request.method == CANCEL

@@ -138,7 +138,8 @@ impl Files {
         files
     }
 
-    /// Adds a file. The files that it imports must have been added before.
+    /// Adds a file, and indexes it by its path and by the names that it declares. The files that it imports must have
+    /// been added before.
     fn add(&mut self, file: &FileDescriptorProto) {
         let place = self.encoded.len();
         let imports = file.dependency.iter().map(|path| self.encoded[self.by_path[path]][0].clone());
@@ -183,6 +184,7 @@ impl Files {
         } else if let Some(symbol) = &request.file_containing_symbol {
             response.file_descriptor_response = Some(find(&self.by_symbol, symbol)?);
         } else if let Some(name) = &request.all_extension_numbers_of_type {
+            // This only checks that the type exists. No type has extensions.
             find(&self.by_symbol, name)?;
             let none = ExtensionNumberResponse { base_type_name: name.clone(), extension_number: Vec::new() };
             response.all_extension_numbers_response = Some(none);
@@ -223,7 +225,7 @@ fn type_symbols(messages: &[DescriptorProto], enums: &[EnumDescriptorProto]) -> 
     symbols
 }
 
-/// A name, and those of the members below it.
+/// The names of `members` below `name`, and then that name itself: `Kv.Get`, `Kv.Put`, `Kv`.
 fn scoped<'a>(name: &str, members: impl Iterator<Item = &'a str>) -> impl Iterator<Item = String> {
     members.map(move |member| format!("{name}.{member}")).chain([name.to_owned()])
 }

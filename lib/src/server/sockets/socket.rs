@@ -166,6 +166,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // Small slices are copied into one buffer, because `send` costs less than `writev`.
         let bytes = slices.iter().map(|slice| slice.len()).sum();
         if bytes <= JOINED_BYTES_MAX {
             let mut joined = [0; JOINED_BYTES_MAX];

@@ -141,8 +141,8 @@ impl Connections {
         self.open().len()
     }
 
-    /// Whether another stream leaves enough connections to calls, if this many are open. A connection with a stream is
-    /// never closed to make room.
+    /// Whether another stream leaves enough connections to calls, if `streams` are open already. A connection with a
+    /// stream is not idle, so it cannot be closed to make room while its caller reads.
     pub(in crate::server) fn has_room_for_stream(&self, streams: usize) -> bool {
         let limit = self.limit.load(Ordering::Relaxed);
         let streaming_max = limit - limit / CONNECTIONS_PER_RESERVED;
@@ -158,8 +158,10 @@ impl Connections {
         evict(&mut open, count)
     }
 
-    /// Closes the connection whose caller has not read its reply for the longest time, if that time is long. A slow
-    /// reader looks the same until its first progress shows, so it is spared while others hold far more.
+    /// Closes at most one connection whose caller has long stopped reading, to free the memory of its replies.
+    ///
+    /// A slow reader looks like one that has stopped until its first progress shows. So a connection is spared for a
+    /// while if another one has more than twice as many bytes waiting.
     pub(in crate::server) fn close_most_stalled(&self) {
         let open = self.open();
         let not_known_to_read = open.values().filter(|connection| !connection.is_slow_reader());
@@ -175,7 +177,8 @@ impl Connections {
         }
     }
 
-    /// Asks all connections to close, and waits until none is in use any more.
+    /// Asks all connections to close, and waits until each has closed, or is idle and released (see
+    /// `OpenConnection::release`). It has no time limit of its own.
     pub(in crate::server) async fn finish(&self) {
         for connection in self.open().values() {
             connection.request_close();
@@ -280,7 +283,8 @@ impl Connection {
         }
     }
 
-    /// Notes that the caller has stopped reading, or has started again.
+    /// Notes that a stall begins now, or that it has ended. During a stall, `true` reports progress and restarts its
+    /// time. A caller that makes progress after a long stall counts as a slow reader from then on.
     pub(in crate::server) fn set_stalled(&self, is_stalled: bool) {
         if self.stalled_for() >= READING_AFTER {
             self.is_slow_reader.store(true, Ordering::Relaxed);

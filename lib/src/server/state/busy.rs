@@ -33,7 +33,7 @@ impl BusyCalls {
         (Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| Arc::clone(self))
     }
 
-    /// Polls a call, and notes whether it is busy.
+    /// Polls a call. If that keeps the thread busy for long, the next calls of the server get tasks of their own.
     pub(in crate::server) fn poll(&self, call: &mut ServerCall, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
         let began = Instant::now();
         let polled = call.poll_unpin(context);

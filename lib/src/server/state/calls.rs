@@ -169,9 +169,11 @@ impl ServerState {
             match begun.await {
                 Ok((Some(result), _)) => result,
                 Ok((None, handler)) => handler.await,
+                // The blocking task has ended without a result, so the call may have run.
                 Err(_) => Err(shutting_down().maybe_executed().for_method(method)),
             }
         })
+        // Like the handler itself, this continues without its caller if the method must run to completion.
         .detached_like(method)
     }
 

@@ -37,7 +37,8 @@ impl ServerState {
         &self.shared.grpc.routes
     }
 
-    /// Reserves the memory of a request of HTTP/2. If there is little room, begins to make some.
+    /// Reserves the memory of a request of HTTP/2; `None` if there is no room. When memory is nearly used up, it may
+    /// also close the connection with the most requests that wait for their caller.
     pub(in crate::server) fn reserve_request(&self, bytes: usize) -> Option<Reservation> {
         let Shared { requests, searches, .. } = &self.shared.grpc;
         if requests.is_full() && searches.permit().is_some() {
@@ -46,7 +47,8 @@ impl ServerState {
         requests.reserve(bytes)
     }
 
-    /// Does long work on one of the threads that decode large arguments.
+    /// Does long work on one of the threads that decode large arguments, as soon as one is free. Fails if the runtime
+    /// shuts down or `work` panics.
     pub(in crate::server) async fn compute<T: Send + 'static>(
         self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -25,8 +25,8 @@ impl PositionalArguments {
         self.fields.lock().entry(method.name).or_insert_with(|| argument_fields(method).map(Arc::from)).clone()
     }
 
-    /// Names the arguments after the fields, in their order. For a message that is not an object, the only argument is
-    /// the message.
+    /// Turns an array of arguments into an object: `[1, 2]` becomes `{"a":1,"b":2}` for the fields `a` and `b`. For a
+    /// message that is not an object, the only argument is the message.
     pub(super) fn to_named(&self, method: &'static MethodDescriptor, arguments: &Bytes) -> RpcResult<Bytes> {
         let values: Vec<&RawValue> = serde_json::from_slice(arguments)
             .map_err(|error| RpcError::invalid_argument(format!("malformed JSON: {error}")))?;

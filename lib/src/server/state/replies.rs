@@ -48,7 +48,8 @@ impl ServerState {
         Ok(self.reserve_reply(reply.len())?.attach_to(reply))
     }
 
-    /// Reserves room for a reply until its caller has read it.
+    /// Reserves room for a reply until its caller has read it. Fails if the reply is too large or there is no room. In
+    /// the second case it may also close a connection whose caller has stopped reading.
     pub(in crate::server) fn reserve_reply(&self, bytes: usize) -> RpcResult<Reservation> {
         let Limits { reply_bytes, unread_reply_bytes, .. } = self.limits();
         if bytes > *reply_bytes {
@@ -65,7 +66,8 @@ impl ServerState {
         Err(RpcError::resource_exhausted(message).maybe_executed())
     }
 
-    /// Whether there is room for one more reply, which may then exceed it. If not, begins to make some.
+    /// Whether there is room for one more reply, which may then exceed the budget. If not, it may close a connection
+    /// whose caller has stopped reading.
     pub(in crate::server) fn has_room_for_reply(&self) -> bool {
         let is_full = self.unread_replies().is_full();
         if is_full {
@@ -74,7 +76,7 @@ impl ServerState {
         !is_full
     }
 
-    /// Reserves room for a small reply that must not be withheld.
+    /// Counts a reply among the unread ones even if that exceeds the limit.
     pub(in crate::server) fn reserve_reply_unchecked(&self, bytes: usize) -> Reservation {
         self.unread_replies().reserve_unchecked(bytes)
     }

@@ -1,7 +1,7 @@
 //! The text format of Prometheus before OpenMetrics, which many tools expect, and which browsers show.
 
-/// Translates a text in the format of OpenMetrics. The samples are the same, but their descriptions carry the whole
-/// names of the samples, and there are no units.
+/// Translates a text in the format of OpenMetrics. The samples stay the same. `# HELP` and `# TYPE` get the full name
+/// of the sample, such as `calls_total` for `calls`, and other comments, such as `# UNIT`, are dropped.
 pub(super) fn from_openmetrics(text: &str) -> String {
     let mut classic = String::with_capacity(text.len());
     // The description comes before the type, which determines the name.

@@ -161,7 +161,7 @@ impl ReplyWriter {
             Err(error) => {
                 let mut error = ErrorObject::from(error);
                 if stream.is_none() && method.is_some_and(MethodDescriptor::is_stream) {
-                    // There is room for a single result, so the request itself is wrong.
+                    // The method returns a stream, which this kind of request cannot carry. So the request is wrong.
                     error.code = jsonrpc::INVALID_REQUEST;
                 }
                 self.write_error(&id, error);
@@ -169,6 +169,7 @@ impl ReplyWriter {
         }
     }
 
+    /// Writes a successful reply, for which `admit` has made room. A large result becomes a chunk without being copied.
     fn write_result(&mut self, id: &RequestId, result: Bytes) {
         self.results += 1;
         self.results_bytes += result.len();
@@ -221,7 +222,8 @@ impl ReplyWriter {
         }
     }
 
-    /// Makes room for a result of this size. If there is none, all further calls are refused with the same error.
+    /// Reserves room for a result of this size. If there is none, or the results together would exceed `reply_bytes`,
+    /// it fails, and all further calls are refused with the same error.
     fn admit(&mut self, bytes: usize) -> RpcResult<()> {
         let limit = self.state.limits().reply_bytes;
         // Small results are always sent: the call may have changed something, and its caller must learn that.
@@ -284,7 +286,7 @@ impl ReplyWriter {
         std::mem::take(&mut self.chunks).into_iter()
     }
 
-    /// Makes one piece of everything that has been written. Others may run meanwhile.
+    /// Joins everything that has been written into a single chunk. Yields to other tasks during a long copy.
     pub(super) async fn join(&mut self) {
         self.flush();
         if self.chunks.len() < 2 {

@@ -269,6 +269,7 @@ pub(in crate::server) fn start(
     Ok(RunningCall { id, method, call, stream, busy: context.busy.clone() })
 }
 
+/// The call that `request` asks for. Its deadline is the earlier of its own and that of the HTTP request.
 fn new_call(
     request: Request<'_>,
     arguments: Bytes,
@@ -305,6 +306,7 @@ fn parse(item: &RawValue) -> Result<Request<'_>, ErrorObject> {
         .map_err(|error| invalid(&format!("this is not a JSON-RPC request: {}", brief(error))))
 }
 
+/// Checks the version of JSON-RPC, and the size and the type of the id.
 fn validate(request: &Request<'_>, max_id_bytes: usize) -> Result<(), ErrorObject> {
     if request.jsonrpc != "2.0" {
         return Err(invalid("`jsonrpc` must be \"2.0\""));

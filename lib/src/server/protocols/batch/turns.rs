@@ -53,7 +53,9 @@ impl Turns {
         self.permit = None;
     }
 
-    /// Lets other tasks run if this turn has done enough work. Returns whether it has.
+    /// Lets other tasks run if this turn has done enough work. Returns whether the turn has ended.
+    ///
+    /// A long batch also pauses while others make requests, and then waits for the permit for its next turn.
     pub(in crate::server) async fn end_if_due(&mut self) -> bool {
         if !self.is_due() {
             renew_budget().await;
@@ -62,10 +64,10 @@ impl Turns {
         let worked = std::mem::take(&mut self.turn_work);
         self.earlier_work += worked;
         let requests = self.state.requests();
-        let others_ask = requests != self.requests;
+        let has_new_requests = requests != self.requests;
         self.requests = requests;
         let is_long = self.earlier_work >= LONG_WORK_BYTES || self.state.expects_large_replies();
-        if is_long && others_ask {
+        if is_long && has_new_requests {
             // The pause needs a permit too. Otherwise other long batches would fill it with their work.
             if self.permit.is_none() {
                 self.permit = self.state.long_batch_permit().await;
@@ -82,8 +84,8 @@ impl Turns {
     }
 }
 
-/// Yields if the task has used up tokio's budget of operations. Without any, each of the many calls on the task would
-/// be polled in vain, and once more later.
+/// Yields if the task has used up tokio's cooperative budget. Without any budget, each of the many calls on the task
+/// would return `Pending` and have to be polled again.
 pub(in crate::server) async fn renew_budget() {
     if !tokio::task::coop::has_budget_remaining() {
         after_others().await;

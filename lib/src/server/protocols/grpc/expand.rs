@@ -21,7 +21,7 @@ use crate::server::state::{LARGE_ARGUMENTS_BYTES, ServerState};
 /// gzip takes about a hundred times as long for a byte as a copy does.
 const INLINE_GZIP_BYTES: usize = 32 << 10;
 
-/// The JSON of a message for `method`.
+/// Turns a request message, in binary Protobuf or Protobuf's JSON and perhaps in gzip, into the JSON of `method`.
 pub(super) async fn request(
     state: &ServerState,
     method: &Arc<GrpcMethod>,
@@ -53,8 +53,11 @@ pub(in crate::server) async fn decompress_body(state: &ServerState, body: Bytes)
     expand(state, body, INLINE_GZIP_BYTES, Code::InvalidArgument, frame::decompress).await
 }
 
-/// Converts `input` on this thread if it and the result stay below `inline_bytes`, and else on another one.
-/// `damaged` is the code for an input that cannot be parsed.
+/// Converts `input` on this thread if it and the result stay below `inline_bytes`, and else on another one. The result
+/// counts among the request bodies.
+///
+/// `convert` gets the input and the most bytes that it may produce. `damaged` is the error code for an input that
+/// cannot be parsed.
 async fn expand(
     state: &ServerState,
     input: Bytes,
@@ -95,7 +98,7 @@ fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistak
     state.count_body(reservation.attach_to(converted.into()))
 }
 
-/// Compresses a response of known size for a caller that accepts gzip, if it is one message.
+/// Compresses a response with gzip, if it is JSON, Protobuf or gRPC-Web and gets smaller. Its body must be complete.
 pub(in crate::server) async fn compress_reply(state: &ServerState, response: Response<Body>) -> Response<Body> {
     let is_message = |content_type: &HeaderValue| {
         content_type == "application/json"

@@ -44,7 +44,8 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    /// The response to a call with one reply. If its handler asks for `early` headers, it goes on in the body.
+    /// Runs a call with one reply, and returns its response. If the handler asks through `early` to send its headers
+    /// first, the response is returned at once, and the call continues while the body is polled.
     pub(super) async fn single(
         mut self,
         state: &ServerState,
@@ -75,7 +76,8 @@ impl Replies {
         }
     }
 
-    /// The body of a response in gRPC whose headers leave while its call is under way.
+    /// The body of a gRPC response whose headers leave first. Polling it runs the rest of `call`, and yields the reply
+    /// and the trailers. The handler waits until `early` is dropped, which tells it that the headers have been written.
     fn after_headers(
         mut self,
         state: &ServerState,
@@ -108,7 +110,8 @@ impl Replies {
         Body::new(StreamBody::new(frames.flatten_stream()))
     }
 
-    /// The body and the trailers of a single reply.
+    /// Encodes a single reply as a body, and as trailers if the protocol has them. The body counts among the unread
+    /// replies. Fails if `result` is an error, or if the reply cannot be encoded or finds no room.
     async fn encode(&mut self, state: &ServerState, result: RpcResult<Bytes>) -> RpcResult<(Bytes, Option<HeaderMap>)> {
         let descriptor = self.method.as_ref().map(|method| method.descriptor());
         let encoded = match result {
@@ -148,10 +151,11 @@ impl Replies {
         let mut out = Vec::new();
         match self.write_end(&mut out, Some(error)) {
             None => self.response(out.into()),
+            // The handler's headers and the status leave separately, which keeps gRPC clients from retrying.
             Some(trailers) if self.metadata.has_headers() && !self.metadata.allows_retries() => {
                 self.response(body([Frame::trailers(trailers)]))
             }
-            // Only after a response that is its trailers alone may a client try again.
+            // The status goes into the headers ("Trailers-Only"). Only then may a gRPC client retry.
             Some(trailers) => {
                 let mut response = self.response(Body::empty());
                 response.headers_mut().extend(trailers);
@@ -193,7 +197,8 @@ impl Replies {
         Ok(without_spare_room(out))
     }
 
-    /// Appends a reply, or nothing if it fails.
+    /// Appends a reply in the form of the protocol: transcoded, and if need be in an envelope, compressed and in
+    /// base64. Appends nothing if it fails.
     fn write_message(&self, out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
         let begin = out.len();
         let written = match self.wire.protocol {
@@ -267,6 +272,7 @@ impl Framing for Replies {
         }
         status::write(&mut trailers, error, method);
         if error.is_some() && self.metadata.allows_retries() {
+            // The handler has allowed retries, so the server does not advise the client against them.
             trailers.remove(&status::RETRY_PUSHBACK);
         }
         if self.wire.protocol == Protocol::Grpc {

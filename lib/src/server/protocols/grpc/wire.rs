@@ -102,7 +102,7 @@ impl Wire {
         frame::read_timeout(value).map(deadline_after).ok_or_else(invalid)
     }
 
-    /// Whether the messages of the request can be compressed.
+    /// Whether the request announces gzip for its messages. Fails if it names another compression.
     pub(super) fn is_gzip(self, head: &Parts) -> RpcResult<bool> {
         let named = |name: &HeaderName| head.headers.get(name).map(|value| value.to_str().unwrap_or("\u{fffd}"));
         let encoding = match self.protocol {
@@ -124,8 +124,8 @@ impl Wire {
         Err(RpcError::unimplemented(message))
     }
 
-    /// Whether the caller asks for compressed envelopes. Most gRPC clients accept them whatever their users want, so
-    /// there the sign is a request that is compressed itself.
+    /// Whether replies in envelopes may be compressed. Most gRPC clients accept gzip even if their users have not asked
+    /// for it, so in gRPC and gRPC-Web the request must announce gzip for its own messages too.
     pub(super) fn accepts_gzip(self, headers: &HeaderMap) -> bool {
         match self.protocol {
             Protocol::Connect => false,

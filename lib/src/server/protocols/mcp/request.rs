@@ -100,6 +100,7 @@ impl<'a, P> Request<'a, P> {
 }
 
 impl<'a> Request<'a> {
+    /// Parses a request. The error comes with the id of the request, if that is valid, so that the reply can repeat it.
     pub(super) fn parse(body: &'a [u8]) -> Result<Self, Unreadable<'a>> {
         let text = str::from_utf8(body).map_err(|_| (None, malformed(PARSE_ERROR, "the body is not UTF-8")))?;
         let error = match serde_json::from_str::<Object<Self>>(text) {

@@ -105,6 +105,7 @@ impl Encoding {
         }
     }
 
+    /// Writes the end of a stream, with its error if it has failed.
     pub(super) fn write_end(self, out: &mut Vec<u8>, error: Option<&RpcError>) {
         let end = error.map_or_else(|| json!({}), |error| json!({ "error": error }));
         match self {

@@ -57,7 +57,8 @@ impl Incoming {
         }
     }
 
-    /// Counts bytes that have arrived. A large message needs room in the budget, and has the time limit of a body.
+    /// Counts bytes that have arrived. A large message needs room in the budget, and fails without it. It has the time
+    /// limit of a body, which grows with its size.
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         if self.bytes <= SMALL_MESSAGE_BYTES {

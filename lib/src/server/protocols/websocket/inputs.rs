@@ -47,7 +47,8 @@ fn is_last(sent: &Sent) -> bool {
 pub(super) struct Inputs {
     /// By the ids of their calls.
     open: HashMap<String, mpsc::Sender<Sent>>,
-    /// Waits for room for an item. Returns the id of the call if none came in time.
+    /// Sends the item that found the queue of its stream full. Returns `None` once it is sent, or the id of its call if
+    /// that has timed out or the handler has dropped the stream.
     blocked: Option<BoxFuture<'static, Option<String>>>,
 }
 
@@ -68,7 +69,8 @@ impl Inputs {
         request.method == ITEM || request.method == END
     }
 
-    /// The stream that a request opens, if it does.
+    /// Opens a stream if `request` has an id and no parameters, and its method takes a stream. Returns the items for
+    /// the handler, or `None` for any other request. Fails if too many streams from callers are open.
     pub(super) fn open(&mut self, state: &ServerState, request: &Request<'_>) -> RpcResult<Option<StreamSlot>> {
         let lacks_params = request.params.is_none_or(|params| params == "[]" || params == "null");
         let opens = lacks_params && state.method(&request.method).is_some_and(|method| state.takes_stream(method));
@@ -100,8 +102,10 @@ impl Inputs {
         Ok(Some(StreamSlot::filled(Box::pin(items))))
     }
 
-    /// Passes on an item or the end. `refusal` says why there is no room for `body`. Returns whether the stream was
-    /// open.
+    /// Passes an `rpc.item` or an `rpc.end` on to its handler. Returns whether the stream was open.
+    ///
+    /// `refusal` is set if the server has no room for `body`; an item then ends its stream with that error. If the
+    /// queue of the stream is full, the item waits until `unblock` has passed it on.
     pub(super) fn receive(
         &mut self,
         state: &ServerState,
@@ -150,11 +154,15 @@ impl Inputs {
         self.blocked.is_some()
     }
 
-    /// Waits until the item that has no room is passed on, or its stream is given up.
+    /// Waits until the item that found the queue of its stream full has been passed on. If the handler makes no room
+    /// within `write_timeout`, or has dropped the stream, the item is lost and the stream is cut off.
+    ///
+    /// Never returns if no item is blocked, so that it can be a branch of `select!`.
     pub(super) async fn unblock(&mut self) {
         let Some(blocked) = &mut self.blocked else { return std::future::pending().await };
-        if let Some(id) = blocked.await {
-            self.open.remove(&id);
+        if let Some(failed_call_id) = blocked.await {
+            // Dropping the sender ends the handler's stream with an error.
+            self.open.remove(&failed_call_id);
         }
         self.blocked = None;
     }

@@ -7,7 +7,7 @@ use crate::jsonrpc::{ErrorObject, RequestId};
 use crate::server::protocols::batch::replies::ReplyWriter;
 
 impl Session {
-    /// Answers a message that is not a request.
+    /// Answers a message that is not a valid request, and ends all streams from the caller with an error.
     pub(super) fn refuse(&mut self, error: ErrorObject) -> Result<(), Disconnect> {
         // It may have been an item, and a stream with a gap must not pass for complete.
         self.inputs.cut_off();

@@ -19,7 +19,8 @@ use crate::websocket::WAVE_CALLS_MIN;
 const STUB_CALLS_MAX: usize = 1_024;
 
 impl Session {
-    /// Starts the calls in a message, whose bytes are `body`.
+    /// Starts the calls in a stub's batch. `body` and `text` are the same message. If `refusal` is set, the calls fail
+    /// with that error. Waits in between while the stub has too many replies left to read.
     pub(super) async fn start_all(
         &mut self,
         body: &Bytes,
@@ -30,6 +31,7 @@ impl Session {
             Ok(items) => items,
             Err(error) => return self.refuse(error),
         };
+        // A wave is a message with enough calls to be answered at once, without waiting for the next message.
         let is_wave = items.left() >= WAVE_CALLS_MIN;
         let was_idle = self.calls.is_empty();
         let mut turns = Turns::new(&self.state);
@@ -71,6 +73,7 @@ impl Session {
     /// Gives up calls whose callers no longer want a reply. Handlers that may change state run to their end anyway. As
     /// every request has a reply, these get an error. Returns whether any of them was under way.
     pub(super) fn cancel_calls(&mut self, ids: &HashSet<u64>) -> Result<bool, Disconnect> {
+        // `Measured` is the kind of id that stubs use.
         let is_meant = |call: &RunningCall| matches!(call.id, Some(RequestId::Measured(id)) if ids.contains(&id));
         if !self.calls.iter().any(is_meant) {
             return Ok(false);

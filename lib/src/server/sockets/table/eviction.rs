@@ -55,7 +55,8 @@ enum Evictable {
 }
 
 impl Connection {
-    /// `None` if this connection must not be closed.
+    /// The place of this connection in the order of closing. `None` if it must not be closed: it belongs to a protected
+    /// peer, or it is in use and its caller has not held it up for long.
     fn eviction_rank(&self, protects_peers: bool) -> Option<Rank> {
         if protects_peers && self.is_peer() {
             return None;
