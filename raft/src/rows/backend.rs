@@ -42,6 +42,7 @@ impl Backend {
     pub(crate) fn new(disk: Option<Arc<dyn Disk>>, cache_bytes: u64) -> Self {
         match disk {
             Some(disk) if disk.is_directory() => Self::Directory { path: disk.path(""), cache_bytes },
+            // A disk whose operations take no time is a simulated one.
             Some(disk) if disk.is_immediate() => Self::Simulated(disk),
             _ => Self::Memory,
         }
@@ -64,7 +65,8 @@ impl Backend {
         Ok(OpenBase { number: Some(number), base, damage })
     }
 
-    /// Opens the base that the checkpoint at `index` needs, and checks that the two together have exactly its rows.
+    /// Opens the base that the checkpoint at `index` needs. The checkpoint holds the changes from `needed.after` to
+    /// `index`, so this fails unless the base is at an index in that range.
     pub(super) fn open(&self, needed: NeededBase, index: Index) -> Result<OpenBase, StorageError> {
         let to_storage_error = |error| self.storage_error(needed.number, error);
         let opened = self.open_by_number(needed.number).map_err(to_storage_error)?;
@@ -78,6 +80,8 @@ impl Backend {
         Ok(opened)
     }
 
+    /// Opens the existing base with this number in its name, whatever its index. A base that was only in memory cannot
+    /// be opened.
     fn open_by_number(&self, number: u32) -> io::Result<OpenBase> {
         let damage = self.new_damage(number);
         let base: Box<dyn Base> = match self {

@@ -91,7 +91,8 @@ impl FileVerifier {
         }
     }
 
-    /// Hashes the next piece, or compares the checksum at the end of the file. Returns whether to call this again.
+    /// Hashes the next piece, or compares the checksum at the end of the file. Returns whether to call this again, and
+    /// fails if the file is damaged. A file that cannot be opened is skipped, unless the disk reports an I/O error.
     pub(super) fn verify_piece(&mut self) -> io::Result<bool> {
         let open_file = match &mut self.open_file {
             Some(open_file) => open_file,

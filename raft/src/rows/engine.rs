@@ -83,10 +83,13 @@ impl Engine {
         Self::open_unchecked(directory, cache_bytes, damage)
     }
 
-    /// Opens the tree, or creates one if the directory is empty. If the base is suspect, this verifies every byte.
+    /// Opens the tree, or creates one if the directory is empty. Unlike `open`, it does not check the directory first.
+    ///
+    /// A read error in an earlier run leaves a marker file, `suspect`. If that exists, this verifies every byte of the
+    /// base, and removes the marker if all is intact.
     fn open_unchecked(directory: &Path, cache_bytes: u64, damage: Arc<Damage>) -> io::Result<Self> {
-        // An earlier process may have left names unsynced. They must be durable first, because opening the tree removes
-        // the files of older manifests.
+        // An earlier process may have created or renamed files without syncing the directory. That must be durable
+        // first, because opening the tree removes the files of older manifests (the engine's lists of its files).
         RealDisk::view(directory).sync_names()?;
         if let Some(parent) = directory.parent() {
             RealDisk::view(parent).sync_names()?;
@@ -114,7 +117,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Compares each file with its checksum. Any error in reading one counts as damage.
+    /// Compares each file with its checksum. An error in reading one becomes `InvalidData`, which counts as damage.
     fn verify_all_files(&self) -> io::Result<()> {
         for mut verifier in self.file_verifiers()? {
             let mut has_more = true;
@@ -126,7 +129,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Blocks until there are fewer than [`RUNS_MAX`] runs. Fails if that takes too long, or the engine is closed.
+    /// Blocks until compactions have merged the base into fewer than [`RUNS_MAX`] sorted runs. Fails if that takes too
+    /// long, or if the engine is closed meanwhile.
     fn wait_for_compactions(&self) -> io::Result<()> {
         let began = Instant::now();
         while self.inner.view().runs.len() >= RUNS_MAX {
@@ -153,10 +157,12 @@ impl Engine {
     }
 }
 
-/// Opens or creates the tree with our settings.
+/// Opens or creates the tree with our settings. Its compactions ask `live_tables` which tables still exist, and drop
+/// the rows of all others.
 fn open_tree(directory: &Path, cache_bytes: u64, live_tables: Arc<LiveTables>) -> io::Result<AnyTree> {
     let next_seqno = SequenceNumberCounter::default();
-    // Indexes and filters are read in small parts through the cache, so that memory does not grow with the rows.
+    // The indexes and Bloom filters of the files are split into small parts (partitioning), and none is kept in memory
+    // outside the cache (pinning). So memory does not grow with the rows.
     let config = Config::new(directory, next_seqno.clone(), SequenceNumberCounter::default())
         .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)))
         .use_descriptor_table(None)
@@ -176,6 +182,8 @@ impl Base for Engine {
         self.inner.view()
     }
 
+    /// Adds the changes and `index` to the tree as one sorted run. If there are too many runs, it first blocks until
+    /// compactions have merged some.
     fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()> {
         self.wait_for_compactions()?;
         self.inner.change_files(|| {
@@ -188,14 +196,18 @@ impl Base for Engine {
                     None => run.write_tombstone(engine_key(table, &key))?,
                 }
             }
+            // The index is a row of a reserved table in the same run, so it changes atomically with the other rows.
             run.write(engine_key(INDEX_TABLE, &[]), index.to_le_bytes())?;
             run.finish()
         })?;
-        // Only now may compactions drop the tables that this header lacks.
+        // Compactions drop the rows of the tables that this header lacks. They may do so only now that the base is at
+        // `index`.
         *self.inner.live_tables.header.lock() = Arc::new(header.clone());
         self.wake_compactor()
     }
 
+    /// Checks the manifest (the engine's list of its files) and that each file exists. Returns a verifier for the
+    /// content of each.
     fn file_verifiers(&self) -> io::Result<Vec<FileVerifier>> {
         let inner = &self.inner;
         // The engine holds this lock while it replaces the manifest.
@@ -214,6 +226,7 @@ impl Base for Engine {
         Ok(verifiers)
     }
 
+    /// Interrupts any compaction, and blocks until the compactor's thread has ended.
     fn close(&self) {
         self.inner.live_tables.is_closed.store(true, Ordering::Relaxed);
         // The lock is held until the thread has ended, so that a second caller waits too.
@@ -241,11 +254,13 @@ impl EngineInner {
         self.live_tables.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Runs a flush or a compaction, and makes the resulting files the newest view. Cleans up if the work fails.
+    /// Runs `work`, a flush or a compaction, and then lets readers see the resulting files. If the work fails, this
+    /// removes the files that it has left unfinished, and returns its error.
     fn change_files(&self, work: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
         let file_creation = self.file_creation.read();
         let result = call_engine(work);
         self.renew_view()?;
+        // The removal below takes this lock exclusively.
         drop(file_creation);
         if result.is_err() && !self.is_closed() {
             // If this fails too, the next start removes the files.
@@ -254,7 +269,8 @@ impl EngineInner {
         result
     }
 
-    /// Replaces the view by one of the tree's current files. A failure is recorded as damage.
+    /// Replaces the view that readers get by one of the tree's current files. The old view is left for the compactor to
+    /// drop. A failure is recorded as damage.
     fn renew_view(&self) -> io::Result<()> {
         let mut retired_views = self.retired_views.lock();
         let view = call_engine(|| Ok(EngineView::new(&self.lsm)?)).inspect_err(|error| self.damage.note(error))?;
@@ -263,12 +279,14 @@ impl EngineInner {
         Ok(())
     }
 
-    /// Removes the files that the manifest does not list. The engine leaves those of failed work behind, and they may
-    /// be what fills the disk.
+    /// Removes the files that the manifest (the engine's list of its files) lacks. The engine leaves those of failed
+    /// work behind, and they may be what fills the disk. Waits for any running flush or compaction first.
     fn remove_unfinished_files(&self) -> io::Result<()> {
         let _no_file_creation = self.file_creation.write();
+        // A version is the manifest as the engine has it in memory. The engine calls its files tables.
         let version = self.lsm.current_version();
-        // The work may have failed after its manifest reached the disk. The next start would then need its files.
+        // The work may have failed after its manifest reached the disk, which then has another number than this
+        // version. The next start would need its files, so nothing is removed.
         require(check_manifest(&self.directory)? == version.id(), "the manifest on disk may need them")?;
         let listed: BTreeSet<String> = version.iter_tables().map(|file| file.id().to_string()).collect();
         let files = RealDisk::view(&self.directory.join(FILES_NAME));

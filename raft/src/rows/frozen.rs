@@ -35,9 +35,11 @@ impl FrozenRows {
         Self { store, header, lower, view }
     }
 
-    /// The rows of this node's checkpoint at `index`, whose changes are in `stream`.
+    /// All rows at `index`, put together from the base and from this node's checkpoint at that index. A checkpoint
+    /// holds only the changes that the base lacks. They are read from `stream`, unless the base has them by now.
     ///
-    /// `None` if the base has been replaced since, or a later checkpoint has been flushed into it.
+    /// `None` if those rows are no longer available: the base has been replaced since, or has the changes of a later
+    /// checkpoint.
     pub(crate) fn from_checkpoint(
         store: &Arc<RowStore>,
         (index, header): (Index, &TablesHeader),
@@ -77,25 +79,28 @@ impl FrozenRows {
         (self.header.clone(), Box::new(write_rows(self.all_rows())))
     }
 
-    /// The tables header and the changes for a checkpoint. Without a base that outlasts the process, this is a full
-    /// snapshot.
+    /// The tables header and the stream for a checkpoint: a snapshot with only the changes that the base lacks. Without
+    /// a base that outlasts the process, this returns a full snapshot instead.
     pub(crate) fn checkpoint(&self) -> (TablesHeader, Box<dyn Read + Send>) {
         let Some(needed) = self.durable_base() else { return self.full_snapshot() };
         let header = TablesHeader { base: Some(needed), ..self.header.clone() };
-        // A checkpoint must hold every change that the base lacks, because a crash may come before the flush.
+        // A checkpoint must hold every change that the base lacks, because a crash may come before the flush. Only a
+        // test of the simulator switches on this bug, which leaves them out.
         if TableBug::LogCutBeforeCheckpoint.is_seeded() {
             return (header, Box::new(write_rows(std::iter::empty())));
         }
         (header, Box::new(write_rows(self.changes())))
     }
 
-    /// Moves the frozen changes into the base. Their checkpoint, at `index`, must be durable.
+    /// Writes the frozen changes into the base, and then removes their layers from the store. Their checkpoint, at
+    /// `index`, must be durable. This blocks while it writes, and fails once the store is closed.
     pub(crate) fn flush(&self, index: Index) -> io::Result<()> {
         let _writing = self.store.begin_writing()?;
         if let Some(opened) = &self.lower.base
             && self.has_tables()
         {
             // Tombstones must reach the base too. Otherwise its rows would return once the frozen layers are gone.
+            // `is_lost` is always false, unless a test of the simulator has switched that bug on.
             let is_lost = |change: &_| TableBug::RemovedRowReturns.is_seeded() && is_tombstone(change);
             opened.base.write(index, &self.header, &mut self.changes().filter(|change| !is_lost(change)))?;
         } else {
@@ -128,7 +133,8 @@ impl FrozenRows {
         self.merge_over(None)
     }
 
-    /// Merges the frozen layers of each table, and `base` below them if it is given. Records a read error as damage.
+    /// The newest change of each key, sorted by table and key, with tombstones. They come from the frozen layers, and
+    /// from `base` below them if it is given. A read error is passed on, and recorded as damage to the base.
     fn merge_over(
         &self,
         base: Option<Arc<dyn BaseView>>,

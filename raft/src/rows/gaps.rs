@@ -73,7 +73,8 @@ impl Gaps {
         self.ends_by_start.range::<Bytes, _>(..=key).next_back()
     }
 
-    /// Stores a gap that touches no other, unless it is empty.
+    /// Stores a gap that touches no other, unless it is empty. At [`GAPS_MAX`] gaps, it first forgets all but the
+    /// lowest and the highest.
     fn insert(&mut self, gap: KeyRange) {
         if self.ends_by_start.len() >= GAPS_MAX {
             // The outermost gaps stay, because a queue is read from its ends.

@@ -50,6 +50,7 @@ impl MemoryBase {
         content.read_line(&mut line)?;
         let (index, header) = serde_json::from_str(&line)?;
 
+        // This base has no file yet, so `write` only fills its maps.
         let base = Self::default();
         base.write(index, &header, &mut read_rows(&header, &mut content))?;
         Ok(base)
@@ -78,6 +79,8 @@ impl Base for MemoryBase {
         self.view.lock().clone()
     }
 
+    /// Builds a new view from the old one and the changes. Readers get it only after it is saved, so a failure leaves
+    /// them the old rows.
     fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()> {
         let mut view = MemoryView { index, tables: self.view.lock().tables.clone() };
         view.tables.retain(|id, _| header.tables.contains_key(id));

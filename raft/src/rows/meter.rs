@@ -73,7 +73,8 @@ impl Meter {
         }
     }
 
-    /// Whether the call is a query whose time is up. This is asked after each read, and starts the query's clock.
+    /// Whether the call is a query whose time is up. This is asked after each read, but looks at the clock only every
+    /// [`ROWS_PER_CLOCK_READ`] rows, from [`QUERY_ROWS_MIN`] on. The first look sets the deadline.
     fn has_timed_out(&mut self) -> bool {
         let is_long_query = self.limit == Limit::Query && self.read_rows >= QUERY_ROWS_MIN;
         if !is_long_query || !self.read_rows.is_multiple_of(ROWS_PER_CLOCK_READ) {

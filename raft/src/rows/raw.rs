@@ -51,8 +51,9 @@ impl RawTable {
     pub(super) fn restored(store: Arc<RowStore>, id: TableId, totals: Totals) -> Self {
         let stored = Stored { store, id, max_key: None };
         let table = Self(Mutex::new(Inner { stored: Some(stored), totals, ..Inner::default() }));
-        // A queue may begin with millions of tombstones. Scanning to both ends records them as gaps now, so that no
-        // command has to pass them. The result is not needed: a read error has been recorded as damage.
+        // A table that is used as a queue may begin with millions of tombstones. Looking for its first and its last row
+        // records them now as gaps, which later scans skip. `meter::run` catches the unwinding of a read error. Its
+        // result is not needed, because that error has been recorded as damage.
         let _ = meter::run(meter::Limit::None, || {
             table.scan(KeyRange::all()).next(Direction::Forward);
             table.scan(KeyRange::all()).next(Direction::Reverse);
@@ -64,7 +65,8 @@ impl RawTable {
         self.0.lock().totals
     }
 
-    /// The value of a row, from the highest layer that has its key.
+    /// The value of a row, from the newest layer that has its key. `None` if there is no such row, or if it was
+    /// removed. The read counts against the time limit of a query.
     pub(crate) fn get(&self, key: &Bytes) -> Option<Bytes> {
         meter::note_read();
         let mut inner = self.0.lock();
@@ -75,28 +77,35 @@ impl RawTable {
     }
 
     /// Writes a row, or removes it if `new` is `None`. `old` must be its value so far, which the totals need.
+    ///
+    /// Panics, and changes nothing, if the running command has written too much.
     pub(crate) fn set(&mut self, key: Bytes, old: Option<&[u8]>, new: Option<Bytes>) {
         let key_bytes = key.len();
         let written_bytes = change_bytes(key_bytes, new.as_ref());
         // Both of these steps may unwind, so they come before anything changes.
         meter::note_write(written_bytes);
         let mut inner = self.0.lock();
+        // A removal leaves a tombstone only if it may have to hide an older value of the row.
         let needs_tombstone = new.is_none() && inner.lower_layers_may_contain(&key);
 
         let old_totals = row_totals(&key, old);
         let new_totals = row_totals(&key, new.as_deref());
         inner.totals = inner.totals.minus(old_totals).plus(new_totals);
+        // Scans skip the gaps, so a new row must not stay within one.
         if old.is_none() {
             inner.gaps.split_at_row(&key);
         }
         let current = Arc::make_mut(&mut inner.current);
         let replaced = if new.is_some() || needs_tombstone { current.insert(key, new) } else { current.remove(&key) };
 
+        // The node learns by how much the changes in memory have grown, and the rows have shrunk. Both make a
+        // checkpoint due.
         let replaced_bytes = replaced.map_or(0, |value| change_bytes(key_bytes, value.as_ref()));
         meter::note_dirty(written_bytes.saturating_sub(replaced_bytes));
         meter::note_freed(old_totals.bytes.saturating_sub(new_totals.bytes));
 
-        // serde may skip an empty table, whose tombstones would then never reach the base. So it gives up its id.
+        // A stored table that has become empty starts over as a new one, and so gives up its id. serde may skip an
+        // empty table, which would then never be frozen, so that its tombstones would never reach the base.
         if inner.totals.rows == 0 && inner.stored.is_some() {
             drop(inner);
             self.clear();
@@ -117,10 +126,11 @@ impl RawTable {
         RawScan { table: self, remaining: range, forward: None, reverse: None }
     }
 
-    /// Moves the current changes into `store` as a frozen layer, and returns the table's id there.
+    /// Moves the current changes into `store` as an immutable layer, and returns the table's id there. A table that is
+    /// stored for the first time gets the next free id.
     ///
-    /// `None` if the table must be saved as a map: it is new while new tables are not stored, or its lower layers are
-    /// in another store.
+    /// Returns `None`, and moves nothing, if the table must be saved as a map: it has never been stored and
+    /// `stores_new_tables` is false, or its lower layers are in another store.
     pub(super) fn freeze(&self, store: &Arc<RowStore>, stores_new_tables: bool) -> Option<TableId> {
         let mut guard = self.0.lock();
         let inner = &mut *guard;
@@ -263,6 +273,9 @@ struct Search {
 
 impl RawScan<'_> {
     /// The key and the value of the next row at one end. After the first `None`, both ends return `None`.
+    ///
+    /// If it passes many tombstones, it records their keys in the table as a gap: a range without rows, which later
+    /// scans skip.
     pub(crate) fn next(&mut self, direction: Direction) -> Option<(Bytes, Bytes)> {
         meter::note_read();
         let mut inner = self.table.0.lock();
@@ -272,7 +285,8 @@ impl RawScan<'_> {
             self.remaining.clear();
         }
         if has_passed_gap {
-            // The gap reaches from where the search began up to the row. Without a row, it is the whole range.
+            // The gap reaches from where the search began up to the row, so `searched` loses the row and all beyond it.
+            // Without a row, the gap is the whole range.
             if let Some((key, _)) = &row {
                 searched.advance_past(key, direction.opposite());
             }
@@ -283,7 +297,8 @@ impl RawScan<'_> {
         row
     }
 
-    /// Advances one end past gaps and tombstones, and past the next row.
+    /// Finds the next row at one end, and shrinks `remaining` past it. On the way, it steps over tombstones, and jumps
+    /// over gaps, the ranges that are known to have no rows.
     fn search(&mut self, inner: &Inner, direction: Direction) -> Search {
         let merged = match direction {
             Direction::Forward => &mut self.forward,

@@ -72,10 +72,14 @@ fn with_context<T>(context: SerdeContext, work: impl FnOnce() -> T) -> (T, Optio
     (result, CONTEXT.take())
 }
 
-/// Freezes the tables that `save` serializes, and returns its result with their rows.
+/// Runs `save`, which serializes the state, and freezes each table that it reaches: the table's recent changes become
+/// an immutable layer in `store`, and the saved state gets only a reference to it. Returns the result of `save`, and
+/// the rows of those tables as they are now.
 ///
-/// Without `stores_new_tables`, a table that has never been stored is saved as a map, which older releases can read.
+/// If `stores_new_tables` is false, a table that has never been stored is saved as a map, which older releases can
+/// read.
 pub(crate) fn freeze<T>(store: &Arc<RowStore>, stores_new_tables: bool, save: impl FnOnce() -> T) -> (T, FrozenRows) {
+    // The tables label their new layers with this number, so that a flush knows which layers it has written.
     store.lower.lock().last_freeze += 1;
     let context = SerdeContext::Freeze { store: store.clone(), stores_new_tables, header: TablesHeader::default() };
     let (saved, context) = with_context(context, save);
@@ -91,7 +95,8 @@ pub(crate) fn has_frozen_tables() -> bool {
     })
 }
 
-/// Connects the tables that `load` deserializes with `store`, and returns its result with those tables.
+/// Runs `load`, which deserializes the state. Each reference to a table in `header` becomes a table that reads its rows
+/// from `store`. Returns the result of `load`, and the tables that it has found.
 pub(crate) fn restore<T>(
     store: &Arc<RowStore>,
     header: &TablesHeader,
@@ -131,7 +136,8 @@ impl RestoredTables {
         }
     }
 
-    /// Checks about `bytes_max` of rows, in equal shares at both ends of each table.
+    /// Checks that this binary can decode a sample of the rows: the first and the last ones of each table, about
+    /// `bytes_max` in all. With 2 tables and 4 MiB, that is 1 MiB at each end of each table.
     pub(crate) fn check_ends(&self, store: &RowStore, bytes_max: u64) -> Result<(), String> {
         let end_count = 2 * self.0.len().max(1);
         let bytes_per_end = bytes_max / end_count as u64;
@@ -144,11 +150,13 @@ impl RestoredTables {
         Ok(())
     }
 
-    /// Checks the rows among `changes` until they add up to `bytes_max`.
+    /// Checks that this binary can decode the rows among `changes`, until they add up to `bytes_max`. Tombstones are
+    /// skipped.
     fn check_first_rows(&self, table: TableId, changes: LayerIter, bytes_max: u64) -> Result<(), String> {
         let mut checked_bytes = 0;
         for change in changes {
-            // A read error says nothing about this binary, and is left to the scrub.
+            // A read error says nothing about this binary. It is left to the scrub, the task that checks the node's
+            // files in the background.
             let Ok((key, value)) = change else { break };
             if checked_bytes >= bytes_max {
                 break;
@@ -174,7 +182,11 @@ pub(crate) enum Representation {
     Nested,
 }
 
-/// Reports a table to the context, and returns how to serialize it. During a freeze, this freezes the table.
+/// Reports a table to this thread's context, and returns how to serialize it. `key_kind` names the encoding of its
+/// keys, such as `(text, integer)`.
+///
+/// During a freeze, this moves the table's recent changes into the store, and lists the table in the header. During a
+/// digest, it adds the table's totals.
 pub(crate) fn representation(table: &RawTable, key_kind: fn() -> String) -> Representation {
     CONTEXT.with_borrow_mut(|context| match context {
         Some(SerdeContext::Freeze { store, stores_new_tables, header }) => {
@@ -199,7 +211,8 @@ pub(crate) fn is_restoring() -> bool {
 
 /// The table that a [`Representation::Reference`] names, or an error if its keys are not of the expected kind.
 ///
-/// `None` if no restore runs, or the text is not a reference to a table of its snapshot.
+/// The table is recorded as restored, with `check` for its rows. Returns `None` if no restore runs, or the text is not
+/// a reference to a table of its snapshot.
 pub(crate) fn resolve(reference: &str, key_kind: &str, check: CheckRow) -> Option<Result<RawTable, String>> {
     CONTEXT.with_borrow_mut(|context| {
         let Some(SerdeContext::Restore { store, header, restored }) = context else { return None };

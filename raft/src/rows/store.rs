@@ -161,7 +161,8 @@ impl RowStore {
         }
     }
 
-    /// Opens the base that the snapshot at `index` needs, unless it is open or the snapshot is a full one.
+    /// Opens the base that the snapshot at `index` needs, and closes any other. Does nothing if that base is open, or
+    /// if the snapshot is a full one, which needs none.
     pub(crate) fn open(&self, index: Index, header: &TablesHeader) -> Result<(), StorageError> {
         let Some(needed) = header.base else { return Ok(()) };
         let is_open = self.base().is_some_and(|opened| opened.number == Some(needed.number));
@@ -171,9 +172,11 @@ impl RowStore {
         Ok(())
     }
 
-    /// Replaces all rows by those of the snapshot at `index`.
+    /// Replaces all rows by those of the snapshot at `index`, whose rows or changes are in `stream`. A full snapshot
+    /// replaces the base, and may delete its files. A checkpoint holds only changes, and opens the base that it names.
     ///
-    /// Returns `true` without reading `stream` if the base has those rows already, or if there are no tables.
+    /// Returns `true` if `stream` was not needed, because the base has those rows already or there are no tables.
+    /// Returns `false` if it was read, into a new base or into memory.
     pub(crate) fn restore(&self, index: Index, header: &TablesHeader, stream: &mut dyn Read) -> io::Result<bool> {
         let _writing = self.begin_writing()?;
         self.set_frozen(FrozenLayers::default());
@@ -198,13 +201,16 @@ impl RowStore {
             return Ok(true);
         }
 
+        // A full snapshot becomes a base at once, unless it is small and the base would be a directory: a start with
+        // such a snapshot writes nothing.
         let bytes = header.totals().bytes;
         let needs_new_base = header.is_full() && (bytes >= LOADED_BYTES_MIN || !is_directory);
         if needs_new_base {
             tracing::info!(index, bytes, "loads the rows of a snapshot");
             self.replace_base(index, header, &mut read_rows(header, stream))?;
         } else {
-            // This is a small full snapshot, or a checkpoint whose flush did not finish. The next flush takes the rows.
+            // This is a small full snapshot, or a checkpoint whose changes did not reach the base. The rows stay in
+            // memory until the next flush writes them there.
             self.set_frozen(FrozenLayers::read(header, stream)?);
         }
         Ok(false)

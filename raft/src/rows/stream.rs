@@ -37,9 +37,11 @@ struct RowWriter<I> {
 }
 
 impl<I: Iterator<Item = io::Result<TableChange>>> RowWriter<I> {
-    /// Replaces the piece, which has been read, by the next one. Does nothing if no rows are left.
+    /// Replaces the piece, which has been read, by the next [`PIECE_BYTES`] or so of records. The last piece includes
+    /// the end of the stream, and later calls do nothing.
     fn encode_next_piece(&mut self) -> io::Result<()> {
-        // An error drops the rows. The stream then never gets its end, so no reader takes it for complete.
+        // The rows are put back only if more may follow. After an error, the stream never gets its end, so no reader
+        // takes it for complete.
         let Some(mut rows) = self.rows.take() else { return Ok(()) };
         self.piece.set_position(0);
         let piece = self.piece.get_mut();
@@ -120,7 +122,8 @@ impl<R: Read> RowReader<'_, R> {
             if key_bytes > 0 {
                 return self.decode_row(key_bytes).map(Some);
             }
-            // An id of the wrong length becomes one that no table has.
+            // A record without a key holds the id of the next table. An id of the wrong length becomes one that no
+            // table has.
             let table = self.record.as_slice().try_into().map_or(TableId::MAX, TableId::from_le_bytes);
             if table == END {
                 self.check_complete()?;
@@ -147,7 +150,8 @@ impl<R: Read> RowReader<'_, R> {
         Ok(key_bytes)
     }
 
-    /// Checks and counts the row in `self.record`, whose key has this length.
+    /// Returns the row or tombstone in `self.record`, whose key has this length, and counts it. Fails if its key is not
+    /// above the last one, or if a full snapshot has a tombstone.
     fn decode_row(&mut self, key_bytes: usize) -> io::Result<TableChange> {
         let (key, value) = self.record.split_at(key_bytes);
         require(self.table != END && *self.last_key < *key, "its rows are out of order")?;
@@ -170,7 +174,8 @@ impl<R: Read> RowReader<'_, R> {
         Ok(())
     }
 
-    /// Checks the rows of a full snapshot against its totals. Those of a checkpoint also count rows in the base.
+    /// Checks that a full snapshot had as many rows and bytes as its header says. A checkpoint always passes, because
+    /// the totals in its header also count the rows in the base.
     fn check_complete(&self) -> io::Result<()> {
         if !self.header.is_full() {
             return Ok(());

@@ -13,7 +13,8 @@ pub(crate) struct Totals {
     pub(crate) bytes: u64,
     /// The hashes of the keys.
     pub(crate) keys: u64,
-    /// The hashes of the field names. They differ where nodes with different releases have written a row.
+    /// The hashes of the field names and map keys whose value is not a default. They differ where nodes with different
+    /// releases have written a row.
     pub(crate) fields: u64,
     /// The hashes of the values, whatever the order of their maps and sequences.
     pub(crate) values: u64,
@@ -81,12 +82,13 @@ mod cbor {
 struct ValueHasher<'a> {
     /// The bytes that have not been hashed yet.
     rest: &'a [u8],
-    /// The sum of the hashes of all field names and map keys so far.
+    /// The sum of the hashes of the field names and map keys so far, except those whose value is a default.
     fields: u64,
 }
 
 impl<'a> ValueHasher<'a> {
-    /// Consumes the next item with all that it contains, and returns its hash.
+    /// Consumes the next item with all that it contains, and returns its hash, or 0 if no bytes are left. `seed` stands
+    /// for where the item is: it is the hash of the row's key, or of the name of the field around the item.
     fn hash_item(&mut self, seed: u64) -> u64 {
         let from_item = self.rest;
         let &[first] = self.take(1) else { return 0 };
@@ -119,7 +121,8 @@ impl<'a> ValueHasher<'a> {
         hash(&sum.to_le_bytes(), seed)
     }
 
-    /// Hashes the rest of a map or a struct, whatever its order.
+    /// Consumes the rest of a map or a struct, and returns a hash that does not depend on its order. Also adds the
+    /// names to `self.fields`. Both leave out the entries whose value is a default.
     fn hash_map(&mut self, seed: u64) -> u64 {
         let mut sum = 0_u64;
         while !self.take_end() {

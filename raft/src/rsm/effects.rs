@@ -52,7 +52,8 @@ struct Shared {
 }
 
 impl Effects {
-    /// Carries out what a command has recorded.
+    /// Takes the effects that a command has recorded in `cx`, and carries them out: sets and cancels its timers, adds
+    /// its events, and wakes the subscribers.
     pub(crate) fn carry_out(&self, cx: &ApplyContext) {
         let effects = cx.take_effects();
         if effects.is_empty() {
@@ -79,7 +80,8 @@ impl Effects {
         }
     }
 
-    /// Changes the timers, and updates what is known of them outside their lock.
+    /// Runs `change` on the timers, and returns its result. Then it updates the copies that readers use to avoid the
+    /// lock, and wakes those who watch the next due time if that has changed.
     fn change_timers<T>(&self, change: impl FnOnce(&mut Timers) -> T) -> T {
         let mut timers = self.0.timers.lock();
         let result = change(&mut timers);
@@ -176,7 +178,7 @@ impl Effects {
         self.0.events.lock().streams.values().map(|stream| stream.bytes() as u64).sum()
     }
 
-    /// Whether [`TIMERS_MAX`] timers are pending.
+    /// Whether there are [`TIMERS_MAX`] timers, including failed ones.
     pub(crate) fn is_full(&self) -> bool {
         self.0.is_full.load(Ordering::Relaxed)
     }

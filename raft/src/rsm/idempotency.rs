@@ -63,9 +63,11 @@ impl LoggedKey {
     /// The length of the text: base64 takes 4 characters for 3 bytes, and so 43 for 32.
     pub(super) const TEXT_BYTES: usize = (4 * size_of::<Self>()).div_ceil(3);
 
-    /// The id is a cryptographic hash, so that no caller can find a key that collides with another caller's.
+    /// The form of a caller's key for the log. Its id is a cryptographic hash of the caller's name and the key, so that
+    /// no caller can find a key that collides with another caller's.
     pub(crate) fn new(mut caller: Option<&str>, key: &CommandKey) -> Self {
-        // Each caller has keys of its own. It would get the replies of others otherwise.
+        // Each caller has keys of its own. It would get the replies of others otherwise. Only a test of the simulator
+        // switches on this bug.
         if KeyBug::CallersShareKeys.is_seeded() {
             caller = None;
         }
@@ -137,7 +139,8 @@ pub(crate) struct KeyUsage {
 }
 
 impl KeyUsage {
-    /// Refuses a new key if there is no room for it. `frees_space` says whether its command may use the reserve.
+    /// Refuses a new key, with a warning in the log, if the keys take `bytes_max` or more. A command for which
+    /// `frees_space` returns `true` may exceed that limit by a quarter.
     pub(crate) fn check_room(self, bytes_max: u64, frees_space: impl FnOnce() -> bool) -> Result<(), ReplyErr> {
         if self.bytes < bytes_max {
             return Ok(());
@@ -300,7 +303,8 @@ impl IdempotencyCache {
     pub(super) fn save(&self) -> (u64, impl Read + Send + use<>) {
         let mut bytes = self.record_bytes;
         let mut chunks: Vec<_> = self.chunks.values().cloned().collect();
-        // A snapshot includes the idempotency keys, because it replaces the entries that have brought them.
+        // A snapshot includes the idempotency keys, because it replaces the entries that have brought them. Only a test
+        // of the simulator switches on this bug, which leaves them out.
         if KeyBug::SnapshotForgetsKeys.is_seeded() {
             bytes = 0;
             chunks.clear();
@@ -347,7 +351,8 @@ impl IdempotencyCache {
         Some((header, reply))
     }
 
-    /// Appends a record to the newest chunk for its expiry. Begins a chunk if there is none, or if that one is full.
+    /// Appends a record to the newest chunk for its expiry, and points the index to it. Begins a chunk if there is
+    /// none, or if that one is full.
     fn add(&mut self, header: &RecordHeader, reply: &[u8], now_ms: u64) {
         let end_ms = chunk_end_ms(header.end_ms, now_ms);
         let bytes = RECORD_HEADER_BYTES + reply.len();
@@ -376,8 +381,8 @@ impl IdempotencyCache {
     }
 }
 
-/// The end of the chunk for a record that expires at `record_end_ms`: the last millisecond of the step that holds that
-/// time. A step is a power of two that grows with the lifetime, so that many records share a chunk.
+/// The log time at which the chunk for a record ends: `record_end_ms`, rounded up to the last millisecond of a step. A
+/// step is a power of two that grows with the lifetime, so that many records share a chunk.
 ///
 /// For a lifetime of 24 hours, a 128th is 675 s, and the step is 2^20 ms, or about 17 minutes.
 fn chunk_end_ms(record_end_ms: u64, now_ms: u64) -> u64 {

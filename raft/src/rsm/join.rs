@@ -96,7 +96,8 @@ impl MembershipKeeper {
         }
     }
 
-    /// Does what the membership calls for: whenever it changes, and otherwise after pauses that double.
+    /// Makes this node a member, and keeps it one. It acts whenever the membership changes, and otherwise after pauses
+    /// that double. Returns only once the node has stopped.
     async fn maintain_membership(&mut self) {
         loop {
             let known = self.membership.borrow_and_update().clone();
@@ -121,7 +122,7 @@ impl MembershipKeeper {
     }
 
     /// Asks the nodes at `urls` in turn to take this node back as the member that it was, until one accepts or refuses
-    /// for good. Reports the result as a problem of the node, so that an operator sees what it waits for.
+    /// for good. Reports the result among the node's problems, so that an operator sees what it waits for.
     async fn rejoin(&mut self, cluster_id: Option<ClusterId>, urls: Vec<String>) {
         let member = self.as_member(self.url.clone().unwrap_or_default(), Goal::Vote);
         let cluster = cluster_label(cluster_id);
@@ -143,9 +144,11 @@ impl MembershipKeeper {
             }
             reasons.push(format!("{}: {}", Excerpt(&url), Excerpt(&refusal.to_string())));
         }
+        // Nobody has accepted. But if a leader has reached this node meanwhile, there is nothing to report.
         if self.is_adopted() {
             return;
         }
+        // No node has refused for good this time, so any earlier report of that is withdrawn.
         self.raft.problems().resolve(ProblemKind::Expelled);
         let has_entries = self.raft.status().last_index > 0;
         let situation = if has_entries { "is not known to" } else { "is empty and its peers belong to" };
@@ -176,10 +179,13 @@ impl MembershipKeeper {
         }
     }
 
-    /// The duties of a member: it looks for a copy of itself, saves the id of its cluster, and announces a new URL.
+    /// The duties of a member: it looks for a copy of itself, saves the id of its cluster, and announces a new URL. If
+    /// another process runs with a copy of its data directory, this stops the node.
+    ///
     /// Returns whether nothing is left to do until the membership changes.
     async fn act_as_member(&mut self, known: &KnownMembership) -> bool {
         self.was_member = true;
+        // A node that has just bootstrapped a cluster alone warns if another cluster takes it for a member.
         self.report_rival_cluster(known);
         let stored_url = known.membership.member(self.id).map(|own| own.url.clone()).unwrap_or_default();
         let new_url = self.url_to_announce(known, &stored_url);
@@ -193,6 +199,7 @@ impl MembershipKeeper {
         // The cluster has added the node after it had refused it, or has undone its removal.
         self.raft.problems().resolve(ProblemKind::Expelled);
         self.save_cluster_id(known).await;
+        // Only a cluster from the first release has no id.
         if known.membership.cluster_id.is_none() {
             self.assign_cluster_id(known).await;
             return false;
@@ -207,6 +214,7 @@ impl MembershipKeeper {
     /// Looks for another process with a copy of this node's data directory, at the URLs that the cluster has for this
     /// node, and returns the URL at which one answers. `None` also if no check is due.
     async fn find_copy(&mut self, known: &KnownMembership, stored_url: &str, new_url: Option<&str>) -> Option<String> {
+        // The run id tells this process from another one with the same directory.
         let own_run = self.raft.profile().run?;
         let status = self.raft.status();
         let has_checked_before = self.copy_checks.has_checked();
@@ -249,8 +257,11 @@ impl MembershipKeeper {
         if is_from_peers || is_alone || has_no_stored_url { Some(url.clone()) } else { None }
     }
 
-    /// Acts for a node whose membership does not name it, names another incarnation, or may be undone. Returns whether
-    /// nothing is left to do until the membership changes.
+    /// Acts for a node that knows a membership, but is not a member: the membership does not name it, names an earlier
+    /// data directory with its id, or may be undone. A removed node tells the operator so. Any other waits for a
+    /// leader, and asks to be taken back if it hears of none.
+    ///
+    /// Returns whether nothing is left to do until the membership changes.
     async fn act_as_non_member(&mut self, known: &KnownMembership) -> bool {
         if self.was_member {
             let text = format!(
@@ -307,7 +318,8 @@ impl MembershipKeeper {
         .await;
     }
 
-    /// Makes one attempt to get a new URL of this node into the membership.
+    /// Makes one attempt to get a new URL of this node into the membership. A leader changes the membership itself. Any
+    /// other node sends `rejoin` with its new URL: to the leader, or to each member in turn if it knows none.
     async fn announce_url(&mut self, known: &KnownMembership, url: String) {
         let goal = known.membership.member(self.id).map_or(Goal::Vote, |own| own.goal);
         let member = self.as_member(url, goal);
@@ -345,6 +357,7 @@ impl MembershipKeeper {
         if self.raft.status().role != RaftRole::Leader {
             return;
         }
+        // The log of such a cluster has no URLs. They come from `--peers`, or else from the list in the identity file.
         let static_members = self.identity.get().static_members;
         let mut urls = BTreeMap::new();
         for id in known.membership.nodes() {
@@ -364,7 +377,8 @@ impl MembershipKeeper {
             if !is_expected {
                 return;
             }
-            // An empty node does not vote until it has rejoined.
+            // An empty node is recorded without its incarnation (the id of its data directory), so it does not vote
+            // until it has rejoined.
             let incarnation = if reply.has_data { reply.incarnation } else { None };
             members.push(Member { id, incarnation, url: reply.url.clone().unwrap_or(url), goal: Goal::Vote });
         }

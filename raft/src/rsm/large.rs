@@ -85,8 +85,9 @@ impl LargeAnswers {
 
     /// Waits for a permit to encode a large answer on another thread.
     ///
-    /// `None` means that the thread of the node does the work instead. The wait must end, because the next permit may
-    /// go to a call that nobody polls at the moment.
+    /// After [`PERMIT_WAIT_MAX`], it may give up and return `None`: the thread of the node then does the work instead.
+    /// Only one call gives up in each [`INLINE_INTERVAL`], and the others wait on. The wait must end, because the next
+    /// permit may go to a call that nobody polls at the moment.
     pub(super) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
         // The same future serves all rounds, so that this call keeps its position in the queue.
         let mut acquire = Box::pin(self.permits.clone().acquire_owned());

@@ -42,7 +42,8 @@ struct WaiterTable {
 }
 
 impl WaiterTable {
-    /// The key in `by_id` of the caller that waits for this entry next, if any does.
+    /// The key in `by_id` of the caller that waits for this entry next, if any does. The entry either continues the
+    /// batch that is partly applied, or is the first of its caller, and so has the key as its id.
     fn find_waiting_for(&self, entry_id: u64) -> Option<u64> {
         let expects_entry = |key: u64| self.by_id.get(&key).is_some_and(|waiter| waiter.next_id() == entry_id);
         // The entry need not continue the unfinished batch: another leader may have replaced the rest of that.

@@ -173,7 +173,8 @@ impl CustomKey for bool {
     }
 }
 
-/// Appends a text without its end. All encoded texts that have it as a prefix begin with these bytes.
+/// Appends a text without its end, and with [`ESCAPED_ZERO`] after each zero: `61 00 62` becomes `02 61 00 ff 62`. All
+/// encoded texts that have it as a prefix begin with these bytes.
 fn begin_text(text: &[u8], bytes: &mut Vec<u8>) {
     bytes.push(TEXT);
     for part in text.split_inclusive(|byte| *byte == 0) {
@@ -191,6 +192,7 @@ fn read_text(bytes: &mut &[u8]) -> Option<Vec<u8>> {
     loop {
         let next_zero = memchr::memchr(0, bytes)?;
         text.extend_from_slice(bytes.split_off(..next_zero)?);
+        // A zero is followed by `TEXT_END`, or by `ESCAPED_ZERO` if it is a part of the text.
         let zero_and_next = bytes.split_off(..2)?;
         if zero_and_next == [0, TEXT_END] {
             return Some(text);

@@ -84,7 +84,8 @@ impl<K: Key, V: Value> Table<K, V> {
         or_panic(self.try_insert(&key, &value))
     }
 
-    /// Like [`Table::insert`], but returns a row that cannot be encoded or decoded as an error, and changes nothing.
+    /// Like [`Table::insert`], but fails instead of panicking if the new row cannot be encoded, or the old value cannot
+    /// be decoded. The table is unchanged then.
     pub(super) fn try_insert(&mut self, key: &K, value: &V) -> Result<Option<V>, String> {
         let key = encode_key(key);
         let new = encode_value(&key, value)?;

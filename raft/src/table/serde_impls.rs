@@ -17,7 +17,9 @@ use crate::rows::serde_context::{self, PLACEHOLDER_FIELD, Representation};
 const NESTED: &str =
     "it contains a table. Use one table whose key is a tuple of both keys, and `prefix` to read a part";
 
-/// Serializes a table as the serde context demands. `write_rows` is called only if that is with all rows.
+/// Serializes a table with all its rows, by calling `write_rows`, unless the node is saving or hashing its state. For a
+/// snapshot, a stored table is frozen and written as a text that refers to it. For a digest, it is a placeholder.
+/// Within a row of another table, it is an error.
 fn serialize<K: Key, V, S: Serializer>(
     table: &Table<K, V>,
     serializer: S,
@@ -86,6 +88,7 @@ struct TableVisitor<K, V> {
 impl<K: Key + DeserializeOwned, V: Value> TableVisitor<K, V> {
     /// Tells the deserializer which form to expect, and reads the table.
     fn read<'de, D: Deserializer<'de>>(self, deserializer: D) -> Result<Table<K, V>, D::Error> {
+        // In a snapshot, a text that refers to a stored table may stand in place of the rows.
         let may_be_reference = deserializer.is_human_readable() && serde_context::is_restoring();
         if may_be_reference {
             deserializer.deserialize_any(self)
@@ -111,6 +114,7 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, 
         f.write_str(if self.set_value.is_some() { "a sequence" } else { "a map (a set becomes a `TableSet`)" })
     }
 
+    /// Reads a reference: the text that stands for a stored table in a snapshot. Any other text is an error.
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
         match serde_context::resolve(text, &K::key_kind(), check_row::<K, V>) {
             Some(Ok(raw)) => Ok(Table::from_raw(raw)),
@@ -126,6 +130,7 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, 
         Ok(self.table)
     }
 
+    /// Reads the keys of a `TableSet`. For a `Table`, a sequence is an error.
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut keys: A) -> Result<Self::Value, A::Error> {
         let Some(value) = self.set_value.take() else {
             return Err(de::Error::invalid_type(de::Unexpected::Seq, &self));

@@ -64,10 +64,12 @@ fn choose_compaction(usage: &DiskUsage) -> Option<Compaction> {
     None
 }
 
-/// How many bytes of files a byte of rows takes, given that a major compaction has written `compacted_bytes`.
+/// How many bytes of files a byte of rows takes, given that a major compaction has written `compacted_bytes` for
+/// `row_bytes`: 1.5 if 100 MiB of rows became 150 MiB of files. It is at least 1.
 ///
-/// Long keys raise this, because indexes repeat them. Without it, their files would look like garbage, and be rewritten
-/// again and again. Files of up to [`GARBAGE_BYTES_MAX`] never do, so they need no correction.
+/// Long keys raise this, because the indexes of the files repeat them. Without this factor, their files would look like
+/// garbage, and be rewritten again and again. Files of up to [`GARBAGE_BYTES_MAX`] never make a major compaction due,
+/// so they need no correction.
 fn measure_overhead(compacted_bytes: u64, row_bytes: u64) -> f64 {
     if compacted_bytes <= GARBAGE_BYTES_MAX {
         return 1.0;
@@ -76,8 +78,10 @@ fn measure_overhead(compacted_bytes: u64, row_bytes: u64) -> f64 {
 }
 
 impl EngineInner {
-    /// Compacts until the engine is closed or damaged. A flush wakes the thread.
+    /// The body of the compactor's thread, which returns only once the engine is closed or damaged. While no compaction
+    /// is due, it sleeps until a flush wakes it, or for [`RETRY_INTERVAL`].
     pub(super) fn run_compactor(&self) {
+        // The bytes of files for each byte of rows. Each major compaction measures it again.
         let mut overhead = 1.0;
         while !self.is_closed() {
             // Dropping the views that nobody else holds deletes the files that compactions have replaced.
@@ -100,11 +104,13 @@ impl EngineInner {
 
     /// Does one compaction, if one is due and has room. Returns whether the files have changed.
     ///
-    /// A major compaction updates `overhead`; see [`measure_overhead`].
+    /// `overhead` is the bytes of files that a byte of rows is expected to take. A major compaction updates it.
     fn compact(&self, overhead: &mut f64) -> io::Result<bool> {
         let file_bytes = self.view().file_bytes();
+        // The engine gives each set of files a new version.
         let version_before = self.lsm.current_version().id();
         let header = self.live_tables.header.lock().clone();
+        // Until the first flush of this process, the header is empty, so the size of the rows is unknown.
         let has_flushed = header.last_id > 0;
         // The overhead is divided by this, so it must not be zero.
         let row_bytes = header.totals().bytes.max(1);

@@ -24,7 +24,7 @@ const LIST_POSITION: SeekFrom = SeekFrom::End(-16);
 /// A file has only a few sections, so a count above this is damage.
 const SECTIONS_MAX: u32 = 1_024;
 
-/// Checks the manifest against its checksum, and returns its number.
+/// Checks the manifest against the checksum in `current`, and returns its number: 7 for the file `v7`.
 pub(super) fn check_manifest(directory: &Path) -> io::Result<u64> {
     let current = read_file(directory, CURRENT_NAME)?;
     let (number, checksum_and_kind) = current.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -41,7 +41,9 @@ fn read_file(directory: &Path, name: &str) -> io::Result<Vec<u8>> {
     fs::read(directory.join(name)).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
 }
 
-/// Refuses foreign files, which the engine would report like damage, and damage on which it would abort the process.
+/// Checks the files of the runs before the engine opens them. Fails on two things that the engine handles badly: a
+/// foreign file, which it would report like damage, and a file with an absurd count of sections, on which it would
+/// abort the process.
 pub(super) fn check_files(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory.join(FILES_NAME))? {
         let entry = entry?;
@@ -51,7 +53,8 @@ pub(super) fn check_files(directory: &Path) -> io::Result<()> {
             let message = format!("{FILES_NAME}/{} is not a file of this node: remove it", name.display());
             return Err(io::Error::other(message));
         }
-        // The engine allocates room for the sections before it checks their list. A file without one is unfinished.
+        // A file ends with a list of its sections, and the engine allocates room for them before it checks that list. A
+        // file whose list cannot be read is unfinished, and passes.
         let sections = count_sections(&path).unwrap_or(0);
         require(sections <= SECTIONS_MAX, &format!("file {} claims {sections} sections", name.display()))?;
     }

@@ -35,12 +35,16 @@ struct DroppedTablesFilter {
 }
 
 impl CompactionFilter for DroppedTablesFilter {
+    /// Drops a row if its table no longer exists, and keeps it otherwise. Once the engine is closed, this fails, which
+    /// ends the compaction.
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(std::io::Error::other("the node is stopping").into());
         }
+        // Each key in the tree begins with the id of its table.
         let table = item.key().first_chunk().map_or(TableId::MAX, |id| TableId::from_be_bytes(*id));
-        // An id above `last_id` belongs to a new table that a flush is just writing, or to the row with the index.
+        // An id above `last_id` is not in the header, but must stay. It belongs to a new table that a flush is just
+        // writing, or to the reserved table that holds the index of the base.
         let is_dropped = table <= self.header.last_id && !self.header.tables.contains_key(&table);
         Ok(if is_dropped { Verdict::Destroy } else { Verdict::Keep })
     }

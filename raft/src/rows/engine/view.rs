@@ -31,7 +31,7 @@ pub(super) struct EngineView {
 }
 
 impl EngineView {
-    /// Captures the current files of a tree, and reads the index from them.
+    /// Captures the current files of a tree, and reads from them the log index of the snapshot whose rows they hold.
     pub(super) fn new(tree: &AnyTree) -> io::Result<Self> {
         let version = tree.current_version();
         let runs = version.iter_levels().flat_map(|level| level.iter());
@@ -91,13 +91,15 @@ fn find_file<'a>(run: &'a [File], key: &Slice) -> Option<&'a File> {
     run.get(files_below).filter(|file| file.metadata.key_range.min() <= key)
 }
 
-/// Reads the changes of a run within a range of engine keys. Each file is read only when it is reached.
+/// Iterates over the rows and tombstones of a run within `keys`, which are made by `engine_key`. Each file is read only
+/// when it is reached.
 fn iter_run(run: Run, keys: Range<Slice>, direction: Direction) -> LayerIter {
     // The files at the positions `first..end` overlap the range.
     let first = run.partition_point(|file| *file.metadata.key_range.max() < keys.start);
     let end = run.partition_point(|file| *file.metadata.key_range.min() < keys.end);
     let ascending = (first..end).flat_map(move |position| run[position].range(keys.clone()));
     let mut items = direction.iterate(ascending);
+    // Any step may read a file, so each goes through `call_engine`, which turns a panic into an error.
     Box::new(std::iter::from_fn(move || {
         let change = call_engine(|| {
             let item = items.next().transpose()?;

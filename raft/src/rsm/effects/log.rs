@@ -56,7 +56,8 @@ impl<Head: Copy> EventLog<Head> {
         self.bytes += Self::OVERHEAD_BYTES + bytes;
     }
 
-    /// Appends a text to the last chunk, or begins a new chunk with it. Returns its offset in that chunk.
+    /// Appends a text to the last chunk, or begins a new chunk with it. Returns its offset in that chunk, which is then
+    /// the last one.
     fn store_text(&mut self, text: String) -> usize {
         if let Some(last) = self.chunks.back_mut() {
             let free_bytes = last.capacity() - last.len();
@@ -67,7 +68,8 @@ impl<Head: Copy> EventLog<Head> {
                 last.push_str(&text);
                 return start;
             }
-            // Short and long texts in turn would otherwise leave many chunks nearly empty.
+            // The last chunk is finished, and gives up a large unused rest. Short and long texts in turn would
+            // otherwise leave many chunks nearly empty.
             if free_bytes > COPIED_BYTES_MAX {
                 last.shrink_to_fit();
             }

@@ -53,14 +53,15 @@ pub(in crate::rsm) struct SavedEffects {
 }
 
 impl Effects {
-    /// Captures the timers for a snapshot, and the events too if the snapshot's `index` is given. Returns their outline
-    /// and a reader of their records, which later commands do not change.
+    /// Captures the timers for a snapshot, and the events too if the snapshot's `index` is given. Returns the header
+    /// that counts them, and a reader of their records, which later commands do not change.
     pub(in crate::rsm) fn save(&self, index: Option<Index>) -> (EffectsHeader, impl Read + Send + use<>) {
         let locked_timers = self.0.timers.lock();
         let no_timers = Timers::default();
-        // A snapshot includes the timers, because it replaces the entries that have set them.
+        // A snapshot includes the timers, because it replaces the entries that have set them. Only a test of the
+        // simulator switches on this bug, which leaves them out.
         let timers = if EffectBug::SnapshotForgetsTimers.is_seeded() { &no_timers } else { &*locked_timers };
-        let mut outline = EffectsHeader {
+        let mut header = EffectsHeader {
             timers: timers.queue(Queue::Time).len() as u64,
             dated: timers.queue(Queue::Date).len() as u64,
             failed: timers.queue(Queue::Failed).len() as u64,
@@ -70,17 +71,17 @@ impl Effects {
         let mut streams = BTreeMap::new();
         if let Some(index) = index {
             let events = self.0.events.lock().clone();
-            outline.events = Some(EventsHeader::new(&events, index));
+            header.events = Some(EventsHeader::new(&events, index));
             streams = events.streams;
         }
         let timer_records = timers.into_iter().map(|timer| encode_record(timer.due_ms, timer.key(), timer.call()));
         let event_records = streams.into_iter().flat_map(|(name, stream)| {
             stream.since(0).map(|(revision, (), item)| encode_record(revision, &name, item)).collect::<Vec<_>>()
         });
-        (outline, RecordReader::new(timer_records.chain(event_records)))
+        (header, RecordReader::new(timer_records.chain(event_records)))
     }
 
-    /// Replaces everything by what the snapshot at `index` holds.
+    /// Replaces all timers and events by those of the snapshot at `index`, and wakes the subscribers.
     pub(in crate::rsm) fn restore(&self, saved: SavedEffects, index: Index) {
         // Freeing many timers takes time, so the old ones stay until this function returns, outside the lock.
         let _old_timers = self.change_timers(|timers| std::mem::replace(timers, saved.timers));
@@ -89,7 +90,8 @@ impl Effects {
             // The snapshot has no events, or is a restored backup, whose revisions belong to another cluster.
             Some(_) | None => Events::beginning_at(index),
         };
-        // A node takes the events from a snapshot, because subscribers of other nodes may continue here.
+        // A node takes the events from a snapshot, because subscribers of other nodes may continue here. Only a test of
+        // the simulator switches on this bug, which drops them.
         if EffectBug::EventsAreLost.is_seeded() {
             events = Events::default();
         }
@@ -115,23 +117,23 @@ impl EffectsHeader {
         *self == Self::default()
     }
 
-    /// Reads the records that this outline announces.
+    /// Reads the timers and events that this header counts, from the records that follow it.
     pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<SavedEffects> {
         let mut timers = Timers::default();
         for queue in self.queues() {
             let Record { number: due_ms, name: key, text: call } = read_record(snapshot)?;
             timers.set(&key, queue, due_ms, &call);
         }
-        let Some(outline) = &self.events else { return Ok(SavedEffects { timers, events: None }) };
-        let mut events = Events::beginning_at(outline.beginning);
-        for (name, dropped) in &outline.dropped {
+        let Some(header) = &self.events else { return Ok(SavedEffects { timers, events: None }) };
+        let mut events = Events::beginning_at(header.beginning);
+        for (name, dropped) in &header.dropped {
             events.streams.insert(name.clone(), EventLog::beginning_at(*dropped));
         }
-        for _ in 0..outline.items {
+        for _ in 0..header.items {
             let Record { number: revision, name, text: item } = read_record(snapshot)?;
             events.streams.entry(name).or_default().push(revision, (), item);
         }
-        Ok(SavedEffects { timers, events: Some((outline.end, events)) })
+        Ok(SavedEffects { timers, events: Some((header.end, events)) })
     }
 
     /// Checks that the records can be read, and keeps nothing.

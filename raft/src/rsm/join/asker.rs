@@ -88,8 +88,8 @@ impl Asker {
         answers
     }
 
-    /// Whether the process at `url` uses a copy of this node's data directory: it has the same incarnation, but not the
-    /// run id of this process.
+    /// Whether the process at `url` uses a copy of this node's data directory: it has the same incarnation (the random
+    /// id of a directory), but not the run id of this process. `false` if it does not answer.
     pub(super) async fn is_copy(&mut self, url: &str, own_incarnation: Incarnation, own_run: RunId) -> bool {
         match timeout(IDENTIFY_TIME_MAX, self.raft_stub(url).identify()).await {
             Ok(Ok(reply)) => reply.is_copy_of(own_incarnation, Some(own_run)),
@@ -127,6 +127,7 @@ impl Asker {
     fn stubs(&mut self, url: &str) -> &Stubs {
         let client_builder = || node_client(self.http.as_ref(), self.id, url);
         self.stubs.entry(url.to_owned()).or_insert_with(|| {
+            // The header marks the Raft calls as coming from a node, for which a server may reserve capacity.
             let peer_client = client_builder().header(PEER.clone(), HeaderValue::from_static("1")).build();
             Stubs { raft: RaftStub::new(peer_client), members: MembersStub::new(client_builder().build()) }
         })

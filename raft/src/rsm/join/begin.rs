@@ -26,7 +26,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(4);
 const RIVAL_TIME: Duration = Duration::from_secs(600);
 
 impl MembershipKeeper {
-    /// One attempt of a node without a membership to get one.
+    /// One attempt of a node without a membership to get one. It asks its peers who they are, and then bootstraps a
+    /// cluster, asks to rejoin theirs, or reports why it waits. A node that was started with `--join` only waits to be
+    /// added.
     pub(super) async fn seek_membership(&mut self) {
         let identity = self.identity.get();
         if identity.standing == Standing::Joining {
@@ -38,10 +40,12 @@ impl MembershipKeeper {
         }
         let mut own = self.describe_empty_node(&identity);
         let answers = self.identify_peers(&own.peers).await;
+        // A leader may have reached this node while it asked.
         if self.is_adopted() {
             return;
         }
         self.note_unreachable(&answers);
+        // A cluster is bootstrapped without unreachable nodes only once the same ones have been missing for a while.
         own.is_settled = self.unreachable_since.elapsed() >= SETTLE_TIME;
         match decide(&own, &answers) {
             NextStep::Bootstrap(membership) => self.bootstrap(membership).await,
@@ -105,11 +109,12 @@ impl MembershipKeeper {
         self.raft.status().leader.is_some() || !self.membership.borrow().membership.nodes().is_empty()
     }
 
-    /// Bootstraps a cluster with this membership and a random id, unless another cluster adopts the node first.
+    /// Bootstraps a cluster with this membership and a random id. Gives up if another cluster adopts the node first, or
+    /// if the id cannot be saved.
     async fn bootstrap(&mut self, membership: Membership) {
         let id = self.id;
         let cluster_id = ClusterId::random();
-        // This comes first, so that every later promise of the node is to this cluster.
+        // The id is saved first, so that every later vote or acknowledgement of the node is bound to this cluster.
         let bind = move |identity: &mut NodeIdentity| {
             identity.cluster_id.get_or_insert(cluster_id);
         };
@@ -126,6 +131,8 @@ impl MembershipKeeper {
         if self.bootstraps_by_default() {
             self.bootstrapped_alone_at = Some(Instant::now());
         }
+        // `found` bootstraps the cluster, unless the node has got a log, a term or a membership meanwhile, or has
+        // stopped.
         let is_bootstrapped = self.raft.found(Membership { cluster_id: Some(cluster_id), ..membership }).await;
         if is_bootstrapped {
             // The log is no longer empty, so an empty one will mean that it was lost.
@@ -143,6 +150,7 @@ impl MembershipKeeper {
         if !is_alone || bootstrapped_at.elapsed() >= RIVAL_TIME {
             return;
         }
+        // The claim is the last message from another cluster whose sender takes this node for a member.
         let Some(claim) = self.raft.service().claim() else { return };
         if claim.at <= bootstrapped_at {
             return;

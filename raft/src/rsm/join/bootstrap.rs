@@ -216,8 +216,8 @@ pub(super) fn decide(own: &EmptyNode, answers: &BTreeMap<NodeId, IdentifyAnswer>
     survey.decide_bootstrap()
 }
 
-/// Whether a node may have promised something. A node that a cluster has admitted belongs to it even before it has a
-/// log.
+/// Whether a node may have voted or acknowledged entries. A node that a cluster has admitted belongs to it even before
+/// it has a log.
 fn has_data(reply: &IdentifyReply) -> bool {
     reply.has_data || reply.cluster_id.is_some()
 }
@@ -284,6 +284,7 @@ impl Survey<'_> {
     /// The first mistake that shows in the reply from the URL of node `asked`.
     fn misconfiguration(&self, asked: NodeId, reply: &IdentifyReply) -> Option<Wait> {
         let own = self.own;
+        // An incarnation is the random id of one data directory.
         if reply.incarnation == Some(own.incarnation) {
             return Some(Wait::SameDirectory(self.name(asked)));
         }
@@ -341,11 +342,14 @@ impl Survey<'_> {
 
         let unreachable = self.unreachable();
         let reachable: BTreeSet<_> = self.identified().map(|(id, _)| id).chain([own.id]).collect();
+        // If all nodes have answered, the lowest id bootstraps. Otherwise it takes a quorum, and a node that was
+        // started with `--bootstrap`.
         let bootstrapper = if unreachable.is_empty() { reachable.first().copied() } else { self.declarer(&reachable) };
         let Some(bootstrapper) = bootstrapper else { return NextStep::Wait(Wait::Unreachable(unreachable)) };
         if bootstrapper != own.id {
             return NextStep::Wait(Wait::Bootstrapper(self.name(bootstrapper)));
         }
+        // Another cluster takes this node for a member, so its directory may be the wrong one, or was wiped.
         if let Some(claim) = &own.claim
             && !own.bootstrap
         {

@@ -28,7 +28,10 @@ pub(in crate::rsm) fn read(disk: &dyn Disk, config: &NodeConfig) -> Result<Optio
     Ok(found)
 }
 
-/// Decides the identity of the node, now that its log is known and the directory is locked, and saves it.
+/// Decides the identity of the node, now that its log is known and the directory is locked, and saves it. `found` is
+/// the content of the identity file, if there was one, and `restored` is what the log holds.
+///
+/// Fails if the file cannot be written, or if the directory is from an earlier version and needs `--peers`.
 pub(in crate::rsm) fn settle(
     disk: Arc<dyn Disk>,
     config: &NodeConfig,
@@ -57,11 +60,13 @@ pub(in crate::rsm) fn settle(
     Ok(IdentityFile::create(disk, identity)?)
 }
 
-/// Decides what an empty log means for a node.
+/// Updates the identity of a node whose log is empty. A member has lost its log, and gets a new incarnation (the random
+/// id of its data directory). A new node takes the cluster id from `--join`, or else has none.
 fn settle_without_log(identity: &mut NodeIdentity, config: &NodeConfig) {
     let id = config.id;
     match identity.standing {
-        // A cluster may have admitted the node, but it has promised nothing yet, and so is free again.
+        // A cluster may have admitted the node, but it has neither voted nor acknowledged entries, and so is free
+        // again.
         Standing::New => identity.cluster_id = None,
         Standing::Joining | Standing::LogLost => {}
         Standing::Member => {
@@ -86,7 +91,7 @@ fn settle_without_log(identity: &mut NodeIdentity, config: &NodeConfig) {
     }
 }
 
-/// Whether a node has no term, entries or snapshot: it has promised nothing, or has lost its promises.
+/// Whether a node has no term, vote, entries or snapshot: it is new, or has lost its log.
 pub(in crate::rsm) fn is_empty(restored: &Restored) -> bool {
     let has_term_or_vote = restored.term > 0 || restored.voted_for.is_some();
     let has_log = restored.snapshot.is_some() || restored.last_index() > 0;
@@ -99,7 +104,8 @@ pub(in crate::rsm) fn membership(restored: &Restored) -> Option<&Membership> {
     in_log.or_else(|| restored.snapshot.as_ref().map(|snapshot| &*snapshot.membership))
 }
 
-/// The members of a cluster of an earlier version, whose log does not name them.
+/// The members of a cluster of an earlier version, whose log does not name them, each with its URL. They are those of
+/// `--peers`, or else this node alone. Fails if `--peers` is missing although the log shows another node.
 fn members_of_earlier_version(config: &NodeConfig, restored: &Restored) -> Result<BTreeMap<NodeId, String>, OpenError> {
     if !config.peers.is_empty() {
         return Ok(config.peers.clone());

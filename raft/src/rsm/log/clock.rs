@@ -68,7 +68,8 @@ impl LogClock {
         self.applied_ms.store(applied_ms, Ordering::Release);
     }
 
-    /// The stamp for a new entry of this node, which leads in `term`.
+    /// The log time for a new entry of this node, which leads in `term`. The first call in a term starts that term's
+    /// clock, at the time of the last applied entry. The result is never below that of an applied entry.
     pub(in crate::rsm) fn stamp(&self, term: Term) -> u64 {
         let mut term_clock = self.term_clock.lock();
         // Another thread may have come first, with a later time or term. So the time is read under the lock, and the

@@ -125,6 +125,7 @@ impl Stamp<'_> {
     /// and the stamp, so that earlier releases can read as many entries as possible.
     fn write(self, id: u64, action_format: u32, text: &mut String) -> fmt::Result {
         let Self { at, wall, by } = self;
+        // Format 1 has no number. A timer, a date or a caller needs format 3, and an idempotency key needs format 4.
         let opening = match action_format {
             KEY_FORMAT => r#"{"format":4,"#,
             PLAIN_FORMAT if wall.is_none() && by.is_none() => "{",
@@ -194,9 +195,10 @@ impl<'a> RunEntry<'a> {
     }
 
     /// Recognizes an entry by the beginning and the end that [`encode`] gives it, so that only the state machine reads
-    /// the command between them. `None` if the entry needs a parser.
+    /// the command between them. `None` if the entry needs a parser. The simplest such entry is
+    /// `{"id":7,"at":1500,"action":{"run":{"command":...}}}`.
     ///
-    /// If other members follow the command, they end up in `command`, which is then not valid JSON.
+    /// If other JSON members follow the command, they end up in `command`, which is then not valid JSON.
     pub(in crate::rsm) fn recognize(entry: &'a Command) -> Option<Self> {
         let mut rest = entry.json().strip_prefix('{')?;
         if let Some(after) = rest.strip_prefix(r#""format":3,"#).or_else(|| rest.strip_prefix(r#""format":4,"#)) {
@@ -249,6 +251,7 @@ fn number_after(prefix: &str, text: &mut &str) -> Option<u64> {
 /// entry that cannot be read counts too, because it may be a command of another version.
 pub(crate) fn runs_command(entry: &Command) -> bool {
     if Decision::is_in(entry) {
+        // The term does not matter here, only whether the decision can be read.
         return Decision::read(entry, 0).is_err();
     }
     let is_strict = true;

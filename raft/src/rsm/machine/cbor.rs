@@ -10,8 +10,8 @@
 //! - The tag [`SOME`] stands before a `Some` whose content would be taken for `None`.
 //! - `()` is `undefined`, and `None` is `null`.
 //!
-//! Arrays and maps always have an end byte in place of a length. No CBOR library is used, because their serde formats
-//! confuse `Some(None)` with `None` too.
+//! Within the state, arrays and maps have an end byte in place of a length. Only the outer array, in `MAGIC`, has a
+//! length. No CBOR library is used, because their serde formats confuse `Some(None)` with `None` too.
 
 mod checker;
 mod read;
@@ -100,7 +100,8 @@ impl From<Error> for io::Error {
 /// fails if the state could not be restored.
 pub(in crate::rsm) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
     match write::write(state) {
-        // The choice reads the state back, and references to tables can be read only during a restore.
+        // A state with stored tables stays CBOR. Choosing a format decodes the state, and the references that stand for
+        // its tables can be decoded only during a restore.
         Ok(written) if serde_context::has_frozen_tables() => JsonOrCbor::Chosen(io::Cursor::new(written.cbor)),
         written => JsonOrCbor::Undecided { written, choose: choose_format::<T> },
     }
@@ -149,11 +150,13 @@ impl Read for Draining {
             bytes.reverse();
             self.is_reversed = true;
         }
+        // The next bytes of the snapshot are the last ones of the vector. Reversing their copy restores their order.
         let count = buffer.len().min(bytes.len());
         let remaining = bytes.len() - count;
         buffer[..count].copy_from_slice(&bytes[remaining..]);
         buffer[..count].reverse();
         bytes.truncate(remaining);
+        // Shrinking may copy the vector, so it waits until enough capacity is unused.
         if bytes.capacity() - remaining > remaining / SLACK_DIVISOR {
             bytes.shrink_to_fit();
         }
@@ -184,7 +187,8 @@ pub(in crate::rsm) fn check<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io:
     checker::run(|bytes| decode::<T>(bytes).map(drop), read_whole(snapshot)?)
 }
 
-/// Reads a snapshot into memory. `read_to_end` would double its buffer, which may waste as much as the snapshot takes.
+/// Reads a snapshot into memory, in steps of a quarter of what has been read. A single `read_to_end` would double its
+/// buffer, which may waste as much as the snapshot takes.
 fn read_whole(snapshot: &mut dyn Read) -> io::Result<Vec<u8>> {
     const STEP_MIN: usize = 4 << 10;
     let mut bytes = Vec::new();

@@ -322,7 +322,8 @@ impl ApplyContext {
         self.record(Effect::Set { key: key.clone(), due_ms, call }, method, &(key, due_ms));
     }
 
-    /// Records a timer for a date. Without a log that holds dates, it gets the log time at which that date is expected.
+    /// Records a timer for a date, in milliseconds since 1970. Until all nodes know such timers, or without a log, it
+    /// records an ordinary timer instead, for the log time at which that date is expected.
     pub(crate) fn set_date_timer(&self, method: &str, key: String, date_ms: u64, call: String) {
         if !self.versions.as_ref().is_some_and(|versions| versions.rsm().has_date_timers()) {
             let wait_ms = date_ms.saturating_sub(self.date_ms);
@@ -346,7 +347,8 @@ impl ApplyContext {
         if let Some(mut digest) = self.recorded.digest.take() {
             digest.add_reply(name, self.revision, compared);
             if sets_timer {
-                // Only fields that both sides have are compared, so another method would go unnoticed.
+                // `name` is the method of the timer, and names a field of the digest. Only fields that both nodes have
+                // are compared, so the method is added as a value too. Otherwise a different one would go unnoticed.
                 digest.add_reply("the method of a timer", self.revision, name);
             }
             self.recorded.digest.set(Some(digest));
@@ -363,13 +365,15 @@ impl ApplyContext {
         Self { versions: Some(versions), ..self }
     }
 
-    /// Runs a command, and adds its reply to `digest`. If the state machine has not added it with its type, it is added
-    /// as JSON, in which every object is a map.
+    /// Runs a command, and returns its reply. Its reply and its effects are added to `digest`, which is created if it
+    /// is `None`. If the state machine has not added the reply with its type, it is added as JSON, in which every
+    /// object is a map.
     pub(crate) fn run_with_digest<E>(
         &self,
         digest: &mut Option<Box<Digest>>,
         run: impl FnOnce() -> Result<String, E>,
     ) -> Result<String, E> {
+        // The context holds the digest while the command runs, and hands it back below.
         self.recorded.digest.set(Some(digest.take().unwrap_or_default()));
         let reply = run();
         if let Ok(json) = &reply

@@ -108,10 +108,11 @@ impl Digest {
         (digest, totals)
     }
 
-    /// Adds the hashes of the keys and of the values of all tables.
+    /// Adds two fields: the sum of the hashes of the keys of all tables, and that of their values.
     ///
-    /// Only fields with equal names are compared, so hashes in the names excuse what may differ between releases. The
-    /// keys are compared only if two nodes have the same tables, and the values only if their rows also have the same
+    /// Releases may differ in their tables, or in the fields of their rows. So the names of the two fields include a
+    /// hash of those, as in `the keys of tables (5f3a09c1)`, and only fields with equal names are compared. The keys
+    /// are then compared only if two nodes have the same tables, and the values only if their rows also have the same
     /// fields.
     fn add_table_totals(&mut self, totals: &Totals) {
         let table_paths = self.sums().into_keys().filter(|path| path.ends_with(PLACEHOLDER_FIELD));
@@ -177,7 +178,8 @@ impl Digest {
         sums
     }
 
-    /// Adds the sums of this digest to those of earlier entries.
+    /// Adds the sum of each field to `sums`, under its path, such as `seats.book/left`. `sums` may already hold those
+    /// of earlier entries.
     pub(crate) fn add_sums_to(&self, sums: &mut Sums) {
         // Parents come before their children, so each field finds its path here when its turn comes.
         let mut paths = vec![String::new(); self.fields.len()];

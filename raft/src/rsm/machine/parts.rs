@@ -46,15 +46,16 @@ pub(crate) struct SavedParts<'a> {
 
 /// Checks that each part of a snapshot can be restored.
 pub(crate) fn check(types: &Tree<PartType>, described: SavedParts<'_>, snapshot: &mut dyn Read) -> io::Result<()> {
-    let types_by_place = types.leaves();
-    read_parts(types, described, snapshot, &mut |position, part| (types_by_place[position].check)(part))?;
+    let types_by_position = types.leaves();
+    read_parts(types, described, snapshot, &mut |position, part| (types_by_position[position].check)(part))?;
     Ok(())
 }
 
 /// Reads one part of a snapshot, given its position in this binary.
 type ReadPart<'a> = dyn FnMut(usize, &mut dyn Read) -> io::Result<()> + 'a;
 
-/// Passes each part of a snapshot to `read`. Returns the places of those parts, nested as they are in the snapshot.
+/// Passes each part of a snapshot to `read`, with its position in this binary. Returns those positions, nested as the
+/// parts are in the snapshot. Fails if the snapshot names a part that this binary lacks.
 pub(in crate::rsm) fn read_parts(
     types: &Tree<PartType>,
     described: SavedParts<'_>,
@@ -64,18 +65,19 @@ pub(in crate::rsm) fn read_parts(
     let Some(layout) = described.layout else { return read_unnamed(types, 0, described, snapshot, read) };
     let own_names: Vec<String> = types.leaves().into_iter().map(PartType::name).collect();
     let positions = match_names(&layout.leaves(), &own_names)?;
+    // This is the layout with each name replaced by its position in this binary.
     let tree = layout.filter_map(&mut 0, &mut |position, _| Some(positions[position])).expect("a tree has a leaf");
     tree.read(snapshot, read)?;
     Ok(tree)
 }
 
 /// Like [`read_parts`] for a snapshot without a layout, which is taken to be nested like `types`. That is a subtree of
-/// this binary's parts, whose first leaf has the position `first_place`.
+/// this binary's parts, whose first leaf has the position `first_position`.
 ///
 /// Where this binary has a pair, the snapshot may have a single part, because a service has been added since.
 fn read_unnamed(
     types: &Tree<PartType>,
-    first_place: usize,
+    first_position: usize,
     described: SavedParts<'_>,
     snapshot: &mut dyn Read,
     read: &mut ReadPart<'_>,
@@ -90,33 +92,34 @@ fn read_unnamed(
     {
         let [first_types, second_types] = &**pair;
         let first = pieces::read_first(&mut snapshot, &mut |first_half| {
-            read_unnamed(first_types, first_place, described, first_half, read)
+            read_unnamed(first_types, first_position, described, first_half, read)
         })?;
-        let second_place = first_place + first_types.leaves().len();
-        let second = read_unnamed(second_types, second_place, described, &mut snapshot, read)?;
+        let second_position = first_position + first_types.leaves().len();
+        let second = read_unnamed(second_types, second_position, described, &mut snapshot, read)?;
         return Ok(Tree::Pair(Box::new([first, second])));
     }
 
     // A single part belongs to the first service that has one of the cluster's commands, or else to the first of all.
     let owner = types.leaves().iter().position(|part| part.has_any_command(described.commands));
-    let position = first_place + owner.unwrap_or(0);
+    let position = first_position + owner.unwrap_or(0);
     read(position, &mut snapshot)?;
     Ok(Tree::Leaf(position))
 }
 
-/// The place of each saved part, given the names of the saved parts and of this binary's own.
+/// The position in `own` of each saved part, given the names of the saved parts and of this binary's own: `[1, 0]` for
+/// the saved `a, b` and the own `b, a`.
 ///
 /// Parts are matched by name, and equal names in their order. A part without a match counts as renamed if the number of
 /// parts is the same, and this binary has a new name at its position. Otherwise its state would be lost, which fails.
 fn match_names(saved: &[&String], own: &[String]) -> io::Result<Vec<usize>> {
     let mut positions = Vec::new();
-    for (position, &name) in saved.iter().enumerate() {
+    for (saved_position, &name) in saved.iter().enumerate() {
         let same_name = (0..own.len()).find(|position| own[*position] == *name && !positions.contains(position));
-        let is_renamed = saved.len() == own.len() && !saved.contains(&&own[position]);
-        if let Some(position) = same_name {
-            positions.push(position);
+        let is_renamed = saved.len() == own.len() && !saved.contains(&&own[saved_position]);
+        if let Some(own_position) = same_name {
+            positions.push(own_position);
         } else if is_renamed {
-            positions.push(position);
+            positions.push(saved_position);
         } else {
             let message = format!("it holds the state of the service `{}`, which this binary lacks", Excerpt(name));
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));

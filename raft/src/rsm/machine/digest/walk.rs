@@ -62,7 +62,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Descends into the field with this name. If that would be too deep or too long, the name acts as a key instead.
+    /// Descends into the field with this name, and creates it in the digest if it is new. If the path would be too deep
+    /// or the name too long, the walk stays in its field, and treats the name like the key of a map.
     pub(super) fn field(mut self, name: &str) -> Self {
         if self.location.depth >= PATH_DEPTH_MAX || name.len() > NAME_BYTES_MAX {
             return self.at_key(hash(name.as_bytes()));
@@ -302,6 +303,7 @@ impl Items<'_> {
             Kind::Tuple => self.walk.reborrow().field(&number.to_string()).value(value),
             Kind::List => {
                 self.walk.add(1);
+                // The position is the new count, so it begins at 1.
                 self.walk.reborrow().field("[]").at_key(self.count).value(value);
             }
             Kind::Set | Kind::Flattened => {
