@@ -20,6 +20,7 @@ const OWN_PAGE_BYTES: usize = 1 << 20;
 pub(crate) async fn keep_purging() {
     loop {
         tokio::time::sleep(PURGE_DELAY).await;
+        // Freeing this block gives up a page. `black_box` keeps the compiler from removing the allocation.
         drop(black_box(Vec::<u8>::with_capacity(OWN_PAGE_BYTES)));
     }
 }

@@ -87,8 +87,10 @@ impl From<Failure<Infallible>> for KVError {
     }
 }
 
-/// Repeats a call of [`KvClient`](traitwire::KvClient) while it is denied. [`KVError`] has no variant for that, and a
-/// caller would take any other for a fact about the key. So only the log can show the reason.
+/// Repeats a call of [`KvClient`](traitwire::KvClient) while it is denied, without a time limit, and logs a warning.
+/// Returns the first other result.
+///
+/// [`KVError`] has no variant for a denial, and a caller would take any other for a fact about the key.
 pub(crate) async fn until_allowed<T, F>(call: impl Fn() -> F) -> Result<T, KVError>
 where
     F: Future<Output = Result<T, Failure<Infallible>>>,
@@ -163,7 +165,8 @@ impl Calls {
         if self.transport_retries { Pause::after_others() } else { Pause::default() }
     }
 
-    /// Reads a key.
+    /// Reads the value and the version of a key. Repeats the call until there is an answer, an error that no further
+    /// attempt can fix, or the deadline. Without a deadline, it may never return.
     pub(crate) async fn get<D: Deadline>(
         &self,
         key: &str,
@@ -179,7 +182,8 @@ impl Calls {
         }
     }
 
-    /// Writes `value` if `key` is at `version`.
+    /// Writes `value` if `key` is at `version`. Repeats the call like `get`, so without a deadline it may never return.
+    /// A refusal becomes `Maybe` if an earlier attempt may have been executed.
     pub(crate) async fn put<D: Deadline>(
         &self,
         key: &str,
@@ -199,6 +203,7 @@ impl Calls {
                 Ok(reply) => return attempts.answered(reply),
                 Err(error) => {
                     attempts.failed(error.executed());
+                    // This waits for the next attempt, or ends the call with an error that covers all attempts so far.
                     pause.before_another(attempts.final_error(error), deadline).await?;
                 }
             }

@@ -38,6 +38,7 @@ enum Command {
 }
 
 impl Command {
+    /// Runs the command, and returns its exit code.
     async fn run(self) -> Result<u8, Failure> {
         match self {
             Self::Kv(command) => command.run().await,
@@ -49,6 +50,7 @@ impl Command {
     }
 }
 
+/// The command line of any replicated service, with the commands and the extras of the store.
 fn program() -> Program<KvCalls<KvState>> {
     KvNode::program(KvState::default)
         .name("traitwire")

@@ -70,6 +70,7 @@ impl EtcdTransport {
         Self { gateway, watch }
     }
 
+    /// Carries out a call other than a watch with requests to etcd, and returns its reply as JSON.
     async fn answer(&self, call: &Call) -> RpcResult<Bytes> {
         let arguments = &call.arguments;
         let is_stale = Consistency::from_headers(&call.headers)? == Consistency::Stale;
@@ -116,6 +117,7 @@ impl Etcd<'_> {
         self.gateway.call(path, request, self.terms).await
     }
 
+    /// Runs a transaction of etcd: `success` if all of `compare` hold, and otherwise `failure`.
     async fn commit(
         &self,
         compare: Vec<Compare>,
@@ -125,7 +127,8 @@ impl Etcd<'_> {
         self.call("kv/txn", &TxnRequest { compare, success, failure }).await
     }
 
-    /// Nests a transaction in one that checks the fence, so that a broken fence stops both of its branches.
+    /// Runs a transaction, but fails without running either branch if the lock of `fence` is no longer held. For that,
+    /// it is nested in an outer transaction that checks the fence.
     async fn commit_fenced(&self, request: TxnRequest, fence: Option<Fence>) -> RpcResult<TxnResponse> {
         let Some(fence) = fence else { return self.call("kv/txn", &request).await };
         let mut outer = self.commit(vec![Compare::fence(&fence)], vec![Request::Txn(request)], Vec::new()).await?;
@@ -202,6 +205,8 @@ impl Etcd<'_> {
         })
     }
 
+    /// Reads one page of keys, and leaves out those that are not text. With `serializable`, any member may answer from
+    /// its own copy, which may be stale.
     async fn range(&self, range: Range, serializable: bool) -> RpcResult<RangeReply> {
         check_range(&range)?;
         let Range { prefix, start, end, after, limit, keys_only } = range;
@@ -214,6 +219,7 @@ impl Etcd<'_> {
         let limit = Int(limit.into());
         let mut request = RangeRequest { span, limit, keys_only, serializable, ..RangeRequest::default() };
         let mut page = self.gateway.page(&request, self.terms).await?;
+        // Any further page is read at the revision of the first.
         request.revision = page.header.revision;
         loop {
             let entries: Vec<_> = page.kvs.iter().filter_map(|found| found.entry(keys_only)).collect();
@@ -255,6 +261,7 @@ impl Etcd<'_> {
         Ok(LeaseReply { lease: granted.id.0, ttl_ms: granted.ttl.0 * 1_000 })
     }
 
+    /// Renews a lease. etcd reports one that does not exist with a TTL of 0, which becomes an error here.
     async fn renew_lease(&self, KvRenewLeaseArgs { lease, .. }: KvRenewLeaseArgs) -> RpcResult<LeaseReply> {
         check_lease(lease)?;
         let renewed = self.call("lease/keepalive", &json!({ "ID": Int(lease) })).await?;
@@ -267,6 +274,7 @@ impl Etcd<'_> {
         }
     }
 
+    /// Revokes a lease, and returns whether it existed.
     async fn revoke_lease(&self, KvRevokeLeaseArgs { lease, .. }: KvRevokeLeaseArgs) -> RpcResult<bool> {
         if check_lease(lease).is_err() {
             return Ok(false);
@@ -280,6 +288,7 @@ impl Etcd<'_> {
         }
     }
 
+    /// All leases, ordered by id. etcd lists only the ids, so each lease takes another request.
     async fn list_leases(&self) -> RpcResult<Vec<LeaseInfo>> {
         let all: LeasesReply = self.call("lease/leases", &json!({})).await?;
         let infos = stream::iter(all.leases).map(|lease| self.lease_info(lease.id));
@@ -309,6 +318,7 @@ impl Etcd<'_> {
 #[async_trait]
 impl Transport for EtcdTransport {
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
+        // A method that `Kv` does not have, such as `watch`, counts as a query.
         let is_query = || KvCalls::<KvState>::method(&call.method).is_none_or(|method| method.is_read_only());
         if call.headers.contains_key(&traitwire::IDEMPOTENCY_KEY) && !is_query() {
             let message = "idempotency keys are not available with etcd, which keeps none: send the call without one";
@@ -346,6 +356,7 @@ fn get_reply(reply: &FoundKeys) -> RpcResult<GetReply> {
     }
 }
 
+/// Converts etcd's result of one operation of a transaction. Fails for a value that is not text.
 fn operation_result(response: &Response) -> RpcResult<OperationResult> {
     match response {
         Response::Range(found) => Ok(OperationResult::Get(get_reply(found)?)),
@@ -358,6 +369,7 @@ fn operation_result(response: &Response) -> RpcResult<OperationResult> {
     }
 }
 
+/// The version and the revision in the response to a `Request::metadata`.
 fn metadata(response: &Response) -> Metadata {
     if let Response::Range(FoundKeys { kvs, .. }) = response
         && let Some(found) = kvs.first()

@@ -201,6 +201,7 @@ impl Lock {
         match outcome {
             Ok(version) => Ok(self.record_win(&attempt, version)),
             Err(error) => {
+                // A put of this attempt may still be under way, and must not take the lock after the caller has left.
                 let is_withdrawn = attempt.withdraw().await;
                 if is_withdrawn { Err(error) } else { Err(LockError::Unsettled) }
             }
@@ -220,7 +221,8 @@ impl Lock {
         }
     }
 
-    /// Frees the lock if this handle holds it.
+    /// Frees the lock if this handle holds it, and returns whether it still did. Waits for the store without a time
+    /// limit.
     pub async fn release(&self) -> Released {
         let held = self.held().take();
         let Some(Holding { version, .. }) = held else { return Released::NotHeld };
@@ -256,10 +258,10 @@ impl Lock {
 }
 
 /// Frees the [`Lock`] `name` even if somebody else holds it. The holder finds out from [`Lock::confirm`] or
-/// [`Lock::release`].
+/// [`Lock::release`]. Waits for the store without a time limit.
 ///
 /// # Errors
-/// If the value of the key may not be a lock. The key is unchanged then.
+/// If the value of the key is not certainly that of a lock. The key is unchanged then.
 pub async fn break_lock(kv: &dyn KvClient, name: &str) -> Result<Broken, NotALock> {
     loop {
         match kv.get(name).await {

@@ -71,6 +71,7 @@ impl Rights {
         if !is_known {
             return denied(&format!("call `{}`", Excerpt(&call.method)));
         }
+        // Each access needs a matching prefix. Some also depend on a lease, which only the node knows.
         for (access, range) in &keys {
             if !self.allow(*access, range) {
                 return denied(&self.denied_action(*access, range));
@@ -89,7 +90,8 @@ impl Rights {
         Ok(arguments)
     }
 
-    /// Whether the caller may change all keys of its lease. It may have lost that permission since it wrote them.
+    /// Whether the caller may change all keys of its lease. It may have lost that permission since it wrote them. This
+    /// first waits until the node is up to date, and fails if the node cannot confirm that.
     async fn may_revoke(&self, node: &dyn ReadState, name: &str, lease: u64) -> RpcResult<bool> {
         catch_up(node).await?;
         let may_change = |key: &str| self.write.iter().any(|prefix| key.starts_with(prefix));
@@ -119,11 +121,13 @@ impl Rights {
     }
 }
 
-/// Whether a put of the caller `name` may name a lease. One that does not exist is refused here too: the store checks
-/// only the branch that a transaction takes, and that difference would reveal the leases of others.
+/// Whether a put of the caller `name` may name a lease: only if the lease exists and belongs to that caller.
 ///
-/// The id of a lease is the revision of its grant, and its owner never changes. So the answer of a node that has
-/// reached this revision still holds when the put is applied.
+/// The store would refuse a missing lease too, but only in the branch that a transaction takes. If this refused only
+/// the leases of others, a caller could find out from the other branch which ones exist.
+///
+/// The id of a lease is the revision of its grant, and its owner never changes. So this waits until the node has
+/// reached that revision, and the answer still holds when the put is applied.
 async fn may_attach(node: &dyn ReadState, name: &str, lease: u64) -> RpcResult<bool> {
     let mut is_allowed = false;
     if reaches(node, lease).await? {

@@ -101,7 +101,8 @@ impl KvState {
         self.leases.next_due_ms().map(Duration::from_millis)
     }
 
-    /// The keys in these ranges, or all keys if there are none. `None` if they have more than `bytes_max`.
+    /// The keys in these ranges with their values; without any range, all keys. `None` if they take more than
+    /// `bytes_max` bytes of memory.
     pub(crate) fn few_keys(&self, ranges: &[KeyRange], bytes_max: usize) -> Option<BTreeMap<&str, Found<'_>>> {
         let mut keys = BTreeMap::new();
         let mut bytes = 0;
@@ -178,15 +179,16 @@ impl KvState {
         self.command_after_leases(cx, |state, _| run(state))
     }
 
-    /// Like [`command`](Self::command), but `run` also gets the number of leases that have just expired.
+    /// Runs a command in four steps: removes expired leases, calls `run` with their number, reports all changes to
+    /// watchers, and updates the lease timer.
     fn command_after_leases<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self, u64) -> T) -> T {
         let due_before = self.leases.next_due_ms();
         self.revision = cx.revision();
         let expired = self.expire_due_leases(cx);
         let reply = run(self, expired);
         self.events.add(&mut self.changes);
-        // If leases have expired, the timer may have just run. It is needed again even if the next lease is due at the
-        // same time, as when a turn has left some behind.
+        // If leases have expired, the timer may have just fired. It is needed again even if the next lease is due at
+        // the same time, as when more have expired than one command removes.
         if self.leases.next_due_ms() != due_before || expired > 0 {
             self.set_lease_timer(cx);
         }
@@ -196,7 +198,7 @@ impl KvState {
     /// Sets the timer to when the first lease is due, or cancels it if there is no lease.
     fn set_lease_timer(&self, cx: &ApplyContext) {
         if cx.version() >= LEASE_TIMER_VERSION {
-            // The released methods of `Kv` take the plain context, which has no typed timers.
+            // `lend` supplies the typed context that timers need: the released methods of `Kv` take only the plain one.
             cx.lend(|cx: &KvContext| match self.next_lease_due() {
                 Some(due) => cx.timer("leases").at(due).end_leases(),
                 None => cx.timer("leases").cancel(),
@@ -204,7 +206,8 @@ impl KvState {
         }
     }
 
-    /// Removes expired leases with their keys, for one turn. Returns the number of those leases.
+    /// Removes expired leases with their keys, and returns the number of those leases. From `LEASE_TURNS_VERSION` on,
+    /// it stops after about `TURN_ITEMS` leases and keys, and leaves the rest to later commands.
     fn expire_due_leases(&mut self, cx: &ApplyContext) -> u64 {
         let mut expired = 0;
         let mut removed_items = 0;
@@ -228,10 +231,11 @@ impl KvState {
         true
     }
 
-    /// A key, unless its lease has expired and the next command is certain to remove it.
+    /// Looks up a key for a read. Before `LEASE_TURNS_VERSION`, a key whose lease has expired counts as missing,
+    /// because the next command is certain to remove it.
     fn find(&self, cx: &ApplyContext, key: &str) -> Option<Found<'_>> {
         let found = self.store.find(key)?;
-        // With turns, an expired lease may outlast the next command. A key that a query has hidden would then be back.
+        // In later versions, an expired lease may outlast the next command. A hidden key would then reappear.
         if cx.version() < LEASE_TURNS_VERSION && self.leases.has_expired_lease(key, log_time_ms(cx)) {
             return None;
         }
@@ -243,9 +247,11 @@ impl KvState {
         self.store.get(key).map_or(0, |(_, version)| version)
     }
 
-    /// Writes a key if it has the `expected` version, and updates everything that is derived from the keys.
+    /// Writes a key if it has the `expected` version, and gives it `lease`, or none. This also notes the change for
+    /// watchers, and updates everything that is derived from the keys. The reply says whether the put was refused.
     fn write(&mut self, key: &str, value: &str, expected: Version, lease: Option<u64>) -> PutReply {
         let Self { store, changes, revision, sum, escape_bytes, .. } = self;
+        // The closure runs only if the put succeeds, and gets the value that it replaces.
         let (version, result) = store.put_at(*revision, key, value, expected, |previous| {
             changes.push(Event::new(*revision, key, expected + 1, Some(value), previous));
             *sum = sum.wrapping_add(record_hash(key, value, expected + 1));
@@ -268,7 +274,7 @@ impl KvState {
         PutReply { version, err: result.err() }
     }
 
-    /// Removes a key, and returns the version that it had; 0 if it did not exist.
+    /// Removes a key, and notes the change for watchers. Returns the version that it had; 0 if it did not exist.
     fn remove(&mut self, key: &str) -> Version {
         let Some((value, version)) = self.store.get(key) else { return 0 };
         self.changes.push(Event::new(self.revision, key, 0, None, Some(value)));
@@ -281,7 +287,8 @@ impl KvState {
         version
     }
 
-    /// Checks that a key may have a lease. A transaction is checked before it runs, so it can pass the limit a little.
+    /// Fails if `lease` does not exist, or has no room for `key`. All puts of a transaction are checked before any of
+    /// them runs, so together they can exceed the limit a little.
     fn check_lease(&self, cx: &ApplyContext, key: &str, lease: Option<u64>) -> RpcResult<()> {
         let Some(lease) = lease else { return Ok(()) };
         let keys = self.leases.key_count(lease).ok_or_else(|| no_lease(lease))?;
@@ -305,7 +312,8 @@ impl KvState {
         self.store.find(&fence.lock).is_some_and(|found| found.revision == fence.token)
     }
 
-    /// Refuses operations of which only a part could be carried out.
+    /// Fails if a put names a lease that is missing or full, or if the gets would read too much. This runs before any
+    /// operation does, so that a transaction never stops halfway.
     fn check_operations(&self, cx: &ApplyContext, operations: &[Operation]) -> RpcResult<()> {
         let mut read_bytes = 0;
         for operation in operations {
@@ -323,6 +331,7 @@ impl KvState {
         Ok(())
     }
 
+    /// Whether everything that a condition of a transaction asks is true now.
     fn is_met(&self, condition: &Condition) -> bool {
         let Condition { key, version, revision, absent, fence, unknown: _ } = condition;
         if fence.as_ref().is_some_and(|fence| !self.is_held(fence)) {

@@ -108,7 +108,8 @@ impl Store {
         self.put_at(0, key, value, version, |_| {})
     }
 
-    /// The same at a revision. If the key is written, `writing` sees the value that it had before.
+    /// Like [`put`](Self::put), but records `revision` as that of the write. If the put succeeds, `writing` is called
+    /// first with the value that the key had, if any.
     pub fn put_at(
         &mut self,
         revision: u64,
@@ -186,6 +187,9 @@ impl Store {
     }
 
     /// Sets a key, or removes it if the version is 0. `before` is the size of its record, if it has one.
+    ///
+    /// Each write also does a little upkeep: it splits a part if the parts have grown too large on average, and now and
+    /// then merges the overlay of one (the writes that it took while a snapshot was reading it).
     fn write(&mut self, hash: u64, key: &str, Found { value, version, revision }: Found<'_>, before: Option<usize>) {
         let record = Record { key: key.as_bytes(), value: value.as_bytes(), version, revision };
         let number = part_of(hash, self.parts.len());
@@ -208,7 +212,7 @@ impl Store {
         }
     }
 
-    /// Moves half the keys of the part whose turn it is to a new one.
+    /// Adds a part, which takes about half the keys of an existing one. The parts are split in a fixed order.
     fn split(&mut self) {
         let new = self.parts.len();
         // The new part takes its keys from the one without its highest bit: part 5 (0b101) from part 1.
@@ -249,8 +253,8 @@ fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).expect("keys and values were written as text")
 }
 
-/// The part for a hash. The table within a part uses the bits at both ends of the hash, so this uses those between
-/// them.
+/// The index of the part for a hash, if there are `parts` of them. The table within a part uses the bits at both ends
+/// of the hash, so this uses those between them.
 fn part_of(hash: u64, parts: usize) -> usize {
     let number = (hash >> 24) as usize & (parts.next_power_of_two() - 1);
     // The keys of a part that does not exist yet are still in the one without its highest bit: with 5 parts, those of

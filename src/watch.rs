@@ -67,8 +67,8 @@ pub trait ReadState: Send + Sync + 'static {
     }
 }
 
-/// Waits until a node has a revision that a caller may have learned from another one. Returns `false` if the store
-/// has not reached it, and fails if the node cannot find that out.
+/// Whether the store has reached a revision, which a caller may have learned from another node. A node that is behind
+/// it first tries to catch up with the leader. Fails if it cannot, and so does not know the answer.
 pub(crate) async fn reaches(node: &dyn ReadState, revision: u64) -> RpcResult<bool> {
     if revision <= node.revision() {
         return Ok(true);
@@ -104,7 +104,8 @@ impl<S: ReadState> Watching<S> {
         Self { node, events: events.unwrap_or_default() }
     }
 
-    /// Waits until the node has the revision after which a watch begins. Without one, that is the latest of the store.
+    /// Waits until the node has the revision `after`, or without one, until it is up to date. Fails if the store has
+    /// not reached that revision, or the changes after it are no longer kept.
     async fn prepare(&self, after: Option<u64>) -> RpcResult<()> {
         let Some(after) = after else { return catch_up(&*self.node).await };
         if !reaches(&*self.node, after).await? {
@@ -125,7 +126,8 @@ impl<S: ReadState> Watching<S> {
         Ok(revision)
     }
 
-    /// The same for more keys than fit into one report. They are frozen, and read while commands continue.
+    /// Reports more current keys than fit into one report, and returns their revision. It reads them from a frozen copy
+    /// of the store, so that commands can continue.
     async fn report_many(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
         let begin = self.events.scan().await?;
         let (revision, scan) = look(&*self.node, |revision, state| (revision, begin(state.store(), revision)))?;
@@ -168,14 +170,18 @@ impl<S: ReadState> Watching<S> {
         self.follow(&self.events.watch(view, revision)?, &items).await
     }
 
-    /// Reports changes until the state of the node may be stale. A last report then gives the watcher the revision from
-    /// which it can resume at another node.
+    /// Sends the watcher's changes to `items`, and while there are none, the current revision now and then.
+    ///
+    /// It returns only with an error: the caller has gone, changes are no longer kept, or the state of the node may be
+    /// stale. In that case, a last report gives the caller the revision from which it can resume at another node.
     async fn follow(&self, watcher: &Watcher, items: &ItemSender<Changes>) -> RpcResult<()> {
         let mut outdated = self.node.outdated();
+        // Signals that so many changes were added that an idle watcher should report the revision early.
         let mut progress = self.events.progress();
         let mut reported_at = Instant::now();
         // Whether the next round reports the revision even if there are no changes.
         let mut is_progress_due = false;
+        // Set once the node may be stale. One more round then sends the last report.
         let mut closing_error = None;
         loop {
             let looked_at = Instant::now();
@@ -193,7 +199,8 @@ impl<S: ReadState> Watching<S> {
             if let Some(error) = closing_error {
                 return Err(error);
             }
-            // After a full page, more changes may be waiting, so the next round begins at once.
+            // An idle watcher waits for a change. A busy one lets changes gather, unless a full page suggests a
+            // backlog.
             let wait = async {
                 if is_idle {
                     tokio::select! {

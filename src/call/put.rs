@@ -22,7 +22,8 @@ impl PutAttempts {
         self.maybe_executed |= executed == Executed::Unknown;
     }
 
-    /// The result of the put, given the answer to its last attempt.
+    /// The result of the put, given the answer to its last attempt: that answer, or `Maybe` if a refusal is not
+    /// definite.
     pub(crate) fn result(self, answer: Result<(), KVError>) -> Result<(), KVError> {
         match answer {
             Err(_) if ServiceBug::MaybeAsVersion.is_seeded() => answer,
@@ -32,7 +33,7 @@ impl PutAttempts {
         }
     }
 
-    /// The result of the put, given the reply to its last attempt.
+    /// Like `result`, for a whole reply. A definite refusal of the version carries the version that the key has.
     pub(crate) fn answered<Missed>(self, reply: PutReply) -> Result<(), Failure<Missed>> {
         let answer = match reply.err {
             None => Ok(()),
@@ -44,7 +45,8 @@ impl PutAttempts {
         })
     }
 
-    /// The error of a put whose last attempt has failed with `last`. It speaks for all attempts.
+    /// The error of a put whose last attempt has failed with `last`. It says "may have been executed" if any attempt
+    /// may have been.
     pub(crate) fn final_error(self, last: RpcError) -> RpcError {
         if ServiceBug::LastErrorCounts.is_seeded() {
             return last;

@@ -34,6 +34,7 @@ pub(super) trait Store {
 impl Store for Endpoints {
     fn kv(&self) -> ClusterKvClient {
         if self.urls().any(|url| url.starts_with(ETCD_SCHEME)) {
+            // An HTTP client with the certificates from the command line, if there are any.
             let http = self.http().certified();
             return ClusterKvClient::etcd_through(self.urls().map(|url| etcd_url(url, http.is_some())), http);
         }
@@ -41,8 +42,8 @@ impl Store for Endpoints {
     }
 }
 
-/// The URL at which a member of etcd listens for HTTP, with TLS if there are certificates. Without a port, it is the
-/// usual one.
+/// The URL at which a member of etcd listens for HTTP: `http://db:2379` for `etcd://db`, or `https://db:2379` if there
+/// are certificates.
 fn etcd_url(endpoint: &str, has_certificates: bool) -> String {
     let scheme = if has_certificates { "https" } else { "http" };
     let address = endpoint.trim_start_matches(ETCD_SCHEME).trim_start_matches("http://").trim_end_matches('/');
@@ -51,7 +52,7 @@ fn etcd_url(endpoint: &str, has_certificates: bool) -> String {
     if has_port { format!("{scheme}://{address}") } else { format!("{scheme}://{address}:{ETCD_PORT}") }
 }
 
-/// Checks the URL of a member of an etcd cluster.
+/// Checks the URL of a member of an etcd cluster, `etcd://[USER:PASSWORD@]HOST[:PORT]`.
 fn check_etcd(text: &str) -> Result<(), InvalidUrl> {
     let address = text.strip_prefix(ETCD_SCHEME).unwrap_or(text);
     let (user, host) = address.rsplit_once('@').unwrap_or(("", address));

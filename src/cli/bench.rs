@@ -55,6 +55,7 @@ impl Rpc {
     async fn run(self) -> Result<u8, Failure> {
         let cases = [Case::Traitwire, Case::Handwritten].map(|case| (case.name(), case));
         let time = self.load.time();
+        // One round starts a new server process, calls it for `time`, and kills it.
         let round = async |case: Case, concurrency| {
             let server = Server::start(&["bench", "server", case.name()]).await?;
             let client = echo::Client::new(case, &server.urls()[0]).map_err(Failure::new)?;

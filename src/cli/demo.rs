@@ -24,6 +24,7 @@ const WORKERS: usize = 8;
 /// The number of puts after the leader is killed.
 const PUTS: u64 = 100;
 
+/// Starts a temporary cluster, and runs the steps of the demo. Each prints its result, or ends the demo if it fails.
 pub(super) async fn run() -> Result<u8, Failure> {
     let directory = tempfile::tempdir().map_err(Failure::new)?;
     let mut nodes = Nodes::start_anywhere(NODES, directory.path()).await?;
@@ -42,6 +43,7 @@ pub(super) async fn run() -> Result<u8, Failure> {
     Ok(0)
 }
 
+/// Shows that a put needs the current version of its key. It leaves `greeting` at version 2 for the later steps.
 async fn versions(kv: &ClusterKvClient) -> Result<(), Failure> {
     kv.try_put("greeting", "hello", 0, STEP_TIME).await.map_err(Failure::new)?;
     kv.try_put("greeting", "hello, world", 1, STEP_TIME).await.map_err(Failure::new)?;
@@ -60,7 +62,7 @@ async fn versions(kv: &ClusterKvClient) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Any node answers, whether it leads or not.
+/// Reads `greeting` from every node, leader or not, and prints each reply with the `curl` command that would get it.
 async fn json(nodes: &Nodes) -> Result<(), Failure> {
     let arguments = serde_json::json!({ "key": "greeting" });
     print_line("3. the same get with curl, from any node:")?;
@@ -94,6 +96,7 @@ async fn failover(nodes: &mut Nodes, kv: &ClusterKvClient) -> Result<(), Failure
     Ok(())
 }
 
+/// The id of the leader, according to the first node that knows one.
 async fn leader(nodes: &Nodes) -> Result<u64, Failure> {
     for url in nodes.urls() {
         let status = RsmStub::new(RpcClient::new(url, 1)).status().await.map_err(Failure::new)?;
@@ -127,7 +130,8 @@ async fn lock(nodes: &Nodes) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The put fails if somebody else has written the counter since the get.
+/// Takes the lock, adds 1 to the key `count`, and releases the lock. Fails if somebody else has written the counter
+/// between the get and the put, which the lock should prevent.
 async fn increment_under_lock(kv: Arc<dyn KvClient>) -> Result<(), KVError> {
     let lock = Lock::new(Arc::clone(&kv), "demo-lock");
     lock.acquire().await;
@@ -138,6 +142,7 @@ async fn increment_under_lock(kv: Arc<dyn KvClient>) -> Result<(), KVError> {
     written
 }
 
+/// Prints the JSON Schema of the arguments of `put`.
 fn schema() -> Result<(), Failure> {
     let catalogue = Catalogue::new(SERVICES).map_err(Failure::new)?;
     let schema = catalogue.type_document("KvPutArgs").ok_or_else(|| Failure::new("there is no schema of KvPutArgs"))?;

@@ -125,7 +125,9 @@ impl Kv {
     }
 }
 
+/// Prints the value of a key on standard output and its version on standard error, or both as one line of JSON.
 async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Failure> {
+    // The reply to a get has no revision, so that takes another call.
     let (value, version, revision) = if with_revision {
         let entry = options.kv().entry(key).await.map_err(failed)?.ok_or_else(|| failure(KVError::NoKey.into()))?;
         (entry.value.unwrap_or_default(), entry.version, Some(entry.revision))
@@ -152,7 +154,7 @@ async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Fa
     Ok(())
 }
 
-/// The failure of a call of the store, with the exit codes of `kv`.
+/// Turns the error of a call into a failure with the exit code of `kv`, and with the `code` that `--json` prints.
 pub(super) fn failure(error: CallError) -> Failure {
     let (code, name) = match &error {
         CallError::Kv(KVError::NoKey) => (NO_KEY, "no_key"),
@@ -183,7 +185,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
     read_bounded(&name, file)
 }
 
-/// Reads no more than a server accepts.
+/// Reads all of `from`, and fails if that is more than fits into a call. `name` is what errors call the input.
 fn read_bounded(name: &str, from: impl Read) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     // One byte more shows that the input is too long.

@@ -93,6 +93,8 @@ impl LockCommand {
         self.name.as_deref().unwrap_or_default()
     }
 
+    /// Lists locks, breaks one, or runs the command under one, and returns the exit code. Without `--timeout`, the wait
+    /// for the lock has no limit.
     pub(super) async fn run(self) -> Result<u8, Failure> {
         if self.list {
             return list::print(&self.endpoints.kv_within(REACH_TIME), self.name(), self.json).await;
@@ -140,7 +142,8 @@ impl LockCommand {
         self.timeout.filter(|time| !time.is_zero())
     }
 
-    /// Waits for the lock. The inner error is the signal that has ended the wait.
+    /// Waits for the lock until `--timeout` after `began`, or without a limit. Returns `Ok(Ok(guard))` with the lock,
+    /// and `Ok(Err(signal))` if a termination signal has ended the wait.
     async fn acquire(
         &self,
         lock: &LeasedLock,
@@ -178,11 +181,14 @@ impl LockCommand {
     }
 
     /// Waits until the command has exited, or stops it if the lock is lost. Then releases the lock.
+    ///
+    /// Returns the exit code of `lock`: that of a termination signal if there was one, else `LOST` unless the lock was
+    /// certainly held to the end, else that of the command.
     async fn hold(&self, guard: LockGuard, mut running: Running, signals: &mut Signals) -> Result<u8, Failure> {
         let mut signalled = None;
         let ended = supervise(&guard, &mut running, signals, &mut signalled).await;
         let name = Excerpt(self.name());
-        let (code, time) = match ended {
+        let (code, release_time) = match ended {
             Ok(code) if signalled.is_some() => (code, HASTY_RELEASE_TIME),
             Ok(code) => (code, UNCONFIRMED_MAX),
             Err(loss) => {
@@ -196,14 +202,15 @@ impl LockCommand {
                 (LOST, HASTY_RELEASE_TIME)
             }
         };
-        let released = self.release(guard, signals, signalled, time).await;
+        let released = self.release(guard, signals, signalled, release_time).await;
         if let Some(signal) = released.signalled {
             return Ok(signals::exit_code(signal));
         }
         Ok(if released.is_certain { code } else { LOST })
     }
 
-    /// Releases the lock within `time`, or sooner if a signal arrives.
+    /// Releases the lock, and prints a note if it was lost or the store does not answer. Waits for at most `time`, and
+    /// for at most `HASTY_RELEASE_TIME` after a new termination signal. `signalled` is an earlier such signal, if any.
     async fn release(
         &self,
         guard: LockGuard,
@@ -238,6 +245,7 @@ impl LockCommand {
         Release { is_certain: outcome == Some(Released::Freed), signalled: signalled.or(signalled_now) }
     }
 
+    /// Frees the lock whoever holds it (`--break`), and prints whether it was held.
     async fn break_it(&self, lock: &LeasedLock) -> Result<u8, Failure> {
         let name = Excerpt(self.name());
         let time = self.break_time().unwrap_or(UNCONFIRMED_MAX);
@@ -282,7 +290,8 @@ impl Loss {
     }
 }
 
-/// Forwards signals until the command has exited, and returns its exit code. Fails once the lock is lost.
+/// Forwards signals and handles Ctrl-Z until the command has exited, and returns its exit code. Fails once the lock is
+/// lost, and leaves it to the caller to stop the command. Stores the first termination signal in `signalled`.
 async fn supervise(
     guard: &LockGuard,
     running: &mut Running,
@@ -307,6 +316,7 @@ async fn supervise(
             },
             loss = &mut lost => return Err(loss),
         };
+        // This stops `lock` too, until the shell continues it.
         running.suspend(suspension);
         // The lease was not renewed during the suspension, so the command continues only if the lock is still held.
         let is_held = tokio::select! {
@@ -329,7 +339,8 @@ async fn lost(guard: &LockGuard) -> Loss {
     }
 }
 
-/// Waits until the store says that the lock is lost, or has not confirmed it for too long.
+/// Keeps calling `confirm`, which asks the store whether the lock is still held. Returns only once the answer is no, or
+/// the last yes is `UNCONFIRMED_MAX` old.
 async fn unconfirmed(confirm: impl AsyncFn() -> bool) -> Loss {
     let mut confirmed = Instant::now();
     loop {
@@ -350,7 +361,7 @@ fn ttl(text: &str) -> Result<Duration, String> {
     if ttl < least { Err(format!("it must be at least {} s", least.as_secs())) } else { Ok(ttl) }
 }
 
-/// The message for a key that is not a lock.
+/// The message for a key that is not a lock. If it may be a lock of another kind, the message says how to remove it.
 fn hint(error: &NotALock) -> String {
     if !error.may_be_lock {
         return error.to_string();

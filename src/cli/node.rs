@@ -17,6 +17,7 @@ use super::arguments::ETCD;
 /// The state of the node in this process. It knows the owners of leases.
 static STATE: OnceLock<Arc<dyn ReadState>> = OnceLock::new();
 
+/// What the store adds to the command line that all replicated services share.
 pub(super) fn extras() -> Extras {
     Extras {
         start: Some(start),
@@ -38,7 +39,8 @@ pub(super) fn extras() -> Extras {
     }
 }
 
-/// Starts a node, or a server in memory if there is no `config`.
+/// Starts a node, or a server in memory if there is no `config`. Also sets `STATE`, and starts the task that returns
+/// free memory to the system.
 fn start(config: Option<&NodeConfig>) -> Result<Started, OpenError> {
     tokio::spawn(crate::allocator::keep_purging());
     let Some(config) = config else {

@@ -93,6 +93,9 @@ struct Status {
 }
 
 impl Gateway {
+    /// A gateway to the members at these URLs. It logs in as the user that a URL names, if any does. `http` replaces
+    /// the default HTTP client; a failure to build that one is reported by each call.
+    ///
     /// # Panics
     /// Panics if the list of URLs is empty.
     pub(super) fn new(urls: impl IntoIterator<Item = String>, http: Option<&Client>) -> Self {
@@ -136,9 +139,10 @@ impl Gateway {
         true
     }
 
-    /// Sends a request, and returns the beginning of the response and the index of the member that has sent it. Repeats
-    /// the request until the deadline if that is safe. An error claims that the request was not executed only if that
-    /// holds for every attempt.
+    /// Sends a request, and returns the response with its body unread, and the index of the member that has sent it.
+    ///
+    /// While no member answers, it repeats the request if that is safe: until the deadline, or without a limit if there
+    /// is none. An error claims that the request was not executed only if that holds for every attempt.
     pub(super) async fn open(
         &self,
         path: &str,
@@ -176,6 +180,7 @@ impl Gateway {
             if attempt.has_answered || !has_time || !is_safe_to_repeat {
                 return Err(error);
             }
+            // The drop ends the preference for this member, so that other calls need not try it during the pause.
             drop(attempt);
             sleep(pause).await;
         }
@@ -233,7 +238,8 @@ impl Gateway {
         }
     }
 
-    /// The member to ask: the one that has answered last, or the one that answers first now.
+    /// The index of the member to ask: the preferred one. If there is none, all members are checked at once, and the
+    /// first that answers and has a leader becomes the preferred one. If all fail, a random one does.
     async fn choose_member(&self) -> usize {
         if let Some(member) = self.preferred_member() {
             return member;
@@ -270,7 +276,8 @@ fn is_outdated_token(error: &RpcError) -> bool {
         || error.message().contains("user name is empty")
 }
 
-/// Moves the user of a URL, if it has one, into `user`. So of several URLs, the last one with a user counts.
+/// Returns a URL without its user name and password. If it had them, they replace `user`; so of several URLs, the last
+/// one with a user counts.
 fn without_user(url: String, user: &mut Option<User>) -> String {
     let Ok(mut parsed) = Url::parse(&url) else { return url };
     if parsed.username().is_empty() {

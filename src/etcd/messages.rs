@@ -83,6 +83,7 @@ impl KeyValue {
         self.listed(&self.value, "value of")
     }
 
+    /// The value as text. Fails if it is not UTF-8.
     pub(super) fn value(&self) -> RpcResult<String> {
         String::from_utf8(self.value.0.clone()).map_err(|_| {
             let key = String::from_utf8_lossy(&self.key.0);
@@ -102,7 +103,8 @@ impl KeyValue {
         })
     }
 
-    /// The bytes as text. Otherwise logs that they are left out, as `what` and the name of the key.
+    /// The bytes as text, or `None` if they are not UTF-8. A warning then names the key, after `what`: "key" or "value
+    /// of".
     fn listed(&self, bytes: &Bytes, what: &str) -> Option<String> {
         static LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
         let text = String::from_utf8(bytes.0.clone()).ok();
@@ -131,6 +133,7 @@ impl Span {
         Self { key: key.into(), range_end: Bytes::default() }
     }
 
+    /// The span with the keys of a range. A missing or empty bound becomes `OPEN`.
     pub(super) fn from_range(KeyRange { prefix, start, end }: &KeyRange) -> Self {
         let first = prefix.as_deref().or(start.as_deref()).unwrap_or_default();
         let end = match prefix {
@@ -142,7 +145,8 @@ impl Span {
         Self { key: or_open(first.into()), range_end: or_open(end) }
     }
 
-    /// The part of this span whose keys begin with the same `bytes` as its first one, unless that is all of it.
+    /// Shortens this span to the keys that share the first `bytes` bytes with its start: from `abc` on, 2 gives the
+    /// span from `abc` up to `ac`. `None` if that is not shorter, or if no such end can be formed.
     pub(super) fn within_prefix(&self, bytes: usize) -> Option<Self> {
         let prefix = self.key.0.get(..bytes)?;
         let end = prefix_end(prefix)?;
@@ -150,7 +154,7 @@ impl Span {
         is_narrower.then(|| Self { key: self.key.clone(), range_end: end })
     }
 
-    /// One span around all of these.
+    /// The smallest span that covers all these ranges. Without any range, it covers all keys.
     pub(super) fn around(ranges: &[KeyRange]) -> Self {
         let spans = ranges.iter().map(Self::from_range);
         let both = |one: Self, other: Self| Self {

@@ -83,7 +83,8 @@ impl KvWatch for Watching {
             let mut request = RangeRequest { span: watch.span.clone(), limit, ..RangeRequest::default() };
             let first = watch.gateway.page(&request, TERMS).await?;
             self.lineage.lock().note(first.header);
-            // Everything else follows from here, however late the caller reads.
+            // The remaining pages are read at this revision, and the changes begin after it, however late the caller
+            // reads.
             request.revision = first.header.revision;
             return Ok(stream::generate(async move |items| {
                 let revision = watch.report_current(request, first, &items).await?;
@@ -106,6 +107,7 @@ impl KvWatch for Watching {
             return Err(RpcError::new(Code::Unavailable, message));
         }
         Ok(stream::generate(async move |items| {
+            // The first report gives the caller a revision from which it can resume.
             if after.is_none() {
                 items.send(Changes { revision: Some(current), ..Changes::default() }).await?;
             }
@@ -130,7 +132,8 @@ impl Watch {
         KeyRange::any_contains(&self.ranges, key)
     }
 
-    /// Reports the keys of a page and of all that follow it, and returns their revision.
+    /// Reports the current keys: those of `page`, which answers `request`, and of all pages after it. Returns their
+    /// revision. Only the first report has `restart`, and only the last one a revision.
     async fn report_current(
         &self,
         mut request: RangeRequest,
@@ -159,7 +162,8 @@ impl Watch {
         }
     }
 
-    /// Begins to watch after a revision, or now. Returns the revision of the member, too.
+    /// Opens a watch at etcd after a revision, or from now on. Returns its reports, and the current revision of the
+    /// member that serves it. Fails if `after` may be a revision of an earlier cluster.
     async fn begin(&self, after: Option<u64>) -> RpcResult<(Reports, u64)> {
         // etcd takes the first revision to report as a signed integer, and 0 for "from now on".
         let start_revision = match after {
@@ -209,7 +213,8 @@ impl Watch {
         Some(Change { revision: kv.mod_revision.0, kind, key, value, version, previous })
     }
 
-    /// Forwards etcd's reports until one fails. It holds back a revision that comes in fragments until it is complete.
+    /// Forwards etcd's reports to `items`, and returns only with an error. A revision that comes in fragments is held
+    /// back until it is complete.
     async fn report(&self, reports: &mut Reports, items: &ItemSender<Changes>) -> RpcResult<()> {
         // The changes so far of a revision that continues in the next report.
         let mut changes: Vec<Change> = Vec::new();
@@ -217,7 +222,7 @@ impl Watch {
             let WatchReply { header, events, fragment, .. } = tokio::select! {
                 report = reports.next() => report?,
                 () = sleep(SILENCE_MAX) => {
-                    // If it is gone, the caller goes on at another one.
+                    // If the member is gone, this error ends the stream, and the caller resumes at another member.
                     self.gateway.check(reports.member).await?;
                     continue;
                 }

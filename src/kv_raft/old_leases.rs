@@ -21,8 +21,9 @@ const UNRECORDED_DIVISOR: u32 = 8;
 /// The shortest interval of those entries, which would otherwise shrink toward zero as the lease runs out.
 const UNRECORDED_MIN: Duration = Duration::from_millis(250);
 
-/// Submits `lease.expire` whenever this node leads and a lease has expired. The command also notes the time, from which
-/// a new leader continues.
+/// Submits `lease.expire` whenever this node leads and a lease has expired. It also does so in between, because each
+/// entry records the log time, from which a new leader continues. Returns once the cluster's timers expire the leases,
+/// or the node is dropped.
 pub(super) async fn expire_leases_until_upgraded(rsm: Weak<RsmHandle<Machine<KvCalls<KvState>>>>) {
     let expire = RawValue::from_string(r#"{"lease.expire":{}}"#.to_owned()).expect("a constant is valid JSON");
     loop {
@@ -31,6 +32,7 @@ pub(super) async fn expire_leases_until_upgraded(rsm: Weak<RsmHandle<Machine<KvC
         if rsm.runs_timers_of("Kv", LEASE_TIMER_VERSION) {
             return;
         }
+        // The log time that a new entry would get. Only a leader has one; `cx.time()` below is that of the last entry.
         let Some(time) = rsm.log_time() else { continue };
         let is_due = |cx: &ApplyContext, machine: &Machine<KvCalls<KvState>>| {
             let Some(due) = machine.state().next_lease_due() else { return false };

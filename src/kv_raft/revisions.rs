@@ -35,6 +35,7 @@ impl ClusterKvClient {
         self.change_if_revision(Operation::Delete { key: key.to_owned() }, revision).await
     }
 
+    /// Runs `change` if the last put of its key has this revision. Returns the revision of the change, or else `None`.
     async fn change_if_revision(&self, change: Operation, revision: u64) -> RpcResult<Option<u64>> {
         let conditions = vec![Condition::revision(change.key(), revision)];
         let fence = self.calls.fence.clone();

@@ -32,7 +32,8 @@ pub fn services() -> Services {
     services_of(Arc::new(SingleKvServer::new()))
 }
 
-/// Like [`services`], for a store that the caller also reads itself.
+/// Like [`services`], for a store that the caller also reads itself. It spawns the task that runs the store's timers,
+/// which expire leases.
 pub fn services_of(kv: Arc<SingleKvServer>) -> Services {
     // A watcher cannot resume from a revision of an earlier process, whose changes are lost.
     kv.peek_at(|revision, state| state.events().restart(revision));

@@ -58,7 +58,8 @@ impl Attempt {
         &self.value
     }
 
-    /// Looks at the lock, and takes it if it is free.
+    /// Reads the key of the lock, and tries once to take the lock if it is free. The put is noted in `pending` before
+    /// it is sent, so that `settle` can undo it if this future is dropped.
     pub(super) async fn step(&mut self) -> Step {
         let (value, version) = match self.kv.get(&self.name).await {
             Ok(found) => found,
@@ -106,8 +107,10 @@ impl Attempt {
         withdrawn
     }
 
-    /// Brings the key past version `pending`, after which the puts of this attempt can only be refused. A free key is
-    /// written once more for that, and stays free.
+    /// Ensures that no unanswered put of this attempt holds the lock or takes it later. Tries without a time limit.
+    ///
+    /// Those puts can only be refused once the key is past version `pending`. So a key that is still free at that
+    /// version is written once more, and stays free. If one of them has taken the lock, this frees it.
     async fn settle(&mut self) {
         while let Some(pending) = self.pending {
             let (value, version) = match self.kv.get(&self.name).await {
@@ -146,6 +149,7 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
+        // An unanswered put could take the lock for nobody. `drop` cannot wait, so a background task settles it.
         if self.pending.is_none() || self.is_abandoned {
             return;
         }

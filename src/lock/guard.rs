@@ -52,7 +52,7 @@ impl Held {
         })
     }
 
-    /// Reads the key of the lock, and waits for the answer.
+    /// Reads the key of the lock, and repeats the call after any error, without a time limit.
     async fn read_until_answered(&self) -> Seen {
         let mut has_warned = false;
         loop {
@@ -113,7 +113,8 @@ impl LockGuard {
         seen.value == self.held.value && seen.revision == self.fence.token
     }
 
-    /// Frees the lock.
+    /// Frees the lock by revoking its lease. Returns [`Released::Lost`] if this guard no longer held it, or if the
+    /// store has not answered by the time that the lease may have expired.
     pub async fn release(self) -> Released {
         let freed = async {
             // The revocation cannot replace this read. The lease outlives a lock that was broken, and a store that has

@@ -63,7 +63,8 @@ impl Lease {
         self.id
     }
 
-    /// Completes once it is no longer certain that the lease will last for another `reserve`.
+    /// Completes once it is no longer certain that the lease will last for another `reserve`. Each renewal postpones
+    /// that, so this may never complete.
     pub async fn ends_within(&self, reserve: Duration) {
         let mut valid_until = self.valid_until.clone();
         loop {
@@ -91,7 +92,8 @@ impl Lease {
     }
 }
 
-/// Renews a lease until the store no longer has it, and publishes in `valid` how long it is certain to last.
+/// Renews a lease until the store no longer has it, and publishes in `valid` until when it is certain to last.
+/// `renewed` is when the last successful grant or renewal was sent. Other errors are retried without a limit.
 async fn renew(kv: KvStub, id: u64, ttl: Duration, mut renewed: Instant, valid: watch::Sender<Instant>) {
     loop {
         sleep_until(renewed + ttl.mul_f64(RENEW_AFTER)).await;

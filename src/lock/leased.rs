@@ -109,6 +109,7 @@ impl LeasedLock {
         cancelled: impl Future<Output = ()>,
     ) -> Result<LockGuard, LockError> {
         let began = Instant::now();
+        // Completes with the reason to give up. The waiter enforces `time` itself, except while the store is silent.
         let stopped = async move {
             match timeout(time.saturating_add(OVERTIME), cancelled).await {
                 Ok(()) => LockError::Cancelled,
@@ -123,6 +124,7 @@ impl LeasedLock {
             // If it was granted all the same, nobody renews it.
             error = &mut stopped => return Err(error),
         };
+        // The random id lets this attempt recognize its own put if the answer is lost.
         let value = format!("{HELD_MARKER}{:032x}", fastrand::u128(..));
         let held = Held { kv, name: self.name.clone(), value };
         let waiter = Waiter { kv: &self.kv, held: &held, lease: lease.id(), began, time };
@@ -135,6 +137,7 @@ impl LeasedLock {
         match taken {
             Ok(token) => Ok(LockGuard::new(self.kv.clone(), lease, held, token)),
             Err(error) => {
+                // This removes the attempt's place in line, and the lock too if a put without an answer has taken it.
                 let is_revoked = revoke_in_time(lease).await;
                 if is_revoked { Err(error) } else { Err(LockError::Unsettled) }
             }
@@ -166,7 +169,7 @@ impl LeasedLock {
         let found = found.entries.pop();
         let current_revision = found.as_ref().map(|found| found.revision);
         if target.is_some() && current_revision != *target {
-            // The answer to an earlier attempt was lost.
+            // The acquisition has ended since an earlier attempt, which may have broken it and lost the answer.
             return Ok(Broken::WasHeld);
         }
         let Some(KeyEntry { key, value, version, revision, lease }) = found else { return Ok(Broken::NoKey) };

@@ -20,7 +20,8 @@ const READ_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// The key of a waiter is the name of the lock, this, and the number of its lease.
 const LINE: &str = "/waiting/";
 
-/// The lock for which a key waits, if it is that of a waiter. Others are somebody's data, or locks with longer names.
+/// The name of the lock if `entry` is the key of a waiter: `backup` for `backup/waiting/7` with lease 7 and an empty
+/// value. `None` for any other key.
 pub(super) fn waited_for(entry: &KeyEntry) -> Option<&str> {
     let lease = entry.lease?.to_string();
     let name = entry.key.strip_suffix(&lease)?.strip_suffix(LINE)?;
@@ -39,13 +40,15 @@ pub(super) struct Waiter<'a> {
 }
 
 impl Waiter<'_> {
-    /// Waits for this waiter's turn, and then until the lock is free, and takes it.
+    /// Joins the line, waits for this waiter's turn and then until the lock is free, and takes it. Fails with `Busy` if
+    /// others are still in the way after `time`.
     pub(super) async fn take(&self) -> Result<FencingToken, LockError> {
+        // `line` is the prefix of the keys of all waiters, and `place` is the key of this one.
         let line = format!("{}{LINE}", self.held.name);
         let place = format!("{line}{}", self.lease);
         self.join(&place).await.map_err(lock_error)?;
         // The key of the lock, if a wait has already shown it. That saves a read.
-        let mut changed = match self.wait_in_line(&line, &place).await {
+        let mut known = match self.wait_in_line(&line, &place).await {
             Err(LockError::Busy) => {
                 // The others may be in line for a key that is not a lock. That is the more useful error.
                 let seen = self.held.read().await.map_err(lock_error)?;
@@ -55,7 +58,7 @@ impl Waiter<'_> {
             waited => waited?,
         };
         loop {
-            let seen = match changed.take() {
+            let seen = match known.take() {
                 Some(seen) => seen,
                 None => self.held.read().await.map_err(lock_error)?,
             };
@@ -64,7 +67,7 @@ impl Waiter<'_> {
                 return Ok(seen.revision);
             }
             if self.is_held(&seen)? {
-                changed = self.in_time(self.change_of(&self.held.name, seen.at)).await?;
+                known = self.in_time(self.change_of(&self.held.name, seen.at)).await?;
                 continue;
             }
             match self.claim(seen.version, &place).await {
@@ -77,14 +80,16 @@ impl Waiter<'_> {
         }
     }
 
-    /// Waits until nobody is ahead of this waiter. Returns the key of the lock, if it has seen it on the way.
+    /// Waits until nobody is ahead of this waiter, by watching the key of the one directly ahead. Returns the state of
+    /// the lock's key if it has read one that the caller can use.
     async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, LockError> {
         let mut free = None;
-        while let Some((last, revision)) = self.last_before(line, place).await? {
-            let Some(left) = self.in_time(self.change_of(&last, revision)).await? else { continue };
+        while let Some((ahead, revision)) = self.last_before(line, place).await? {
+            let Some(departure) = self.in_time(self.change_of(&ahead, revision)).await? else { continue };
             let lock = self.held.read().await.map_err(lock_error)?;
-            // The last one has left the line with the lock, so nobody is ahead of this waiter any more.
-            if left.revision == lock.revision {
+            // One transaction has removed that waiter and written the lock. So it was first in line, and now this one
+            // is.
+            if departure.revision == lock.revision {
                 return Ok(Some(lock));
             }
             // This needs no second look: the claim fails if the lock is no longer free.
@@ -114,7 +119,8 @@ impl Waiter<'_> {
         }
     }
 
-    /// Joins the line, unless this waiter is already in it.
+    /// Joins the line by creating the key `place`, unless it exists. Repeats a call that may have been applied, without
+    /// a time limit.
     async fn join(&self, place: &str) -> RpcResult<()> {
         let absent = Condition::version(place, 0);
         let wait = Operation::Put { key: place.to_owned(), value: String::new(), lease: Some(self.lease) };
@@ -127,7 +133,8 @@ impl Waiter<'_> {
         }
     }
 
-    /// The waiter directly ahead of this one, and a revision at which it was still waiting.
+    /// The key of the waiter directly ahead of this one, and a revision from which to watch it. `None` if this waiter
+    /// is first. The line is ordered by the revisions at which its keys were written.
     async fn last_before(&self, line: &str, place: &str) -> Result<Option<(String, u64)>, LockError> {
         let all = KeyRange::with_prefix(line);
         // With values, which are empty: etcd 3.7 leaves out the leases otherwise.
@@ -153,7 +160,8 @@ impl Waiter<'_> {
         Ok(directly_ahead.map(|(_, key)| (key, revision)))
     }
 
-    /// Takes the lock, and leaves the line, unless somebody was faster.
+    /// Takes the lock and leaves the line in one transaction, if the key of the lock still has `version`. Returns the
+    /// fencing token, or `None` if somebody else was faster.
     async fn claim(&self, version: u64, place: &str) -> RpcResult<Option<FencingToken>> {
         let Held { kv, name, value } = self.held.clone();
         let free = Condition::version(name.clone(), version);
@@ -163,8 +171,8 @@ impl Waiter<'_> {
         Ok(claimed.succeeded.then_some(claimed.revision))
     }
 
-    /// Waits until a read shows that a key is no longer as it was at a revision. A watch at a node of an earlier
-    /// release stays silent if that node is cut off.
+    /// Polls a key until it is gone or was written after `revision`, which may be never. This backs up a watch: at a
+    /// node of an earlier release, that stays silent if the node is cut off.
     async fn read_change_of(&self, key: &str, revision: u64) {
         loop {
             tokio::time::sleep(READ_AGAIN_AFTER).await;
@@ -179,7 +187,8 @@ impl Waiter<'_> {
     /// Waits until a key that existed at a revision has changed, and returns its new state. `None` means that the
     /// caller must read the key: the watch has failed, or has stayed silent about a change.
     async fn change_of(&self, key: &str, revision: u64) -> Option<Seen> {
-        let changed = async {
+        // The watch asks neither for the current keys nor for previous values.
+        let watched = async {
             // A waiter watches from the revision that it has read. The lock may be free before the watch begins.
             let after = if LockBug::WaiterWatchesFromNow.is_seeded() { None } else { Some(revision) };
             let mut reports = self.kv.watcher().watch(vec![KeyRange::only(key)], after, false, false).await?;
@@ -192,7 +201,7 @@ impl Waiter<'_> {
         };
         let changed = tokio::select! {
             biased;
-            changed = changed => changed,
+            changed = watched => changed,
             () = self.read_change_of(key, revision) => return None,
         };
         match changed {

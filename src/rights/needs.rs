@@ -53,7 +53,8 @@ impl Needs {
 /// Calls that need no keys.
 const WITHOUT_KEYS: [&str; 5] = ["member.list", "member.watch", "rsm.versions", "rsm.space", "rsm.overview"];
 
-/// Finds out what a call of the caller `owner` needs.
+/// Finds out which keys a call of the caller `owner` would read or change, without touching the store. Calls of leases
+/// get new arguments that name `owner`. Fails if the arguments are invalid.
 pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
     let method = call.descriptor.map_or(&*call.method, |method| method.name);
     let arguments = call.arguments.clone();
@@ -82,6 +83,7 @@ pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
     let Some(server) = servers.into_iter().find(|server| server.method(method).is_some()) else {
         return Ok(Needs { keys: Vec::new(), arguments, is_known: false });
     };
+    // The recorder takes the call in place of the real service. Its reply is a dummy, and only its notes count.
     let result = CallContext::from(call).scope(server.try_dispatch(method, arguments.clone())).await;
     match recorder.noted.lock().take() {
         Some(Noted { keys, new_arguments }) => Ok(Needs::new(keys, new_arguments.map_or(arguments, Bytes::from))),
@@ -236,7 +238,8 @@ impl Recorder {
         self.record(Vec::new(), None);
     }
 
-    /// Adds the keys of a command to `needed`. Returns whether it has changed the command.
+    /// Adds the keys that a command of `Kv` needs to `needed`. A command that grants, renews or revokes a lease is also
+    /// rewritten to name the caller as the owner. Returns whether `command` was rewritten.
     fn note_command(
         &self,
         command: &mut Box<RawValue>,
@@ -258,6 +261,7 @@ impl Recorder {
         Ok(arguments.is_some())
     }
 
+    /// Records the keys that these queries of `Kv` read as all that the call needs.
     fn note_queries(&self, queries: &[Box<RawValue>]) -> Result<(), ReplyErr> {
         let machine = Machine::<Calls>::new(Notes::new(&self.owner));
         for query in queries {

@@ -99,7 +99,8 @@ pub struct Page {
 }
 
 impl Events {
-    /// Adds all changes of a revision at once, so that nobody sees a part of them. Revisions never go back.
+    /// Moves all changes of one revision out of `changes` into the log, and wakes their watchers. It does so under one
+    /// lock, so that nobody sees a part of them. The oldest changes make room. The caller adds revisions in order.
     pub(super) fn add(&self, changes: &mut Vec<Event>) {
         if changes.is_empty() {
             return;
@@ -117,6 +118,7 @@ impl Events {
         ring.log.trim(KEPT_BYTES_MAX);
         if ring.unannounced_bytes >= PROGRESS_BYTES {
             ring.unannounced_bytes = 0;
+            // Idle watchers report the revision now. Scans whose later changes are no longer all kept are ended.
             self.progress.send_replace(());
             self.scans.end_before(ring.log.complete_after());
         }
@@ -133,7 +135,8 @@ impl Events {
         self.scans.admit().await
     }
 
-    /// Forgets all changes, because the state was replaced by that of `revision`.
+    /// Forgets all changes, because the state was replaced by that of `revision`. Wakes all watchers, so that those who
+    /// have missed changes fail, and ends the scans of earlier revisions.
     pub(crate) fn restart(&self, revision: u64) {
         let mut ring = self.ring.lock();
         // The changes before a snapshot are unknown. A watch from before it must fail, or it would silently miss them.
@@ -198,7 +201,8 @@ impl Watcher {
         self.inbox.changed.notified().await;
     }
 
-    /// The changes that this watcher has not seen yet.
+    /// The next page of changes that this watcher has not had yet, which then count as delivered. It never waits:
+    /// without such changes, the page is empty and only has a revision.
     ///
     /// # Errors
     /// If they are no longer all there.
@@ -216,6 +220,7 @@ impl Watcher {
         // Without a change of its keys, the watcher has seen everything up to the last revision.
         let page = page.unwrap_or_else(|| Page { revision: ring.log.last().max(inbox.seen()), ..Page::default() });
         inbox.set_seen(page.revision);
+        // Later changes have no notice in the inbox any more, so the watcher must look again.
         if page.revision < ring.log.last() {
             inbox.notify_of_unseen();
         }
@@ -230,7 +235,9 @@ impl View {
 }
 
 impl Ring {
-    /// The page that begins with the first change since `first` that `view` shows, if there is one.
+    /// The page that begins with the first change that `view` shows at revision `first` or later; `None` if there is no
+    /// such change. The page is cached if it has several watchers. Fails if the view needs a previous value that was
+    /// freed.
     fn page(&mut self, view: &Arc<View>, first: u64) -> RpcResult<Option<Page>> {
         let Some(Event { revision: first, .. }) = self.since(first).find(|event| view.shows(event)) else {
             return Ok(None);

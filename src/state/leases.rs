@@ -64,7 +64,8 @@ impl Leases {
         self.by_id.get(&lease).is_some_and(|lease| owner.is_none() || lease.owner.as_deref() == owner)
     }
 
-    /// Begins a lease.
+    /// Begins a lease that lasts for `ttl_ms` from `now_ms`. Fails if there are too many leases, in all or of this
+    /// owner.
     pub(super) fn add(&mut self, lease: u64, ttl_ms: u64, now_ms: u64, owner: Option<&str>) -> RpcResult<()> {
         if self.by_id.len() >= LEASES_MAX {
             return Err(RpcError::resource_exhausted(format!("there are {LEASES_MAX} leases, the greatest number")));
@@ -97,7 +98,7 @@ impl Leases {
         }
     }
 
-    /// Renews a lease for its full time to live, and returns that time.
+    /// Renews a lease for its full time to live, and returns that time. `None` if there is no such lease.
     pub(super) fn renew(&mut self, id: u64, now_ms: u64) -> Option<u64> {
         let lease = self.by_id.get_mut(&id)?;
         self.due.remove(&(lease.due_ms, id));
@@ -106,7 +107,8 @@ impl Leases {
         Some(lease.ttl_ms)
     }
 
-    /// Ends a lease, and returns its keys.
+    /// Ends a lease, and returns its keys, which the caller must remove from the store. `None` if there is no such
+    /// lease.
     pub(super) fn remove(&mut self, id: u64) -> Option<BTreeSet<Arc<str>>> {
         let lease = self.by_id.remove(&id)?;
         self.due.remove(&(lease.due_ms, id));
@@ -153,6 +155,7 @@ impl Leases {
 
     /// Gives a key this lease, or none, in place of the one that it has.
     pub(super) fn attach(&mut self, key: &str, lease: Option<u64>) {
+        // A shortcut for the puts of a store in which no key has a lease.
         if lease.is_none() && self.by_key.is_empty() {
             return;
         }

@@ -45,7 +45,9 @@ impl Default for Scans {
 }
 
 impl Scans {
-    /// Waits for a place. The returned function freezes a store at its revision.
+    /// Waits until there are fewer than `SCANS_MAX` copies, and fails after `SCAN_WAIT_MAX`. The returned function
+    /// makes the copy, given the store and its revision. It is a separate step so that the state is not locked during
+    /// the wait.
     pub(super) async fn admit(&self) -> RpcResult<impl FnOnce(&Store, u64) -> Scan> {
         let Ok(Ok(place)) = tokio::time::timeout(SCAN_WAIT_MAX, self.places.clone().acquire_owned()).await else {
             let message = format!("{SCANS_MAX} watchers are reading the current keys, the limit of a node");
@@ -61,7 +63,7 @@ impl Scans {
         })
     }
 
-    /// Frees the copies of earlier revisions.
+    /// Frees the copies that were made before `revision`. Their readers get an error in place of the next part.
     pub(super) fn end_before(&self, revision: u64) {
         for (_, unread) in self.open.lock().extract_if(.., |(frozen_at, _)| *frozen_at < revision) {
             let Some(unread) = unread.upgrade() else { continue };

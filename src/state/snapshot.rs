@@ -75,6 +75,7 @@ impl KvState {
 
 impl Snapshot for KvState {
     fn snapshot(&self) -> Box<dyn Read + Send> {
+        // Both iterators capture the state as it is now, but encode it only as the snapshot is read.
         let mut other_lines = self.other_lines();
         let others = std::iter::from_fn(move || {
             let mut lines = Vec::new();
@@ -86,7 +87,7 @@ impl Snapshot for KvState {
             (!lines.is_empty()).then_some(lines)
         });
         let keys = self.store.freeze().map(|part| {
-            // The allocator reserves megabytes for each size that a thread asks for, so these have few sizes.
+            // The allocator reserves megabytes for each size that a thread asks for. Rounding up keeps the sizes few.
             let mut lines = Vec::with_capacity(part.bytes().next_power_of_two());
             for (key, found) in part.entries() {
                 write_key(&mut lines, key, found);
@@ -103,6 +104,7 @@ impl Snapshot for KvState {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
+        // The events are carried over, because watchers refer to them. After a failure, `self` is unchanged.
         let mut state = Self { events: Arc::clone(&self.events), ..Self::default() };
         restore::restore(snapshot, &mut state)?;
         state.events.restart(state.revision);

@@ -142,7 +142,8 @@ impl Watchers {
         }
     }
 
-    /// How many watchers a change in one of these ranges wakes, at least.
+    /// The greatest number of watchers that share exactly one of these ranges. Those of overlapping ranges do not
+    /// count.
     pub(super) fn count(&self, ranges: &[KeyRange]) -> usize {
         let counts = or_all(ranges).iter().map(|range| match kind(range) {
             Kind::Key(key) => self.keys.get(key).map_or(0, Vec::len),
@@ -169,6 +170,7 @@ pub(super) fn or_all(ranges: &[KeyRange]) -> &[KeyRange] {
     if ranges.is_empty() { ALL } else { ranges }
 }
 
+/// Classifies a range, which decides where `Watchers` keeps its watchers. All keys are the empty prefix.
 fn kind(KeyRange { prefix, start, end }: &KeyRange) -> Kind<'_> {
     match (prefix, start, end) {
         (Some(prefix), _, _) => Kind::Prefix(prefix),
@@ -179,7 +181,7 @@ fn kind(KeyRange { prefix, start, end }: &KeyRange) -> Kind<'_> {
     }
 }
 
-/// Removes a watcher from its list. Returns whether nobody is left there.
+/// Removes a watcher from the list `name`. If that leaves the list empty, this removes it too and returns true.
 fn leave(lists: &mut HashMap<Box<str>, Vec<Arc<Inbox>>>, name: &str, inbox: &Arc<Inbox>) -> bool {
     let Some(list) = lists.get_mut(name) else { return false };
     list.retain(|other| !Arc::ptr_eq(other, inbox));

@@ -143,6 +143,7 @@ impl Records {
 /// all records, so that the processor overlaps their misses (Chen and others, "Improving Hash Join Performance through
 /// Prefetching", 2004).
 pub(super) fn prefetch(lookups: &[(&Records, u64)]) {
+    // The four steps load the `Records` itself, the control bytes of its table, the slot, and the record.
     for (records, _) in lookups {
         black_box((records.table.len(), records.bytes.len()));
     }
@@ -172,9 +173,10 @@ impl Head {
         Self { version, revision, key_bytes: key.len(), value_bytes: value.len(), room }
     }
 
+    /// Decodes the head with which `bytes` begin.
     fn read(bytes: &[u8]) -> Self {
-        let (stamp, lengths) = bytes.split_at(16);
-        let (numbers, _) = stamp.as_chunks();
+        let (version_and_revision, lengths) = bytes.split_at(16);
+        let (numbers, _) = version_and_revision.as_chunks();
         let (lengths, _) = lengths.as_chunks();
         let length = |number: usize| u32::from_le_bytes(lengths[number]) as usize;
         Self {

@@ -75,7 +75,8 @@ struct Period {
     end: Instant,
 }
 
-/// Lets the workers call for `time`, and passes each call that counts to `on_success`.
+/// Lets the workers call for a short warm-up and then for `time`, and returns the figures of that time. `on_success`
+/// gets each successful call that ends within it. `cpu_time` reads the CPU time that has been used so far.
 ///
 /// # Errors
 /// If `cpu_time` fails.
@@ -110,6 +111,7 @@ pub async fn run_after<W: Worker, E>(
     tokio::time::sleep_until(period.end.into()).await;
     let seconds = measured_from.elapsed().as_secs_f64();
     let after = cpu_time()?;
+    // The clocks are read first, so that the wait for the last calls is not measured.
     workers.join_all().await;
     let counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
     let calls = counts.calls.total() as f64;

@@ -61,7 +61,8 @@ impl Echo for Echoing {
     }
 }
 
-/// Serves the echo until this process is killed or the one that started it exits.
+/// Serves the echo on a free port, and prints its URL as a line of JSON for the parent process. Returns when standard
+/// input is closed, as it is when the parent exits.
 pub(super) async fn serve(case: Case) -> std::io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

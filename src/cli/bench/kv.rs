@@ -66,6 +66,8 @@ impl Kv {
         self.load.measure(&[(name, self.op)], async |op, concurrency| self.round(op, concurrency).await).await
     }
 
+    /// Measures once, with `concurrency` workers. Without `--endpoints`, it starts a cluster for this round alone. The
+    /// keys that it writes stay in the store.
     async fn round(&self, op: Op, concurrency: usize) -> Result<Figures, Failure> {
         let server =
             if self.endpoints.is_empty() { Some(Server::start_cluster(usize::from(self.nodes)).await?) } else { None };
@@ -78,12 +80,12 @@ impl Kv {
         let connect = move |url: &str| http.apply(ClusterTransport::node_client(url)).client_id(1).build();
         let client = ClusterKvClient::connecting(urls, connect);
         // Each round uses new keys, whose versions are known.
-        let round = fastrand::u64(..);
+        let round_id = fastrand::u64(..);
         // The first put finds the leader and opens a session, which is not measured.
-        client.try_put(&format!("bench-{round:x}"), "", 0, CALL_TIME).await.map_err(Failure::new)?;
+        client.try_put(&format!("bench-{round_id:x}"), "", 0, CALL_TIME).await.map_err(Failure::new)?;
         let mut workers = Vec::new();
         for worker in 0..concurrency {
-            let keys = (0..self.keys_per_worker).map(|key| (format!("bench-{round:x}-{worker}-{key}"), 0));
+            let keys = (0..self.keys_per_worker).map(|key| (format!("bench-{round_id:x}-{worker}-{key}"), 0));
             let value = "v".repeat(self.value_bytes as usize);
             let mut worker = Worker { client: client.clone(), keys: keys.collect(), value, op, calls: 0 };
             if op != Op::Put {
@@ -117,6 +119,7 @@ impl Worker {
 
 impl load::Worker for Worker {
     async fn call(&mut self) -> bool {
+        // Each call takes the next key. A get succeeds only if it finds what this worker has written.
         let index = self.calls % self.keys.len();
         // Alternates after each pass over the keys, so that a mixed load reads and writes every key.
         let is_put = match self.op {

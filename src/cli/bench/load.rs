@@ -35,7 +35,9 @@ impl Load {
         Duration::from_secs(self.seconds)
     }
 
-    /// Measures every case at every concurrency, and prints the median round of each.
+    /// Measures every case at every concurrency, prints the median round of each, and returns the exit code.
+    ///
+    /// Each case comes with its name for the output. `round` measures one case once, at the given concurrency.
     pub(super) async fn measure<C: Copy>(
         &self,
         cases: &[(&str, C)],
@@ -100,7 +102,8 @@ fn json(figures: &Figures, case: &str, concurrency: u32) -> Value {
     })
 }
 
-/// Runs the workers for `time`. The CPU time of a server that was not started here is unknown and shown as 0.
+/// Runs the workers for `time`, and fails if no call has succeeded. The CPU time of a server that was not started here
+/// is unknown and shown as 0.
 pub(super) async fn run<W: Worker>(
     workers: Vec<W>,
     server: Option<&Server>,

@@ -70,7 +70,8 @@ impl Delete {
         Ok(0)
     }
 
-    /// Deletes the key, and returns the revision of the delete.
+    /// Deletes the key as `--force`, `--revision` or `--version` asks, and returns the revision of the delete. A key
+    /// that is missing or has changed is a failure.
     async fn delete_one(&self, kv: ClusterKvClient) -> Result<u64, Failure> {
         let Self { key, fence, .. } = self;
         if self.force {
@@ -98,7 +99,7 @@ impl Delete {
 
     /// Deletes the keys with the prefix, one page in each transaction, and returns their number.
     async fn delete_all(&self, kv: &ClusterKvClient) -> Result<usize, Failure> {
-        // A fence counts as a part.
+        // A transaction has a limited number of parts, and one of them is reserved for the fence.
         let limit = TXN_PARTS_MAX as u32 - 1;
         let mut range = Range { limit, keys_only: true, ..Range::new(KeyRange::with_prefix(&self.key)) };
         let mut deleted = 0;

@@ -45,11 +45,13 @@ struct Leased {
 }
 
 impl Export {
+    /// Prints each key without a lease as a line of JSON, and then a summary on standard error.
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let kv = self.options.kv();
         let range = self.keys.range();
-        let leases = Leased::list(&kv, &range).await.map_err(failed)?;
-        // A watch begins with all keys at one revision, whereas each page of a list has its own.
+        let leased_keys = Leased::list(&kv, &range).await.map_err(failed)?;
+        // A watch with `initial` (the `true`) begins with all keys at one revision, whereas each page of a list has its
+        // own.
         let mut reports = kv.watcher().watch(vec![range], None, true, false).await.map_err(failed)?;
         let progress = progress();
         let mut keys = 0_u64;
@@ -64,7 +66,7 @@ impl Export {
             }
             let mut lines = String::new();
             for change in report.changes.iter() {
-                if leases.has(&kv, change).await.map_err(failed)? {
+                if leased_keys.has(&kv, change).await.map_err(failed)? {
                     leased += 1;
                     continue;
                 }
@@ -76,6 +78,7 @@ impl Export {
             }
             print_text(escaped(&lines))?;
             progress.set_position(keys);
+            // Only the last report of the current keys has a revision.
             if let Some(revision) = report.revision {
                 break revision;
             }
@@ -91,9 +94,11 @@ impl Export {
 }
 
 impl Leased {
+    /// Finds the keys of a range that have a lease.
     async fn list(kv: &ClusterKvClient, keys: &KeyRange) -> RpcResult<Self> {
         // With values, because etcd 3.7 leaves out the leases otherwise.
         let mut range = Range { limit: 1, ..Range::new(keys.clone()) };
+        // The first read asks for a single key, because only its revision matters.
         let mut leased = Self { keys: HashSet::new(), known_until: kv.stub().range(range.clone()).await?.revision };
         // If no lease has a key, the keys need not be read. Not every caller may list the leases, though.
         let leases = kv.stub().list_leases().await;

@@ -87,8 +87,10 @@ struct Writer<'a> {
 }
 
 impl Import {
+    /// Writes the keys of the input, and reports their number. After a failure, the keys written so far stay.
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let Input { reader: input, name, bytes } = self.open()?;
+        // The progress bar counts the bytes that are read from the input.
         let progress = progress(bytes);
         let input = progress.wrap_read(input);
         let (sender, mut batches) = mpsc::channel(1);
@@ -101,17 +103,17 @@ impl Import {
             pending: VecDeque::new(),
             written: 0,
         };
-        let written = async {
+        let import = async {
             while let Some(batch) = batches.recv().await {
                 writer.write(batch).await?;
             }
             writer.wait_until_pending(0).await?;
             reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         };
-        let written = written.await;
+        let outcome = import.await;
         progress.finish_and_clear();
         let keys = writer.written;
-        match written {
+        match outcome {
             Ok(remarks) => remarks.print(),
             Err(failure) if self.options.json => return Err(failure.with("keys", keys)),
             Err(failure) => {
@@ -147,8 +149,8 @@ impl Import {
     }
 }
 
-/// Passes the entries to `take` in batches, for as long as that returns true. The entries before an invalid one are
-/// passed on too.
+/// Reads the input, and passes its entries to `take` in batches, for as long as that returns true. Entries with a lease
+/// are only counted. An invalid entry is an error, but those before it are still passed on.
 fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> bool) -> Result<Remarks, Failure> {
     let mut entries = Entries::new(name, input);
     let mut batch = Batch::default();
@@ -201,7 +203,8 @@ impl Remarks {
 }
 
 impl Writer<'_> {
-    /// Starts the transaction of a batch once there is room for it.
+    /// Starts the transaction of a batch, after waiting for earlier ones if necessary. Its failure is reported by a
+    /// later call, or by `wait_until_pending`. Only a single entry that is very large is written before this returns.
     async fn write(&mut self, Batch { puts, keys, bytes }: Batch) -> Result<(), Failure> {
         if let [Operation::Put { key, value, .. }] = &puts[..]
             && bytes > TRANSACTED_BYTES_MAX
@@ -224,9 +227,10 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Writes a value that may be too large for a transaction. If it is, this falls back to the smallest command that
-    /// can have written it: a put without a session. Only the leader takes that as it is, because a follower forwards
-    /// it with a session. So each endpoint is tried.
+    /// Writes an entry that is close to the size limit of a command.
+    ///
+    /// If a transaction is refused as invalid, this tries a plain put without a session, which is a few bytes smaller.
+    /// A follower would add a session when it forwards that put, so each endpoint is tried in the hope that it leads.
     async fn write_large(&self, key: &str, value: &str) -> RpcResult<()> {
         let put = Operation::Put { key: key.to_owned(), value: value.to_owned(), lease: None };
         let refusal = match self.kv.txn(Txn { then: vec![put], ..Txn::default() }).await {
@@ -245,7 +249,8 @@ impl Writer<'_> {
         Err(RpcError::invalid_argument(format!("{}: {advice}", refusal.message())).not_executed())
     }
 
-    /// Waits for the oldest transactions until at most `count` are under way.
+    /// Waits for the oldest transactions until at most `count` are under way, and adds their keys to `written`. Fails
+    /// with the first one that has failed.
     async fn wait_until_pending(&mut self, count: usize) -> Result<(), Failure> {
         while self.pending.len() > count
             && let Some((keys, written)) = self.pending.pop_front()
@@ -257,7 +262,8 @@ impl Writer<'_> {
     }
 }
 
-/// Puts a key whatever its version is. A refused put names the current one.
+/// Puts a key whatever its version is: it tries version 0, and then the version that the refusal names. Gives up after
+/// `PUTS_MAX` puts.
 async fn overwrite(node: &RpcClient, key: &str, value: &str) -> RpcResult<()> {
     let mut put = json!({ "key": key, "value": value, "version": 0 });
     for _ in 0..PUTS_MAX {

@@ -22,8 +22,8 @@ impl Strings {
     }
 }
 
-/// Writes `3.0` as `3`: JSON Schema calls both an integer, but serde only the second. A detour through a parsed value
-/// would round large numbers, and hide duplicate fields.
+/// Rewrites numbers such as `3.0` to `3`: JSON Schema calls both an integer, but serde only the second. This works on
+/// the text, because parsing it into a `Value` would round large numbers, and hide duplicate fields.
 pub(super) fn without_zero_fractions(json: &str) -> String {
     let mut plain = String::new();
     // The text before this position has been copied or skipped.

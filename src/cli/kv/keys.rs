@@ -73,7 +73,7 @@ pub(in crate::cli) struct Transaction {
     options: Options,
 }
 
-/// What is wrong with the arguments of `txn`.
+/// The places where `value` violates the JSON Schema of the arguments of `txn`. Empty if there are none.
 fn violations(value: &serde_json::Value) -> Vec<SchemaViolation> {
     let catalogue = Catalogue::new(SERVICES).expect("the tests have read these services");
     let (_, txn) = catalogue.method("txn").expect("the store has transactions");
@@ -91,8 +91,10 @@ pub(super) fn write_failed(error: RpcError) -> Failure {
     if error.executed() == Executed::Unknown { Failure::write(&error) } else { failed(error) }
 }
 
-/// The error for the first condition whose only guards are null, as jq writes for a field that is missing. Such a
-/// condition would ask only that the key exists.
+/// The error message for the first condition such as `{"key":"a","version":null}`, or `None` if there is none.
+///
+/// jq writes null for a missing field. If a condition has no other guard (version, revision, fence or `absent`), it
+/// would silently ask only that the key exists.
 fn null_guard(txn: &serde_json::Value) -> Option<String> {
     const GUARDS: [&str; 3] = ["version", "revision", "fence"];
     for (place, condition) in txn["if"].as_array()?.iter().enumerate() {
@@ -116,6 +118,7 @@ pub(super) fn changed_since(revision: u64) -> Failure {
 
 impl Watch {
     pub(super) async fn run(self) -> Result<u8, Failure> {
+        // This normally runs until the process is interrupted: the watch resumes by itself after a broken connection.
         let Self { keys, initial, after, previous, options } = self;
         let watcher = options.kv().watcher();
         let mut changes = watcher.watch(vec![keys.range()], after, initial, previous).await.map_err(failed)?;
@@ -131,6 +134,7 @@ impl Watch {
 
 impl Transaction {
     pub(super) async fn run(self) -> Result<u8, Failure> {
+        // The argument is `-`, the JSON itself, or the name of a file.
         let bytes = match self.file.to_str() {
             Some("-") => read_bounded("standard input", io::stdin().lock())?,
             Some(json) if json.trim_start().starts_with('{') && !self.file.exists() => json.into(),

@@ -91,6 +91,7 @@ impl Lease {
             }
             Self::KeepAlive { lease, options } => {
                 let kept = lock::Lease::keep_alive(options.kv().stub(), lease).await.map_err(failed)?;
+                // A background task renews the lease. This wait ends only once the lease may have expired.
                 kept.ends_within(Duration::ZERO).await;
                 return Err(Failure::new(format_args!("lease {lease} was revoked, or could not be renewed in time")));
             }

@@ -71,10 +71,10 @@ impl List {
         }
         // The store has changed between the pages, so the keys are read again at one revision if that is possible.
         if first_revision != last_revision {
-            let whole = if is_too_large { Ok(None) } else { at_one_revision(&kv, self.keys.range(), &self).await };
+            let reread = if is_too_large { Ok(None) } else { at_one_revision(&kv, self.keys.range(), &self).await };
             let mixes = format!("this list may mix the revisions {first_revision} to {last_revision}");
-            match whole {
-                Ok(Some(whole)) => held = self.entries(&kv, whole, &held).await.map_err(failed)?,
+            match reread {
+                Ok(Some(keys)) => held = self.entries(&kv, keys, &held).await.map_err(failed)?,
                 Ok(None) => note(format_args!("{mixes}: it is too large to hold; `kv export` always has one revision")),
                 Err(error) => note(format_args!("{mixes}: {}", Excerpt(&error.to_string()))),
             }
@@ -111,7 +111,8 @@ impl List {
         }
     }
 
-    /// Adds the leases, which a watch does not report. They are those of `listed`, unless a key has changed since.
+    /// Turns `keys` from a watch into entries. A watch reports no leases, so each key takes its lease from `listed`,
+    /// the pages that were read before. A key that has changed since is read once more if the output is JSON.
     async fn entries(
         &self,
         kv: &ClusterKvClient,
@@ -146,7 +147,8 @@ impl List {
     }
 }
 
-/// The current keys that `list` asks for, as a watch begins with them. `None` if they are too many.
+/// Reads the keys of a range at a single revision, from the first reports of a watch. It obeys `--keys-only` and
+/// `--limit` of `list`. `None` if the keys are too large to hold, or if the watch closes before the last one.
 async fn at_one_revision(
     kv: &ClusterKvClient,
     keys: KeyRange,
@@ -160,6 +162,7 @@ async fn at_one_revision(
         if bytes > HELD_BYTES_MAX {
             break;
         }
+        // After a broken connection, the watch begins again with the first keys.
         if report.restart {
             keys.clear();
             bytes = 0;
@@ -177,6 +180,7 @@ async fn at_one_revision(
                 bytes -= size(&key, last.value.as_deref());
             }
         }
+        // Only the last report of the current keys has a revision.
         if report.revision.is_some() {
             return Ok(Some(keys));
         }

@@ -54,6 +54,7 @@ pub(in crate::cli) struct Put {
 }
 
 impl Put {
+    /// Writes the key, with a new lease if there is a `--ttl`, and prints its new version or revision.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let (key, value) = self.key_and_value()?;
         // If the put fails, this lease has no key, and expires by itself.
@@ -71,7 +72,8 @@ impl Put {
         Ok(())
     }
 
-    /// Returns the new version or revision, with the word for it.
+    /// Writes the key as `--force`, `--revision` or `--version` asks. Returns `("revision", n)` with `--revision`, and
+    /// otherwise `("version", n)`, where `n` is the key's new number.
     async fn write(&self, key: String, value: String, lease: Option<u64>) -> Result<(&'static str, u64), Failure> {
         let Self { version, ref options, ref fence, .. } = *self;
         if self.force {
@@ -131,7 +133,7 @@ impl Put {
     }
 }
 
-/// A value, byte for byte.
+/// Takes the bytes of a value as UTF-8, without changing any. `name` is what errors call their source.
 fn text(name: &str, bytes: Vec<u8>) -> Result<String, Failure> {
     String::from_utf8(bytes).map_err(|error| {
         if is_utf16(error.as_bytes()) {

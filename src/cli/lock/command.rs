@@ -62,7 +62,8 @@ pub(super) enum Suspension {
 }
 
 impl Running {
-    /// Starts the command.
+    /// Starts the command in a process group of its own, with the fencing token in its environment, and lends it the
+    /// terminal if it wants that. From now on, `signals` reports Ctrl-Z too.
     pub(super) fn start(command: &[OsString], token: u64, signals: &Signals) -> Result<Self, Failure> {
         let cannot_listen = |error| own_failure(format!("cannot receive signals: {error}"));
         let children = unix::signal(unix::SignalKind::child()).map_err(cannot_listen)?;
@@ -88,9 +89,11 @@ impl Running {
         Ok(running)
     }
 
-    /// Waits until the command has exited, or the terminal has suspended it.
+    /// Waits until all processes of the command have exited, or the terminal has suspended it. After an exit, `lock`
+    /// takes the terminal back.
     pub(super) async fn next(&mut self) -> Event {
         loop {
+            // This collects the children that have exited or stopped, including adopted orphans, without blocking.
             while let Ok(Some((process, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 if let Some(signal) = status.stopping_signal() {
                     let is_of_command = getpgid(Some(process)) == Ok(self.group);
@@ -98,6 +101,7 @@ impl Running {
                         return Event::Suspended;
                     }
                 } else if process == self.group {
+                    // The first process has exited: its id is that of the group.
                     let own_code = status.exit_status().and_then(|code| u8::try_from(code).ok());
                     let signal_code = status.terminating_signal().map(exit_code);
                     let code = own_code.or(signal_code).unwrap_or(OWN_FAILURE);
@@ -108,6 +112,7 @@ impl Running {
                 self.children.recv().await;
                 continue;
             };
+            // Other processes may outlive the first one. This only probes the group, and sends no signal.
             let is_group_gone = test_kill_process_group(self.group) == Err(Errno::SRCH);
             if is_group_gone {
                 self.take_terminal_back();
@@ -140,8 +145,9 @@ impl Running {
         self.terminal.as_ref().is_some_and(|terminal| is_from_terminal || terminal.is_with(self.group))
     }
 
-    /// Suspends the command and this process, and returns when this process has been continued. The command waits for
-    /// [`Running::resume`], because the lock is not renewed meanwhile.
+    /// Suspends the command and this process, and returns when this process has been continued. Without a shell that
+    /// could do that, only the command is suspended. It waits for [`Running::resume`], because the lock is not renewed
+    /// meanwhile.
     pub(super) fn suspend(&mut self, suspension: Suspension) {
         // Some processes ignore TSTP, but none can ignore STOP.
         self.send(Number::STOP);
@@ -177,10 +183,12 @@ impl Running {
         }
     }
 
-    /// Stops the command with TERM, and with KILL if that does not suffice.
+    /// Stops the command with TERM, and with KILL if that does not suffice. Waits up to `GRACE` after each, and then
+    /// gives up with a note. Meanwhile it forwards signals, and stores the first termination signal in `first`.
     pub(super) async fn stop(&mut self, signals: &mut Signals, first: &mut Option<i32>) {
         for signal in [Number::TERM, Number::KILL] {
             let end = Instant::now() + GRACE;
+            // CONT follows, because a suspended process handles TERM only once it continues.
             self.send(signal);
             self.send(Number::CONT);
             loop {

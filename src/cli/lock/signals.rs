@@ -28,7 +28,8 @@ pub(super) fn is_termination(signal: i32) -> bool {
 }
 
 impl Signals {
-    /// Handles the signals from now on, until the process exits.
+    /// Catches the signals from now on, until the process exits: a thread queues them for `next`. HUP stays ignored if
+    /// it already is, as under `nohup`.
     pub(super) fn listen() -> io::Result<Self> {
         // A shell makes background processes of a script ignore INT and QUIT. They are handled all the same: somebody
         // who sends one to `lock` wants it to end.

@@ -41,7 +41,8 @@ impl Terminal {
         self.foreground() == Some(group)
     }
 
-    /// Takes the terminal back from a group, or from one that this has passed it to and that has ended.
+    /// Takes the terminal back if `group` has it, or if the group that has it no longer exists. That happens when the
+    /// command passes the terminal on, as a shell does.
     pub(super) fn take_back(&self, group: Pid) {
         let Some(owner) = self.foreground() else { return };
         if owner == group || test_kill_process_group(owner).is_err() {
@@ -59,7 +60,8 @@ impl Terminal {
     }
 }
 
-/// Uses the terminal while another group may have it. Otherwise that would suspend this process.
+/// Runs `action`, which uses the terminal, with SIGTTOU blocked. That signal would suspend this process if another
+/// group has the terminal.
 pub(super) fn from_background<T>(action: impl FnOnce() -> T) -> T {
     let output = SigSet::from(Signal::SIGTTOU);
     let _ = output.thread_block();

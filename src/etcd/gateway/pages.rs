@@ -39,7 +39,8 @@ impl Default for Pages {
 }
 
 impl Gateway {
-    /// Reads a page of keys. It has fewer than the request allows if their values are large.
+    /// Reads a page of keys. It has fewer than the request allows if their values are large. In a long range, this
+    /// remembers where the next page begins, so that the request for that page can be given an earlier end.
     pub(in crate::etcd) async fn page(&self, request: &RangeRequest, terms: Terms) -> RpcResult<RangeReply> {
         let expected = self.pages.next.lock().take_if(|next| next.first_key == request.span.key);
         // The next keys probably share a prefix almost as long as the last ones did. Shorter and shorter prefixes are
@@ -61,7 +62,8 @@ impl Gateway {
         Ok(page)
     }
 
-    /// Reads a page, with fewer and fewer keys until its reply is small enough.
+    /// Reads a page, with fewer and fewer keys until its reply is small enough. The limit is remembered in `pages.keys`
+    /// for later requests.
     async fn fitting_page(&self, request: &RangeRequest, terms: Terms) -> RpcResult<RangeReply> {
         let keys = &self.pages.keys;
         loop {
@@ -72,7 +74,7 @@ impl Gateway {
                     keys.fetch_min(limit.div_ceil(PAGE_SHRINK), Ordering::Relaxed);
                 }
                 page => {
-                    // The limit grows again by a quarter with each page that has used all of it.
+                    // If the remembered limit applied to this request, the next one may ask for a quarter more keys.
                     if limit == allowed {
                         keys.store((allowed + allowed / 4 + 1).min(RANGE_KEYS_MAX.into()), Ordering::Relaxed);
                     }

@@ -19,6 +19,7 @@ struct ErrorReply {
     message: String,
 }
 
+/// Reads the whole body of a response, up to `REPLY_BYTES_MAX`, and parses it as JSON.
 pub(super) async fn read<T: DeserializeOwned>(mut response: Response) -> RpcResult<T> {
     let mut body = Vec::new();
     while let Some(chunk) = next_chunk(&mut response).await? {
@@ -32,7 +33,7 @@ pub(in crate::etcd) async fn next_chunk(response: &mut Response) -> RpcResult<Op
     Ok(chunk.map(|chunk| chunk.to_vec()))
 }
 
-/// Adds a chunk to what has been read of a message.
+/// Adds a chunk to what has been read of a message. Fails if that would exceed `REPLY_BYTES_MAX`.
 pub(in crate::etcd) fn append(read: &mut Vec<u8>, chunk: &[u8]) -> RpcResult<()> {
     if read.len() + chunk.len() > REPLY_BYTES_MAX {
         let message = format!("a reply of etcd has more than {REPLY_BYTES_MAX} bytes: {TOO_LARGE}");
@@ -90,11 +91,13 @@ pub(super) fn is_too_large(error: &RpcError) -> bool {
     error.message().ends_with(TOO_LARGE) || error.message().contains("larger than max")
 }
 
-/// The error in a reply, with the codes of gRPC (`google/rpc/code.proto`).
+/// Converts an error of the gateway, whose code is one of gRPC (`google/rpc/code.proto`). `None` if `reply` is not such
+/// an error.
 pub(in crate::etcd) fn error_from(reply: &serde_json::Value) -> Option<RpcError> {
     // The error of a stream is inside another object.
     let ErrorReply { code, message } =
         ErrorReply::deserialize(reply).or(ErrorReply::deserialize(&reply["error"])).ok()?;
+    // `is_refused` means that the request was certainly not executed.
     let (code, is_refused) = match code {
         // Unlike other exhausted resources, this error does not go away with time.
         8 if message.contains("larger than max") => (Code::InvalidArgument, true),

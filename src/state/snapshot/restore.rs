@@ -26,6 +26,7 @@ const PREFETCHED_KEYS: usize = 128;
 pub(super) fn restore(snapshot: &mut dyn Read, state: &mut KvState) -> io::Result<()> {
     let mut reader = Reader { lines: Lines::new(snapshot), state, names: Vec::new() };
     let mut store = Store::new();
+    // This thread inserts the first group itself. Only if there is a second one does another thread take over.
     reader.group()?.insert_into(&mut store);
     let mut next = reader.group()?;
     if !next.keys.is_empty() {
@@ -61,7 +62,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads on until it has a group, which is empty at the end of the snapshot.
+    /// Reads about `GROUP_BYTES` of keys, and returns them; none at the end of the snapshot. On the way it adds their
+    /// names to `names` as a sorted run, and everything else, such as leases, to `state`.
     fn group(&mut self) -> io::Result<Group> {
         let Self { lines, state, names } = self;
         let mut group = Group::default();

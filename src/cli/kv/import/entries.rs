@@ -62,7 +62,7 @@ impl<'a, R: Read> Entries<'a, R> {
         Self { name, input: BufReader::new(input), line: 1, is_in_array: false, is_blank: true }
     }
 
-    /// The next entry, or `None` at the end.
+    /// The next entry, or `None` at the end. The error for an invalid entry names the line where it begins.
     pub(super) fn read(&mut self) -> Result<Option<Entry>, Failure> {
         let name = self.name;
         let unreadable = |error: io::Error| Failure::new(format!("cannot read {name}: {error}"));
@@ -78,7 +78,8 @@ impl<'a, R: Read> Entries<'a, R> {
         entry.map(Some).map_err(|why| Failure::usage(format!("{name}, line {line}: {why}")))
     }
 
-    /// Skips what may stand between objects, and returns the byte after it.
+    /// Skips what may stand between objects, and notes line breaks and the brackets of an array. Returns the next byte
+    /// without consuming it, or `None` at the end of the input.
     fn skip_separators(&mut self) -> io::Result<Option<u8>> {
         while let Some(&byte) = self.input.fill_buf()?.first() {
             match byte {
@@ -98,7 +99,8 @@ impl<'a, R: Read> Entries<'a, R> {
         Ok(None)
     }
 
-    /// The text up to the brace that closes an object. It stops early at the end of the input, and beyond the limit.
+    /// Consumes the object whose `{` is the next byte, and returns its text. The text is incomplete if the input ends
+    /// first, or if the object exceeds `OBJECT_BYTES_MAX`; `parse` reports both.
     fn object(&mut self) -> io::Result<Vec<u8>> {
         let mut text = Vec::new();
         let mut strings = Strings::default();
@@ -129,7 +131,8 @@ impl<'a, R: Read> Entries<'a, R> {
     }
 }
 
-/// Parses and checks one object. The error is a message for the user.
+/// Parses and checks one object, decodes its value if it comes from Consul, and sets its `bytes`. The error is a
+/// message for the user.
 fn parse(text: &[u8]) -> Result<Entry, String> {
     if is_utf16(text) {
         return Err(other_format(text));
@@ -160,7 +163,7 @@ fn are_set<'de, D: Deserializer<'de>>(flags: D) -> Result<Option<bool>, D::Error
     Ok(Some(Option::<f64>::deserialize(flags)?.is_some_and(|flags| flags > 0.0)))
 }
 
-/// What to do with input that begins with these bytes.
+/// The advice for input that does not begin with a JSON object in UTF-8, but with these bytes.
 fn other_format(bytes: &[u8]) -> String {
     match COMPRESSED.iter().find(|(magic, _)| bytes.starts_with(magic)) {
         Some((_, unpack)) => format!("this is compressed: use `{unpack} FILE | traitwire kv import`"),
