@@ -165,6 +165,7 @@ impl Core {
     pub fn step(&mut self, now: Time, input: Input) -> Effects {
         // If the host's clock goes back, time stands still here: deadlines that have passed must not return.
         self.node.now = self.node.now.max(now);
+        // Drop old entries from memory if the log exceeds its cache. They stay on the disk.
         self.node.evict();
         // Events are derived from the difference that a step makes, so that no transition can forget to
         // report itself.
@@ -340,6 +341,7 @@ impl Core {
         if !vote_was_durable && self.node.vote_is_durable() {
             self.on_vote_durable();
         }
+        // A candidate counts its vote for itself only now that the disk has it.
         for term in own_votes {
             self.on_own_vote(term);
         }
@@ -372,7 +374,8 @@ impl Core {
         self.step_down();
     }
 
-    /// Becomes a follower in the same term.
+    /// Becomes a follower in the same term. A leader refuses its waiting reads, and reports the outcome of its waiting
+    /// changes of the membership as unknown.
     fn step_down(&mut self) {
         match std::mem::replace(&mut self.state, State::Follower) {
             State::Leader(mut leadership) => {

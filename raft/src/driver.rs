@@ -176,6 +176,7 @@ impl Driver {
         let mut alarm = Alarm::new();
         loop {
             self.step_backlog();
+            // The backlog is stepped twice: its inputs may move the deadline, and the timeout may add new ones.
             if self.clock.now() >= self.core.next_deadline() {
                 self.step(Input::Timeout);
             }
@@ -210,6 +211,7 @@ impl Driver {
                 _ = apply_stream.reserve_many(awaited_slots.unwrap_or(1)), if awaited_slots.is_some() => {}
                 () = alarm.by(wake_at) => {}
             }
+            // Add the proposals and reads of callers that are about to send one, and then those of other threads.
             proposals::gather(&mut self.inbox, &mut round).await;
             if disk_has_room {
                 self.remote_calls.join(&mut round);
@@ -244,7 +246,8 @@ impl Driver {
         }
     }
 
-    /// Handles a round of messages. Breaks with the result of the node if it must stop.
+    /// Steps the core with the messages in `round`, and leaves that empty. `Break` means that the node must stop: with
+    /// `Ok` on request, and with an error if it cannot read entries of its log.
     fn handle_round(&mut self, round: &mut Vec<Inbound>) -> ControlFlow<Result<(), StorageError>> {
         let mut messages = round.drain(..).peekable();
         while let Some(message) = messages.next() {
@@ -252,6 +255,7 @@ impl Driver {
                 Inbound::Request { from, request, answer } => {
                     let token = self.new_token();
                     self.answers.insert(token, answer);
+                    // The commit index that the request announces. It counts only if the sender turns out to lead.
                     let committed = committed_by(&request);
                     self.step(Input::Request { from, token, request });
                     // The step has decided whether the sender is the leader.
@@ -337,7 +341,8 @@ impl Driver {
         self.take_effects(effects);
     }
 
-    /// Carries out the effects of a step, except those that `carry_out` handles once for a whole round.
+    /// Carries out the effects of a step: sends its messages, answers callers and notes its events. Its writes are only
+    /// added to the batch of this round, which `carry_out` hands to the disk.
     fn take_effects(&mut self, effects: Effects) {
         let Effects { persist, requests, loads, replies, proposed: _, reads, changes, events } = effects;
         // The messages of this step may be for members that it has added.
@@ -390,7 +395,8 @@ impl Driver {
     }
 
     /// Carries out the effects of a whole round: one batch for the disk, committed entries for the state machine, and
-    /// the new status for its watchers.
+    /// the new status for its watchers. Also releases old snapshots once none is being sent, and wakes the callers that
+    /// wait until this node no longer leads.
     fn carry_out(&mut self) {
         if let Some(batch) = self.persist.take() {
             self.disk.write(batch);

@@ -305,7 +305,7 @@ impl RaftHandle {
     }
 
     /// Hands over the leadership to the given node, or to the one with the most complete log, and waits until this node
-    /// no longer leads. Returns false if it still does after two seconds.
+    /// no longer leads or has stopped. Returns false if it still leads after two seconds.
     pub async fn transfer(&self, to: Option<NodeId>) -> bool {
         let transfer = self.inbox.request(|handed_over| Inbound::Transfer { to, handed_over });
         tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await.is_ok()

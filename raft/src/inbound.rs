@@ -139,11 +139,12 @@ impl RaftService {
         self.senders.admit(sender).await?;
         self.check(sender, &request)?;
         let reply = self.parts.inbox.ask(sender.from, request).await?;
+        // Before the node's first vote or acknowledgement leaves, its identity file must say that it is a member.
         self.senders.note_promise(&reply).await?;
         Ok(reply)
     }
 
-    /// Refuses a message that must not reach the core.
+    /// Refuses a request that no correct node sends. Also logs a warning if the sender's binary has another schema.
     fn check(&self, sender: &Sender, request: &Request) -> RpcResult<()> {
         self.compare_schemas(sender.from);
         match self.bad_request(request) {
@@ -179,7 +180,9 @@ impl RaftService {
 
     /// Writes the last piece of a snapshot to the disk and checks the state. This happens before the core hears that
     /// the snapshot is complete, because it then replaces everything before it. Returns `None` once the snapshot is
-    /// complete, or the reply for the leader if the core does not expect this piece or the disk is full.
+    /// complete, or the reply for the leader if the core does not expect this piece or the disk is full. If the
+    /// snapshot cannot be checked or kept, the core learns that the received part is gone, and the error says why.
+    /// While another snapshot is being checked, it only fails.
     async fn complete_snapshot(
         &self,
         sender: &Sender,
@@ -324,6 +327,7 @@ impl Raft for RaftService {
     }
 
     async fn install_snapshot(&self, sender: Sender, args: InstallSnapshotArgs) -> RpcResult<InstallSnapshotReply> {
+        // The snapshot is completed on the disk first. Only if that succeeds does the core get the last piece.
         if args.last
             && let Some(reply) = self.complete_snapshot(&sender, &args).await?
         {
@@ -333,6 +337,7 @@ impl Raft for RaftService {
             Reply::Snapshot(reply) => reply,
             other => return Err(unexpected(other)),
         };
+        // Operators see this progress in the overview of the node.
         if let SnapshotProgress::Next(bytes) = reply.progress {
             self.parts.loading.note(reply.last_index, LoadStep::Receiving, bytes);
         }

@@ -263,6 +263,9 @@ impl DynNode {
         &self.rsm
     }
 
+    /// Stops the node. Before that it closes the streams of its state. A leader also records its time in the log, for
+    /// its successor to continue from, and hands over.
+    ///
     /// The future is boxed, because the body of an `async fn` is compiled in the crate that awaits it.
     pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
@@ -279,6 +282,7 @@ impl DynNode {
         })
     }
 
+    /// Waits until the node has failed. Never returns if the node stops on request.
     pub(crate) async fn failed(&self) -> FatalError {
         match self.rsm.join().await {
             Err(error) => error,

@@ -186,6 +186,8 @@ pub(crate) fn only_to(http: Option<&HttpClientSource>, cluster: &str, to: NodeId
 }
 
 impl Peer {
+    /// Creates the two clients for the node `to`. Small messages share one WebSocket. Large ones are sent as separate
+    /// requests, so that they do not delay heartbeats.
     fn connect(profile: &Profile, from: NodeId, to: NodeId, url: &str) -> Self {
         let http = only_to(profile.http.as_ref(), &profile.cluster, to);
         let builder = || {
@@ -207,6 +209,7 @@ impl Peer {
         Self { url, small: RaftStub::new(small), large: RaftStub::new(large), spoken: Spoken::new(Protocols::OWN) }
     }
 
+    /// Calls the `raft` method for a request, through the client that suits its size.
     async fn call(&self, sender: Sender, request: Request) -> RpcResult<Reply> {
         let peer = if is_large(&request) { &self.large } else { &self.small };
         Ok(match request {
@@ -228,6 +231,7 @@ impl Peer {
 impl PeerTransport for RpcTransport {
     async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply> {
         let peer = self.peer(to)?;
+        // `note` passes the outcome on. After an error it chooses the protocol version of the next message.
         let reply = peer.spoken.note(peer.call(self.sender(to, &peer), request).await)?;
         let term = term_of(&reply);
         // Only the upper bound applies, because a node may still be in term 0.
@@ -242,6 +246,8 @@ impl PeerTransport for RpcTransport {
         peer.small.report(self.sender(of, &peer)).await
     }
 
+    /// Updates the ids that messages name, creates clients for members that are new or have moved, and drops those of
+    /// nodes that have left.
     fn follow(&self, known: &KnownMembership) {
         let members = known.membership.members.iter().chain(&known.leaving);
         let incarnation = |member: &Member| Some((member.id, member.incarnation?));

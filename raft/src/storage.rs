@@ -324,7 +324,8 @@ impl StorageError {
     }
 }
 
-/// Locks a directory for this process.
+/// Locks a directory for this process. It does not wait: a directory that is locked already gives
+/// `StorageError::InUse`.
 pub(crate) fn lock(disk: &dyn Disk) -> Result<DiskLock, StorageError> {
     disk.lock().map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => StorageError::InUse { path: disk.path("") },

@@ -154,6 +154,8 @@ impl RequireCaller {
         }
     }
 
+    /// Fails with `unauthenticated` if the caller is unknown, and with `permission_denied` if its role may not call the
+    /// method.
     fn check(&self, call: &Call) -> RpcResult<()> {
         let Some(caller) = Caller::from_extensions(&call.extensions, &self.cluster) else {
             self.log_unknown(call);

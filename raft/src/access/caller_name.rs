@@ -16,7 +16,8 @@ static CALLER: HeaderName = HeaderName::from_static("x-traitwire-caller");
 /// The longest name of a caller. Each command has it in its entry.
 pub const CALLER_BYTES_MAX: usize = 1_024;
 
-/// The name of the caller of the call that this task serves.
+/// The name of the caller of the call that this task serves. If a node has forwarded the call, this is the name of the
+/// original caller. `None` if the caller is unknown, or is a node that names none.
 pub(crate) fn current(cluster: &str) -> Option<String> {
     let context = CallContext::current()?;
     // The header counts only if a node has sent it. Otherwise any client could act in the name of another one.

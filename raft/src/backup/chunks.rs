@@ -9,7 +9,8 @@ use super::file::Writer;
 use crate::services::backup::{Backup, BackupChunk, BackupReply, ReadBackupArgs};
 use crate::services::raft::SnapshotBytes;
 
-/// Reads the backup that `node` has begun, and sends its file.
+/// Reads the backup that `node` has begun, piece by piece, and sends it to `chunks` as the bytes of a backup file. The
+/// first chunk has only `head`, the reply with which the backup began.
 pub(crate) async fn send_chunks(
     node: &dyn Backup,
     head: BackupReply,

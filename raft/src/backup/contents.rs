@@ -43,7 +43,8 @@ impl<T> Contents<T> {
         Self::read_with_head(path, |state| rsm::inspect_state(state, inspect))
     }
 
-    /// The same, but `inspect` also gets what precedes the state.
+    /// Like `read`, but `inspect` gets the raw bytes of the snapshot, including its header before the state. The first
+    /// bytes of the file decide whether it is a snapshot or a backup.
     pub(crate) fn read_with_head(
         path: &Path,
         inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>,

@@ -149,7 +149,7 @@ impl<R: Read> Reader<R> {
         self.failed.take()
     }
 
-    /// Reads the next block, or the trailer.
+    /// Reads and checks the next block, which replaces `self.block`. At the trailer it sets `self.summary` instead.
     fn next_block(&mut self) -> Result<(), BackupError> {
         let at = self.offset;
         let mut head = [0; BLOCK_HEAD];

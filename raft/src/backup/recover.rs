@@ -72,6 +72,8 @@ pub fn recover<M: RawStateMachine>(directory: &Path, machine: M) -> Result<Recov
     recover_dyn(directory, Box::new(machine))
 }
 
+/// Applies the whole log to `machine`, saves the result as the first snapshot of a new cluster, and replaces the log
+/// and the identity file. The directory is marked as unfinished meanwhile.
 fn recover_dyn(directory: &Path, machine: Box<dyn DynMachine>) -> Result<Recovered, BackupError> {
     let check_state = machine.machine_type().check_state;
     let (disk, owner) = open_directory(directory)?;
@@ -109,6 +111,7 @@ fn recover_dyn(directory: &Path, machine: Box<dyn DynMachine>) -> Result<Recover
         cluster_id: cluster_id(&identity),
         snapshot: snapshot.clone(),
     };
+    // An earlier recovery may have been interrupted. Its marker must stay even if this one changes nothing.
     let was_unfinished = Unfinished::read(&*disk)?.is_some();
     Unfinished::Recovery.mark(&*disk)?;
     if let Err(error) = snapshots.save_checked(&snapshot, &mut state, &check_state) {

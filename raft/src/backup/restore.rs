@@ -53,7 +53,8 @@ pub fn restore<M: RawStateMachine>(
     restore_dyn(directory, backup, node, MachineType::for_machine::<M>())
 }
 
-/// [`restore()`] without the type of the state machine.
+/// [`restore()`] without the type of the state machine. After a failure it removes what it has written, and the
+/// directory too if it has created it.
 pub(crate) fn restore_dyn(
     directory: &Path,
     backup: &mut Reader<impl Read>,
@@ -122,6 +123,7 @@ fn restore_into(
     let opened = Wal::open_with(disk.clone(), owner, WalConfig::for_disk(&**disk), Arc::default())?;
     let identity = new_cluster_identity(node.id, node.cluster.clone());
     let header = backup.header();
+    // The new log begins far above the backup's revision. This may sleep for some seconds.
     let last_index = claim_first_index(header.revision);
     // The backup of a new cluster has no term.
     let last_term = header.term.max(1);
@@ -178,7 +180,7 @@ pub(super) fn membership(identity: &NodeIdentity) -> Membership {
     Membership { cluster_id: identity.cluster_id, members: vec![member], ..Membership::from_voters([identity.node]) }
 }
 
-/// Removes everything, the marker last.
+/// Removes all files. The marker goes after the data, and the lock file last.
 fn clear(disk: &dyn Disk) -> Result<(), StorageError> {
     clear_except_marker(disk)?;
     Unfinished::done(disk)?;

@@ -32,7 +32,8 @@ impl Step {
 }
 
 impl Membership {
-    /// The first step of a change that the leader `own` is asked for. This membership must not be joint.
+    /// The membership that the leader `own` appends first to make a change, or why the change is not possible. This
+    /// membership must not be joint.
     pub(super) fn changed(&self, change: &MembershipChange, own: NodeId, rules: Rules) -> Result<Step, ChangeRefusal> {
         debug_assert!(!self.is_joint() || !rules.one_change_at_a_time(), "a change begins during another one");
         let step = match change {
@@ -151,7 +152,8 @@ impl Membership {
         Ok(Step::next(self.with_record(Member { goal: self.goal(id), ..member.clone() })))
     }
 
-    /// The joint configuration that turns a voter into a learner.
+    /// The joint configuration that turns a voter into a learner. `member` is the record that it has afterwards. Fails
+    /// if it is the last voter.
     pub(super) fn with_demoted(&self, member: Member) -> Result<Self, ChangeRefusal> {
         let mut next = self.joint();
         next.voters.retain(|voter| *voter != member.id);

@@ -68,7 +68,8 @@ impl Leadership {
         node.quorum_value(|id| if id == node.id() { own } else { self.progress.get(&id).map_or(0, Progress::matched) })
     }
 
-    /// Commits what a majority has on its disks, and does what that allows.
+    /// Commits what a majority has on its disks. Then serves the reads and continues the change of the membership that
+    /// may have waited for it.
     pub(super) fn advance_commit(&mut self, node: &mut Node) {
         let rules = node.rules();
         // The leader's own disk counts like any other: it writes while the messages are on their way

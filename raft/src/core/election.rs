@@ -33,7 +33,7 @@ pub(super) struct Campaign {
 
 /// Campaigning.
 impl Core {
-    /// The election timer may have expired.
+    /// If the election timer has expired, restarts it, forgets the leader and tries to get elected.
     pub(super) fn on_election_timeout(&mut self) {
         if self.node.now < self.next_deadline() {
             return;
@@ -144,8 +144,8 @@ impl Core {
         }
     }
 
-    /// This node's newest vote is durable, so other nodes only learn of it now. The election timeout counts from this
-    /// point, however slow the disk is.
+    /// Postpones the next election if less than a whole timeout is left. This node's newest vote has just become
+    /// durable, so other nodes only learn of it now. The timeout counts from this point, however slow the disk is.
     pub(super) fn on_vote_durable(&mut self) {
         let is_candidate = self.role() == RaftRole::Candidate;
         // A candidate's voters have yet to write their votes, and its own write is the estimate of how long that takes.

@@ -61,13 +61,16 @@ impl Core {
         if self.leader_heard_at.is_none() {
             delay.busy_ms = 0;
         }
+        // The leader says how slow its links are, which lengthens this node's election timeout.
         self.node.links.on_delay(delay, self.node.now);
         self.on_leader_heard();
         self.take_append(from, token, args);
         self.take_early();
     }
 
-    /// Processes a message of this term's leader.
+    /// Appends the entries of a message from this term's leader, advances the commit index, and replies. If the log
+    /// lacks the entry before them, it replies with a conflict instead, or keeps a message that has overtaken others
+    /// until those arrive.
     fn take_append(&mut self, from: NodeId, token: Token, args: AppendEntriesArgs) {
         if let Some(conflict) = self.conflict_with(&args) {
             // Committed entries are the same on all nodes. If the leader disagrees, one of the two has lost
@@ -184,7 +187,8 @@ impl Core {
     }
 
     /// Appends the entries that the log does not have, and removes those that contradict them (Raft, 5.3). Returns
-    /// false if that would remove a committed entry, which no correct leader can ask for.
+    /// false, and leaves the log as it is, if that would remove a committed entry or make the terms fall. No correct
+    /// leader asks for either.
     fn take_entries(&mut self, prev_index: Index, mut entries: Vec<Entry>) -> bool {
         let log = &self.node.log;
         // An entry with the same index and term is the same entry, so it need not be compared or written
@@ -237,7 +241,8 @@ impl Core {
         }
     }
 
-    /// Takes the next piece of a snapshot, and installs the snapshot once it is complete.
+    /// Takes the next piece of a snapshot, and installs the snapshot once it is complete. Returns the offset that is
+    /// needed next, or `Installed`, which is also the answer if all entries of the snapshot are committed here already.
     fn take_piece(&mut self, args: InstallSnapshotArgs) -> SnapshotProgress {
         let InstallSnapshotArgs { snapshot, offset, data, last, .. } = args;
         let rules = self.node.rules();

@@ -175,6 +175,7 @@ impl Receiver<'_> {
         self.admit_by(sender, Rules::with_bug(bug))
     }
 
+    /// Decides about a message. `rules` differ from the default only in tests with a seeded bug.
     fn admit_by(&self, sender: &Sender, rules: Rules) -> Admission {
         if let Some(refusal) = self.refusal(sender, rules) {
             return Admission::Refused(refusal);

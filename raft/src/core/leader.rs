@@ -49,7 +49,8 @@ pub(super) enum Quorum {
 }
 
 impl Leadership {
-    /// A candidate has won the election.
+    /// Begins to lead after a won election. Appends a blank entry if some entries are not known to be committed, sends
+    /// the first heartbeats, and continues any change of the membership.
     pub(super) fn begin(node: &mut Node) -> Self {
         // `known_from` starts at the commit index for a leader whose log ends there: it has every committed
         // entry, and nothing after them, so it knows what is committed.
@@ -83,7 +84,8 @@ impl Leadership {
         messages.chain(transfer).fold(self.quorum_check_at, Time::min)
     }
 
-    /// A deadline has passed, though not necessarily each of them.
+    /// Does whatever is due: checks the quorum, ends a transfer that takes too long, sends heartbeats, and continues a
+    /// change of the membership. After `Quorum::Lost`, the caller must step down.
     pub(super) fn on_timeout(&mut self, node: &mut Node) -> Quorum {
         if self.quorum_check_at <= node.now {
             self.quorum_check_at = node.now.after_us(node.config.heartbeat_us());
@@ -108,6 +110,7 @@ impl Leadership {
     /// reach it are better off looking for another one (Raft dissertation, 6.2).
     fn has_quorum(&self, node: &Node) -> bool {
         let timeout_us = quorum_timeout_us(node);
+        // When each node will count as unreachable. The quorum holds while that is in the future for a majority.
         let unreachable_at = |id| {
             if id == node.id() {
                 return Time::NEVER.0;
@@ -170,7 +173,8 @@ impl Leadership {
         }
     }
 
-    /// Serves the reads that are confirmed.
+    /// Serves the reads that were requested before a message that a majority has answered. Sends another round of
+    /// heartbeats if later reads need one.
     pub(super) fn release_reads(&mut self, node: &mut Node) {
         if self.reads.is_idle() {
             return;
@@ -206,7 +210,7 @@ impl Leadership {
 /// Handing over; see [`Transfer`].
 impl Leadership {
     /// Begins to hand over: to this node, or to the one with the longest matching log among those that answered
-    /// recently.
+    /// recently. Does nothing if there is no such node, or `to` is not a voter that answered recently.
     pub(super) fn begin_transfer(&mut self, node: &mut Node, to: Option<NodeId>) {
         let timeout_us = node.election_timeout_us();
         let can_lead = |id: &NodeId| {

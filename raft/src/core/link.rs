@@ -85,7 +85,8 @@ impl Default for Link {
 }
 
 impl Link {
-    /// A message without entries was answered after this long.
+    /// Updates the estimates of the round trip: a message without entries was answered after `us` microseconds. The
+    /// answer also ends an outage, so the window regains what repeated failures have cost it.
     pub(super) fn on_round_trip(&mut self, us: u64, now: Time) {
         let before = self.round_trip_at(now);
         self.round_trip_us = match self.samples {
@@ -115,7 +116,8 @@ impl Link {
         self.unanswered = self.unanswered.saturating_add(1);
     }
 
-    /// Entries or a piece of a snapshot were answered after this long. `bytes` were in flight when they were sent.
+    /// Adjusts the window: entries or a piece of a snapshot were answered after `took_us`. `bytes` were in flight when
+    /// they were sent.
     pub(super) fn on_bulk(&mut self, bytes: usize, took_us: u64) {
         self.unanswered = 0;
         self.window_after_outage = None;
@@ -143,7 +145,7 @@ impl Link {
         }
     }
 
-    /// Entries or a piece of a snapshot got no reply for this long.
+    /// Halves the window if entries or a piece of a snapshot got no reply for half a second or more.
     pub(super) fn on_bulk_failure(&mut self, took_us: u64) {
         // What fails at once, such as a refused connection, was not too large.
         if took_us >= WINDOW_US {

@@ -185,14 +185,15 @@ impl Log {
         self.unconfirmed.push_back((position, index));
     }
 
-    /// The disk has confirmed everything up to `position`.
+    /// Advances `durable`, because the disk has confirmed all writes up to `position`.
     pub(super) fn confirm(&mut self, position: Position) {
         while let Some((_, safe)) = self.unconfirmed.pop_front_if(|(at, _)| *at <= position) {
             self.durable = self.durable.max(safe);
         }
     }
 
-    /// The index before the last entries up to `last` that fit into both limits.
+    /// Counts back from the entry `last` while the entries fit into both limits, and returns the index before them, at
+    /// least the base. For example, `last` 100 and at most 10 small entries give 90: entries 91 to 100 fit.
     pub(super) fn before_trailing(&self, last: Index, entries_max: u64, bytes_max: usize) -> Index {
         let mut index = last;
         let mut bytes = 0;

@@ -195,7 +195,8 @@ impl Node {
         self.effects.events.push(Event::Truncated(first));
     }
 
-    /// Installs a complete snapshot, which replaces the entries that it covers (Raft, 7).
+    /// Installs a complete snapshot, which replaces the entries that it covers (Raft, 7). Later entries stay only if
+    /// the log has the snapshot's last entry. The membership and the commit index follow the snapshot.
     pub(super) fn install(&mut self, snapshot: SnapshotMeta) {
         let index = snapshot.last_index;
         let term = snapshot.last_term;
@@ -334,7 +335,7 @@ impl Node {
     }
 
     /// The disk has confirmed everything up to `position`. Returns the terms in which this node's vote for itself
-    /// counts now.
+    /// counts now. Sends the messages that were held for that position.
     pub(super) fn confirm(&mut self, position: Position) -> Vec<Term> {
         assert!(position <= self.position, "the disk confirmed what it never received");
         self.durable_position = self.durable_position.max(position);

@@ -180,7 +180,8 @@ impl Progress {
         self.flush_at = Time::NEVER;
     }
 
-    /// The newest message carries entries up to `last`, or none (and no bytes) because the node has them all.
+    /// Notes that the message just sent carries entries up to `last`, or none (and no bytes) because the node has them
+    /// all.
     pub(super) fn on_sent_entries(&mut self, last: Index, bytes: usize, now: Time) {
         if self.state == ProgressState::Probe {
             self.waits_for = Wait::Reply(self.newest_round);
@@ -233,7 +234,9 @@ impl Progress {
         true
     }
 
-    /// The node has the leader's log up to `matched` on its disk. `base_index` is where the leader's log begins.
+    /// Notes that the node has the leader's log up to `matched` on its disk, and switches to `Replicate` if that ends a
+    /// search or makes a snapshot needless. `base_index` is where the leader's log begins. Returns a measurement of the
+    /// link if the message of `round` was still in flight.
     pub(super) fn on_match(&mut self, round: Round, matched: Index, base_index: Index, at: Moment) -> Option<Carried> {
         if matched > self.matched {
             self.known_since = at.round;
@@ -265,7 +268,7 @@ impl Progress {
     }
 
     /// The node's log does not contain the entry at `prev_index`, which came before those of a message. The search goes
-    /// on before `next`.
+    /// on before `next`, in the state `Probe`, unless the result is `Outdated`.
     pub(super) fn on_conflict(&mut self, round: Round, prev_index: Index, next: Index, at: Moment) -> ConflictOutcome {
         let is_news = round >= self.probing_since && prev_index < self.next;
         if !is_news || matches!(self.state, ProgressState::Snapshot { .. }) {
@@ -294,7 +297,8 @@ impl Progress {
     }
 
     /// The node has answered this round. If its entries are still not acknowledged, they arrived and were not taken,
-    /// because the disk of the node is full, say. Sending them again at once would not help.
+    /// because the disk of the node is full, say. Sending them again at once would not help, so the node goes back to
+    /// `Probe` until the next heartbeat. Otherwise nothing changes.
     pub(super) fn on_not_taken(&mut self, round: Round, at: Moment) {
         if self.inflight.sent_ago_us(round, at.now).is_some() {
             self.become_probe(self.matched + 1, at);
@@ -302,7 +306,8 @@ impl Progress {
         }
     }
 
-    /// A message got no reply. It is repeated at once, but only a few times between two heartbeats.
+    /// Notes that the message of `round` got no reply, and returns what the caller must send again at once. After
+    /// `retries_max` repetitions, nothing is repeated until the next heartbeat.
     pub(super) fn on_failed(&mut self, round: Round, retries_max: u32, at: Moment) -> Repeat {
         let was_in_flight = self.inflight.sent_ago_us(round, at.now).is_some();
         let is_awaited = match &self.state {

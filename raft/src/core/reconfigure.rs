@@ -51,7 +51,8 @@ impl Core {
 }
 
 impl Leadership {
-    /// Begins a change. Its result follows when it is committed.
+    /// Begins a change. After `Ok`, its result comes in `Effects::changes` under `token`: once it is committed, or at
+    /// once if there is nothing to change. After an error nothing is reported there yet.
     fn change(&mut self, node: &mut Node, token: Token, change: &MembershipChange) -> Result<(), ChangeRefusal> {
         if self.transfer.is_some() {
             return Err(ChangeRefusal::Transferring);
@@ -122,7 +123,7 @@ impl Leadership {
         self.append(node, Payload::Membership(Box::new(membership)));
     }
 
-    /// Appends an entry of the leader's own.
+    /// Appends an entry that no client has proposed, a blank one or a membership, and sends it to the other nodes.
     fn append(&mut self, node: &mut Node, payload: Payload) {
         let entry = Entry { term: node.term, payload };
         self.uncommitted_bytes += entry_bytes(&entry);

@@ -254,6 +254,7 @@ impl Leadership {
         let moment = self.moment(node);
         // The leader no longer tracks the node if this reply has committed its removal.
         if let Some(progress) = self.progress.get_mut(&from) {
+            // Does nothing unless the entries of this round are still unacknowledged, as on a full disk.
             progress.on_not_taken(reply.round, moment);
         }
     }
@@ -277,9 +278,11 @@ impl Leadership {
         self.on_progress(node, from);
     }
 
-    /// A node has more of the log.
+    /// Acts on the news that a node has more of the log: commits what that allows, sends the node more, and continues a
+    /// transfer of the leadership to it.
     pub(super) fn on_progress(&mut self, node: &mut Node, from: NodeId) {
         let progress = self.progress_mut(from);
+        // With less in flight, the node has less reason to be silent.
         progress.limit_excuse(node.now.after_us(node.busy_us(from, progress.inflight().bytes())));
         self.advance_commit(node);
         // That may have committed the removal of this very node.
@@ -289,11 +292,13 @@ impl Leadership {
         }
     }
 
-    /// A node lacks the entry before those of a message, so the logs differ earlier.
+    /// A node lacks the entry before those of a message, so the logs differ earlier. Sends from an earlier index,
+    /// unless the reply is outdated.
     fn on_conflict(&mut self, node: &mut Node, from: NodeId, round: Round, conflict: &Conflict) {
         let moment = self.moment(node);
         let next = next_after_conflict(node, conflict);
         let progress = self.progress_mut(from);
+        // Entries that have been in flight for long may have been too much for the link, so its window shrinks.
         if let Some(in_flight_us) = progress.inflight().oldest_sent_ago_us(node.now) {
             node.links.get_mut(from).on_bulk_failure(in_flight_us);
         }
@@ -307,7 +312,8 @@ impl Leadership {
         self.maybe_send_append(node, from);
     }
 
-    /// A message got no reply.
+    /// A message got no reply. Repeats it at once if the node's `Progress` allows that, and shrinks the window of the
+    /// link if entries took long to fail.
     pub(super) fn on_send_failed(&mut self, node: &mut Node, to: NodeId, round: Round) {
         let moment = self.moment(node);
         let Some(progress) = self.progress.get_mut(&to) else { return };
@@ -329,8 +335,9 @@ pub(super) fn measure(node: &mut Node, from: NodeId, carried: Option<Carried>) {
     }
 }
 
-/// While much is in flight to a node, its silence does not mean that it is unreachable. What is sent to a node that
-/// has been silent for long adds nothing to its excuse, or new commands and repetitions would keep extending it.
+/// Postpones the time at which a node counts as unreachable. While much is in flight to a node, its silence does not
+/// mean that it is unreachable. What is sent to a node that has been silent for long adds nothing to its excuse, or new
+/// commands and repetitions would keep extending it.
 pub(super) fn excuse_while_busy(progress: &mut Progress, node: &Node, to: NodeId) {
     let busy_us = node.busy_us(to, progress.inflight().bytes());
     if busy_us > 0 && node.now <= progress.answered_at().after_us(quorum_timeout_us(node)) {

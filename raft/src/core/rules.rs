@@ -298,7 +298,7 @@ impl Rules {
         !self.has(Bug::RemovedLeaderStays)
     }
 
-    /// Whether a voter that returns with an empty folder stops voting until it has caught up. It has forgotten its
+    /// Whether a voter that returns with an empty directory stops voting until it has caught up. It has forgotten its
     /// votes and its entries, which others may count on.
     pub(super) fn rejoin_as_learner(self) -> bool {
         !self.has(Bug::RejoinKeepsVoter)

@@ -51,7 +51,9 @@ impl Leadership {
         self.reconfiguration.lost.retain(is_voter);
     }
 
-    /// Does what the newest membership requires, as far as that is possible now.
+    /// Takes the next step once the newest membership is committed. Leaves a joint configuration. Otherwise it reports
+    /// the change as done, dismisses removed nodes, and then either hands over if this node no longer votes, or demotes
+    /// or promotes one node.
     pub(super) fn settle(&mut self, node: &mut Node) {
         // This is called for every reply, and nearly always there is nothing to do.
         if !self.reconfiguration.is_unsettled {
@@ -78,6 +80,7 @@ impl Leadership {
         // wait.
         self.demote_lost(node);
         self.promote(node);
+        // More remains to be done if a membership was appended just now, or a node still waits for its change.
         self.reconfiguration.is_unsettled = node.membership_index() != index
             || !self.reconfiguration.catch_ups.is_empty()
             || !self.reconfiguration.lost.is_empty();
@@ -122,10 +125,12 @@ impl Leadership {
             self.reconfiguration.hands_over = true;
             self.begin_transfer(node, None);
         }
+        // If no transfer could begin, or it has timed out, the core steps down at the end of this step.
         self.reconfiguration.has_left = self.transfer.is_none();
     }
 
-    /// Makes a voter of the first learner that has caught up.
+    /// Makes a voter of the first learner that has caught up. This only appends the joint configuration, and only if
+    /// enough nodes answer to commit it.
     fn promote(&mut self, node: &mut Node) {
         let ids: Vec<_> = self.reconfiguration.catch_ups.keys().copied().collect();
         for id in ids {
@@ -182,8 +187,8 @@ impl Leadership {
         }
     }
 
-    /// A node no longer has entries that it had acknowledged. In a cluster that does not know its members' incarnations
-    /// it can only catch up.
+    /// Reports that a node no longer has entries that it had acknowledged. A voter is marked for `demote_lost`, and a
+    /// learner begins to catch up again. In a cluster that does not know its members' incarnations nobody is demoted.
     pub(super) fn on_lost_data(&mut self, node: &mut Node, id: NodeId) {
         let membership = node.membership();
         if membership.cluster_id.is_some() && membership.voters.contains(&id) {

@@ -61,7 +61,8 @@ impl Leadership {
         self.progress.values().filter_map(Progress::snapshot_index).min()
     }
 
-    /// The last entry of the node that is furthest behind an index, among those for which the log is kept.
+    /// The last entry of the node that is furthest behind `index`. Only nodes count whose missing entries are all still
+    /// in the log, and take at most `kept_log_bytes`. `None` if there is no such node.
     pub(super) fn furthest_behind(&self, node: &Node, index: Index) -> Option<Index> {
         if node.kept_log_bytes == 0 {
             return None;

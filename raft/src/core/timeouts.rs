@@ -83,8 +83,8 @@ impl Node {
         Some(LinkDelay { round_trip_ms, busy_ms: busy_us.div_ceil(1_000) })
     }
 
-    /// How much longer than usual a node may be silent, with this many bytes in flight to it; 0 if they take less time
-    /// than a few heartbeats.
+    /// How much longer than usual a node may be silent, with this many bytes in flight to it; 0 if they are few, or
+    /// that time is at most half of the configured election timeout.
     pub(super) fn busy_us(&self, to: NodeId, bytes_in_flight: usize) -> u64 {
         let link = self.links.get(to);
         let busy_us = link.busy_us(bytes_in_flight);

@@ -13,6 +13,7 @@ use crate::{KnownMembership, ProblemKind};
 pub(super) type MembershipWatch = watch::Receiver<Arc<KnownMembership>>;
 
 impl Driver {
+    /// Asks the core for a change of the membership. `answer` gets the result, usually in a later step.
     pub(super) fn change(&mut self, change: MembershipChange, answer: oneshot::Sender<ChangeResult>) {
         let token = self.new_token();
         self.changes.insert(token, answer);

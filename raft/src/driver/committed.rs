@@ -35,7 +35,8 @@ impl Driver {
         Some(if is_evicted { APPLY_BATCHES_MAX - 1 } else { 1 })
     }
 
-    /// Hands out as much as the state machine has room for.
+    /// Sends committed entries, or a snapshot, to the state machine while its queue has room. Entries that are no
+    /// longer in memory are loaded in the background instead, and `on_loaded` sends them.
     pub(super) fn hand_out(&mut self) {
         while self.slots_needed().is_some_and(|slots| slots <= self.apply_stream.capacity()) {
             if let Some(span) = self.core.evicted(self.handed_out + 1) {
@@ -63,6 +64,8 @@ impl Driver {
         self.load_after(Duration::ZERO, consumer, span);
     }
 
+    /// Spawns a task that waits for `pause`, reads the entries from the disk, and sends `Inbound::Loaded` to the
+    /// driver.
     fn load_after(&self, pause: Duration, consumer: Consumer, span: EntrySpan) {
         let reader = self.entries.clone();
         let inbox = self.own_inbox.clone();
@@ -93,7 +96,8 @@ impl Driver {
         self.step(Input::Failed { to, sent });
     }
 
-    /// Passes on the result of a load.
+    /// Passes entries that were read from the disk to the state machine, or to the core if another node needs them. If
+    /// those for another node are damaged, it reports the damage and reads them again after a pause.
     ///
     /// # Errors
     /// If entries that are still in the log cannot be read, and no snapshot will replace them. The node must stop then.

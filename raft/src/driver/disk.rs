@@ -141,7 +141,8 @@ impl Disk {
         self.reports.has_changed().unwrap_or(true)
     }
 
-    /// Waits for a new report.
+    /// Waits for a new report, which may never come while nothing is written. If the thread has ended, it returns a
+    /// report with `failed` set.
     pub(super) async fn changed(&mut self) -> Report {
         // An inline writer has no thread to do its idle work, so that happens here while there is nothing to report.
         while let WriterMode::Inline(writer) = &mut self.mode
@@ -218,6 +219,8 @@ impl Writer {
         }
     }
 
+    /// Writes the batches of the queue as they arrive, and does idle work in the pauses. Returns only when the queue is
+    /// closed or the storage fails.
     fn write_all(&mut self, queue: &Receiver<Persist>) -> Result<(), StorageError> {
         loop {
             let next = queue.recv_timeout(self.idle_after());
@@ -243,7 +246,7 @@ impl Writer {
         self.has_idle_work || is_full
     }
 
-    /// Writes a batch together with all that wait after it.
+    /// Writes a batch together with all that wait after it, syncs once, and reports them to the driver as durable.
     fn write(&mut self, first: Persist, waiting: impl Iterator<Item = Persist>) -> Result<(), StorageError> {
         let mut durable = 0;
         let mut batches = 0;

@@ -89,7 +89,8 @@ impl Inbox {
         (Self { messages, remote_calls, runtime: Handle::current() }, receivers)
     }
 
-    /// Passes on the request of another node and waits for the reply.
+    /// Passes the request of another node to the driver and waits for the reply. Fails with `unavailable` if the inbox
+    /// is full, the node stops, or `ANSWER_TIMEOUT` passes.
     pub(crate) async fn ask(&self, from: NodeId, request: Request) -> RpcResult<Reply> {
         let (answer, answered) = oneshot::channel();
         // A full inbox refuses at once: the other node knows better when to try again.
@@ -102,7 +103,7 @@ impl Inbox {
         }
     }
 
-    /// Sends a message. Returns false if the node has stopped.
+    /// Sends a message, and waits only if the inbox is full. Returns false if the node has stopped.
     ///
     /// An `async fn` would make every waiting put and get keep room for several copies of a message, which only a
     /// full inbox needs.

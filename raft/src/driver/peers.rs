@@ -98,7 +98,8 @@ impl Peers {
         self.peers.contains_key(&node)
     }
 
-    /// Sends a request. The result arrives in the inbox. Fails at once if too many calls are in flight.
+    /// Sends a request in a new task. The result arrives in the inbox. Fails at once if the node is not a peer, or too
+    /// many calls to it are in flight. The error identifies the request for `Input::Failed`.
     pub(super) fn send(&self, to: NodeId, request: Request, bounds: Bounds) -> Result<(), Sent> {
         let sent = request.sent();
         let Some(peer) = self.peers.get(&to) else { return Err(sent) };
@@ -169,7 +170,7 @@ impl Peers {
     }
 }
 
-/// Notes that a node cannot restore a snapshot. Sending it again at once would not help.
+/// Notes that a node cannot restore a snapshot, and then sleeps, because sending it again at once would not help.
 async fn pause_after_refusal(to: NodeId, index: Index, error: &RpcError, contacts: &Contacts) {
     static REFUSED: LogThrottle = LogThrottle::new(Duration::from_secs(60));
     contacts.note_refused_snapshot(index);

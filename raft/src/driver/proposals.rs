@@ -32,6 +32,7 @@ impl Proposals {
 /// driver right after the caller that wakes it, so that each round would carry a single one.
 pub(super) async fn gather(inbox: &mut mpsc::Receiver<Inbound>, round: &mut Vec<Inbound>) {
     if matches!(round.last(), Some(Inbound::Propose { .. } | Inbound::Read { .. })) {
+        // Yield, so that the tasks that are ready to run come first.
         after_others().await;
         let room = MESSAGES_PER_ROUND.saturating_sub(round.len());
         round.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(room));

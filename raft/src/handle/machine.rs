@@ -23,6 +23,7 @@ impl RaftHandle {
     /// Rereads committed entries, from `first` up to at most `last`. It may return fewer. `None` if a snapshot has
     /// replaced the first one, or the node has stopped.
     pub(crate) async fn read_entries(&self, first: Index, last: Index) -> Result<Option<Vec<Entry>>, FatalError> {
+        // Looks in memory first. If the first entry is only on the disk, this yields the span to read instead.
         let find = move |core: &Core| {
             let mut entries = Vec::new();
             let mut bytes = 0;

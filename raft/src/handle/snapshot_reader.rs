@@ -96,7 +96,8 @@ impl RaftHandle {
     }
 
     /// Like [`RaftHandle::save_snapshot`], with a choice of how it is saved. Entries up to `obsolete` leave the log,
-    /// even if nodes that are behind lack them.
+    /// even if nodes that are behind lack them. It first waits until the entry at `index` is on this node's disk. It
+    /// returns `Ok` without saving if a newer snapshot has compacted that entry meanwhile, or the node has stopped.
     pub(crate) async fn save_as(
         &self,
         index: Index,

@@ -35,6 +35,7 @@ impl Backup for NodeService {
             node: self.rsm.raft().id(),
             time_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
         };
+        // The last piece fails unless the state machine could restore what was read.
         let checked_state = ReadBack::new(state, self.rsm.machine_type().check_state);
         let backup = self.backups.insert(slot, Box::new(checked_state));
         let revision = header.revision;

@@ -99,7 +99,8 @@ impl Backups {
         backup
     }
 
-    /// Reads a piece on the thread that does the node's other work with files.
+    /// Reads a piece of a backup on a thread that may block, and pauses before it returns, to leave time for commands.
+    /// Postpones the expiry of the backup. If the state cannot be read, the backup ends.
     pub(super) async fn read(&self, raft: &RaftHandle, args: ReadBackupArgs) -> RpcResult<BackupPiece> {
         let ReadBackupArgs { backup, offset } = args;
         let running = self.running().get(&backup).cloned().ok_or_else(|| {

@@ -162,6 +162,8 @@ impl DynLeaderClient {
         Self { rsm, others, freshness, forwarder: Arc::new(Forwarder::new()), reads: Arc::default() }
     }
 
+    /// Runs `call` with the route to the leader, and again after a pause while it has certainly had no effect. Gives up
+    /// with the last error at a deadline, which is later the greater `command_bytes` is.
     pub(crate) async fn call<T, F: Future<Output = Result<T, ReplyErr>>>(
         &self,
         command_bytes: usize,
@@ -201,7 +203,7 @@ impl DynLeaderClient {
         self.call(0, ask).await
     }
 
-    /// The index up to which a linearizable read must see the log.
+    /// Asks the leader for the index up to which a linearizable read must see the log.
     pub(super) async fn read_index(&self) -> Result<Index, ReplyErr> {
         let ask = |route: Route<RsmStub>| async move {
             match route {
@@ -279,7 +281,8 @@ fn no_answer_in_time() -> ReplyErr {
 }
 
 /// The headers of the current call, if layers will check it again at the leader. Without certificates, the leader
-/// cannot tell a node from a client.
+/// cannot tell a node from a client, so its layers need the caller's own credentials. `None` if there is nothing to
+/// pass on.
 fn headers_for_layers() -> Option<CallOptions> {
     // These describe the caller's own request. The forwarded call has its own.
     let is_protocol_header = |name: &HeaderName| {

@@ -99,7 +99,8 @@ impl Monitor {
         }
     }
 
-    /// Checks everything once.
+    /// Updates the problems of the node and what is known of its lag, logs what has changed, and starts the leader's
+    /// chores that are due.
     fn on_tick(&mut self) {
         let now = Instant::now();
         let status = self.rsm.raft().status();
@@ -110,6 +111,7 @@ impl Monitor {
         self.observe_peers(now);
         self.observe_disk();
         self.observe_time();
+        // A node that has a leader is a member after all, even if a peer has refused it.
         if status.leader.is_some() {
             self.rsm.raft().problems().resolve(ProblemKind::Refused);
         }
@@ -122,6 +124,7 @@ impl Monitor {
         if let Some(change) = self.leader_watch.observe(now, is_led) {
             self.log_leader_change(change, status.term, status.leader);
         }
+        // This closes the streams of the state if that may be stale by now.
         self.freshness.observe(&self.rsm, self.leader_watch.missing_for(now));
     }
 
@@ -169,7 +172,8 @@ impl Monitor {
         }
     }
 
-    /// Reports timers that have failed, and a date that stands still.
+    /// Reports timers that have failed, and a date that stands still. The date that commands see never goes back, so it
+    /// stands still while it is ahead of the leader's clock.
     fn observe_time(&self) {
         let problems = self.rsm.raft().problems();
         let failed = self.rsm.effects().failed_count();
@@ -186,7 +190,8 @@ impl Monitor {
         problems.set(self.id, MachineProblem::Date, (ahead > DATE_AHEAD_MAX).then(text));
     }
 
-    /// Follows a change of the membership.
+    /// Updates the clients for the other nodes and the list of watched peers after a change of the membership. A peer
+    /// with a new URL counts as a new peer.
     fn follow(&mut self, membership: &Membership) {
         self.others.follow(membership);
         self.voters = membership.voters.len();
@@ -282,7 +287,8 @@ impl Monitor {
     }
 }
 
-/// Reports a problem if a peer has rejected this node as expelled, or as a node of another cluster.
+/// Reports a problem if a peer has rejected this node as expelled, or as a node of another cluster. An answer from that
+/// peer clears the latter problem.
 fn note_rejection(raft: &RaftHandle, peer: NodeId, url: &str, contacted: &Contacted) {
     let problems = raft.problems();
     match contacted {

@@ -126,6 +126,7 @@ impl PeerContact {
         }
     }
 
+    /// Notes an answer. Returns a change unless the peer was known to be reachable already.
     fn on_answer(&mut self, now: Instant) -> Option<ContactChange> {
         self.contacted = now;
         self.failing = None;
@@ -140,6 +141,7 @@ impl PeerContact {
         Some(ContactChange::Reachable(outage))
     }
 
+    /// Notes a failed call. Returns a change once the calls have failed for a while, and again for each new reason.
     fn on_failure(&mut self, now: Instant, error: RpcError) -> Option<ContactChange> {
         self.contacted = now;
         let failing_since = *self.failing.get_or_insert(now);

@@ -55,7 +55,7 @@ impl Other {
 }
 
 impl Others {
-    /// The peers of a node.
+    /// Creates a client for each other node in the configuration.
     pub(super) fn with_config(NodeConfig { id, cluster, peers, http, .. }: &NodeConfig) -> Self {
         let own_urls = Mutex::new(OwnUrls::new(peers));
         let others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };

@@ -20,6 +20,8 @@ const MEMORY_PER_STREAM: u64 = 256 << 10;
 const STREAMS_MAX: u64 = 4_096;
 
 impl DynNode {
+    /// Builds the HTTP server for `services`, with the node's checks of callers, metrics, status page and health
+    /// checks.
     pub(crate) fn server(self: &Arc<Self>, services: Services) -> HttpServer {
         let node_for_status = self.clone();
         let node_for_hosts = self.clone();
@@ -57,6 +59,7 @@ impl DynNode {
             .health_check(Probe::Ready, "shutdown", check(Self::check_shutdown))
     }
 
+    /// Serves until `shutdown` completes, and stops the node before the server. Returns at once if the node fails.
     pub(super) async fn serve(
         self: Arc<Self>,
         server: HttpServer,

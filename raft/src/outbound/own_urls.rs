@@ -21,7 +21,8 @@ impl OwnUrls {
         Self { urls: urls.clone(), seen: BTreeMap::new() }
     }
 
-    /// Follows a change of the membership.
+    /// Forgets the URLs of the command line that a new membership makes outdated: those of members that were added
+    /// later, have moved away from that URL, or were replaced by a node at another one.
     pub(crate) fn follow(&mut self, membership: &Membership) {
         let is_first = self.seen.is_empty();
         for member in &membership.members {

@@ -71,7 +71,7 @@ impl Spoken {
         self.version.load(Ordering::Relaxed)
     }
 
-    /// Learns from the outcome of a message which version the next one needs.
+    /// Learns from the outcome of a message which version the next one needs. Returns the outcome unchanged.
     pub(super) fn note<T>(&self, outcome: RpcResult<T>) -> RpcResult<T> {
         if let Err(error) = &outcome {
             let version = match Protocols::named_in(error) {

@@ -50,7 +50,8 @@ impl Contacts {
         self.nodes.read().get(&node).cloned()
     }
 
-    /// Notes the outcome of a request.
+    /// Notes the outcome of a request. Only the first failure since the last [`Contacts::take`] is kept. An error that
+    /// only says that the node is busy counts as an answer.
     pub fn note<T>(&self, to: NodeId, outcome: Result<&T, &RpcError>) {
         let Some(contact) = self.get(to) else { return };
         match outcome {
@@ -79,7 +80,8 @@ impl Contacts {
         index > 0 && self.refused_snapshot.load(Ordering::Relaxed) == index
     }
 
-    /// The outcome of the requests to a node since the last call.
+    /// Returns the outcome of the requests to a node since the last call, and forgets it. One answer outweighs any
+    /// number of failures.
     pub fn take(&self, to: NodeId) -> Contacted {
         let Some(contact) = self.get(to) else { return Contacted::Not };
         let error = contact.error.lock().take();

@@ -37,7 +37,8 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// Whether the problem lasts until an operator acts. It is logged as an error then, and otherwise as a warning.
+    /// Whether the problem is logged as an error rather than a warning, because it usually needs an operator. `Refused`
+    /// also clears by itself, once the node knows a leader.
     fn is_error(self) -> bool {
         match self {
             Self::Contradiction | Self::Expelled | Self::Refused | Self::OtherCluster(_) => true,
@@ -135,7 +136,8 @@ impl Problems {
         self.current.lock().contains_key(&Kind::Machine(kind))
     }
 
-    /// Reports a file that cannot be read. Returns `false` if the error is not damage, or if nobody will repair it.
+    /// Reports a file that cannot be read, and wakes the task that repairs it. Does nothing and returns `false` if the
+    /// error is not damage, or if nobody will repair it.
     pub(crate) fn note_damage(&self, id: NodeId, error: &StorageError) -> bool {
         if !error.is_damage() || !self.has_repair_task.load(Ordering::Relaxed) {
             return false;

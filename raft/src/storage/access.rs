@@ -45,10 +45,11 @@ impl SnapshotAccess {
         Self { snapshots: storage.snapshots(), sender: Arc::default(), is_immediate: storage.is_immediate() }
     }
 
-    /// Saves a state. `log_growth` returns how many bytes were added to the log since this call.
+    /// Saves a state as the snapshot `meta`, and returns `meta` once it is on the disk. `log_growth` returns how many
+    /// bytes were added to the log since this call.
     ///
     /// # Errors
-    /// As [`SnapshotAccess::run`] and [`Snapshots::save`].
+    /// The outer error is that of [`SnapshotAccess::run`], the inner one that of [`Snapshots::save`] or of the check.
     pub(crate) async fn save(
         &self,
         meta: SnapshotMeta,

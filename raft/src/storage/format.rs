@@ -37,7 +37,7 @@ pub(crate) fn read<'a, T: Deserialize<'a>>(json: &'a [u8], newest: u32) -> Resul
     }
 }
 
-/// Refuses an object of a format above `newest`.
+/// Refuses an object of a format above `newest`. Everything else passes, even text that is not JSON.
 pub(crate) fn check(json: &[u8], newest: u32) -> Result<(), FormatError> {
     #[derive(Deserialize)]
     struct Numbered {

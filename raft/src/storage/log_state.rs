@@ -83,6 +83,7 @@ impl LogHead {
         Ok(())
     }
 
+    /// Records a term and the vote in it. Fails if the term falls, or a vote that was given in this term changes.
     fn vote(&mut self, term: Term, voted_for: Option<NodeId>) -> Result<(), String> {
         if term < self.term {
             return Err(format!("term {term} comes after term {}", self.term));
@@ -125,6 +126,7 @@ impl LogState {
         let count = self.entries.len();
         // How many of the entries in memory have this index or a lower one.
         let count_up_to = |index: Index| usize_of(index.saturating_sub(before_memory).min(count as u64));
+        // The offsets in `entries` of those that the operation removes.
         let removed = match op {
             Op::Truncate(first) => {
                 self.evicted.truncate(first);
@@ -149,7 +151,7 @@ impl LogState {
         Ok(())
     }
 
-    /// Evicts the oldest entries until at most `bytes_max` are in memory.
+    /// Drops the oldest entries from memory until at most `bytes_max` are left. `evicted` keeps a summary of them.
     pub(super) fn evict(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max
             && let Some(entry) = self.entries.pop_front()

@@ -77,7 +77,8 @@ struct MemoryStorage {
 }
 
 impl MemoryStorage {
-    /// Adds a piece of a snapshot. A piece that neither begins one nor is the next drops what was received.
+    /// Adds a piece of a snapshot. The last one publishes the snapshot. A piece that neither begins one nor is the next
+    /// drops what was received.
     fn receive(&mut self, snapshot: SnapshotMeta, offset: u64, data: &[u8], last: bool) {
         let mut synced = self.memory.locked();
         let mut received = match synced.received.take() {

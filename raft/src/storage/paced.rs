@@ -1,7 +1,7 @@
 //! Slows down the thread that saves a snapshot.
 //!
-//! The thread rests for three quarters of the time, which leaves the disk to the log. It stops resting if the log grows
-//! faster than the snapshot.
+//! The thread rests for three quarters of the time, which leaves the disk to the log. It does not rest while the log
+//! has grown by over `LOG_LEAD_BYTES_MAX` more than the snapshot has.
 
 use std::io::{self, Read};
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ impl<R, G: Fn() -> u64> Paced<R, G> {
         Self { inner, log_growth, bytes: 0, rested_at: Instant::now(), rested_bytes: 0 }
     }
 
-    /// The rest after this much work.
+    /// How long to sleep after working for `work`. Zero while the snapshot is too far behind the growth of the log.
     fn rest(&self, work: Duration) -> Duration {
         let is_behind = (self.log_growth)() > self.bytes + LOG_LEAD_BYTES_MAX;
         if is_behind { Duration::ZERO } else { (work * REST_PER_WORK).min(REST_MAX) }

@@ -87,6 +87,7 @@ impl PersisterStorage {
             return Err(damaged("there is a snapshot, and no state".to_owned()));
         }
         let mut log = found.unwrap_or_default();
+        // After a crash, the snapshot may be ahead of the log. The log then begins again after the snapshot.
         log.reconcile(newest.as_ref())
             .map_err(|index| damaged(format!("the entries up to {index} are compacted, and no snapshot has them")))?;
         let mut storage = Self {
@@ -116,6 +117,8 @@ impl PersisterStorage {
         result
     }
 
+    /// Applies an operation to the log in memory, for the next `save`. A piece of a snapshot goes to its own file
+    /// instead. Panics if the operation does not continue the log.
     fn add(&mut self, op: &Op) -> Result<(), StorageError> {
         match op {
             Op::SnapshotPiece { .. } => return self.receive(op),

@@ -159,7 +159,8 @@ impl SnapshotFiles {
         Ok(checked.map(|_| ()))
     }
 
-    /// Saves a snapshot that this node has taken. After an error, the unfinished file is removed.
+    /// Saves a snapshot that this node has taken. With a `check`, the file is read back first, and is published only if
+    /// the check accepts it. After an error, the unfinished file is removed.
     fn save_own(
         &self,
         meta: &SnapshotMeta,
@@ -190,7 +191,8 @@ impl SnapshotFiles {
         Writer::create(&*self.disk, format!("snapshot-{number}{UNFINISHED}"), meta)
     }
 
-    /// Makes a complete snapshot the newest one, unless a newer one exists by now.
+    /// Makes a complete snapshot the newest one, unless a newer one exists by now. Removes the files that this makes
+    /// obsolete: those of older snapshots, or else that of `writer`.
     fn publish(&self, writer: &Writer) -> Result<(), StorageError> {
         let _publishing = self.publishing.lock();
         if self.covers(&writer.meta) {
@@ -301,7 +303,7 @@ impl Drop for Completing<'_> {
 pub(super) struct Stream {
     reader: Reader,
     offset: u64,
-    /// The error that ended reading. Every later read fails too.
+    /// Why the last failed read has failed. `Read` can return only its text.
     failed: Option<StorageError>,
 }
 

@@ -24,6 +24,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
+    /// Measures the directory now. A file that cannot be opened, such as one that was just removed, counts as empty.
     pub(crate) fn measure(disk: &dyn Disk) -> io::Result<Self> {
         let names = disk.list()?;
         let bytes = |name: &String| disk.open(name).and_then(|file| file.bytes()).unwrap_or(0);
@@ -39,7 +40,8 @@ impl Usage {
     }
 }
 
-/// Sets aside a file of zeros, which becomes the next segment of the log if others fill the disk.
+/// Sets aside a file of zeros, which becomes the next segment of the log if others fill the disk. A failure is only
+/// logged.
 pub(crate) fn make_reserve(disk: &dyn Disk) {
     let make = || {
         let file = disk.create(TEMPORARY_RESERVE_NAME)?;

@@ -189,6 +189,7 @@ impl Storage for Wal {
             if wal.deletes_while_busy() {
                 wal.delete_obsolete_segments(1)?;
             }
+            // Allocate a further part of the next segment.
             wal.prepare_in_step()
         })
     }
@@ -277,6 +278,7 @@ impl Wal {
     fn flush(&mut self) -> Result<(), StorageError> {
         let pending = std::mem::take(&mut self.pending);
         let mut rest = &pending[..];
+        // The node has given up this segment because it may be damaged, so new records go into the next one.
         if !rest.is_empty() && self.signals.distrusts(self.active.number) {
             self.end_segment()?;
         }
@@ -322,6 +324,7 @@ impl Wal {
         let mut write = || {
             self.active.file.write_at(&self.frame, self.active.offset)?;
             self.active.file.sync()?;
+            // The sync succeeds even if somebody has deleted the file, so check for that afterwards (rule 9).
             self.active.offset += self.frame.len() as u64;
             self.active.restore_if_removed(&*self.disk)
         };
@@ -346,8 +349,10 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes the next segment the active one.
+    /// Finishes allocating the next segment and makes it the active one. Its header is written with its first frame.
+    /// Fails if a full disk has left no next segment at all.
     fn begin_segment(&mut self) -> Result<(), StorageError> {
+        // If somebody has deleted the file of the active segment, this is the last chance to write it again.
         self.active.restore_if_removed(&*self.disk).map_err(StorageError::io(&*self.disk, ""))?;
         self.prepare(self.allocator.segment_bytes)?;
         let Some(next_segment) = self.next_segment.take() else {

@@ -67,6 +67,7 @@ impl Entries {
 
     pub(super) fn push(&mut self, entry: Entry) {
         let bytes = entry_bytes(&entry);
+        // Each new entry frees a little more than its own size of compacted ones.
         self.free(bytes + bytes / SURPLUS_PART);
         match self.chunks.back_mut() {
             Some(last) if last.len() < CHUNK_ENTRIES => last.push(entry),

@@ -34,7 +34,7 @@ impl Progress {
     /// The snapshot to send, and the offset of the next piece.
     ///
     /// A newer snapshot does not replace one that is arriving: where snapshots are saved faster than they are sent,
-    /// none would ever arrive.
+    /// none would ever arrive. A transfer of `newest` begins if there is none yet, or that of an older one has stalled.
     pub(in super::super) fn next_piece(&mut self, newest: SnapshotMeta, at: Moment) -> (SnapshotMeta, u64) {
         if let ProgressState::Snapshot { snapshot, offset } = &self.state {
             let check_us = offset / CHECKED_BYTES_PER_S * 1_000_000;
@@ -47,7 +47,8 @@ impl Progress {
         (newest, 0)
     }
 
-    /// The node has installed the snapshot that it was sent, and so has the log up to `last_index`.
+    /// The node has installed the snapshot that it was sent, and so has the log up to `last_index`. It receives entries
+    /// from now on. Returns how long the last piece took, if one was in flight.
     pub(in super::super) fn on_installed(&mut self, last_index: Index, at: Moment) -> Option<Carried> {
         let carried = self.end_piece(0, at.now);
         self.matched = self.matched.max(last_index);
@@ -58,7 +59,9 @@ impl Progress {
         carried
     }
 
-    /// The node wants the snapshot from this offset on.
+    /// Notes the reply to the piece of `round`: the node wants the snapshot from the offset `wanted` on. After `Taken`
+    /// the next piece may be sent at once. `Refused` means that the offset has not moved, so the piece waits for the
+    /// next heartbeat.
     pub(in super::super) fn on_piece(&mut self, round: Round, wanted: u64, now: Time) -> PieceOutcome {
         let ProgressState::Snapshot { offset, .. } = &mut self.state else { return PieceOutcome::Outdated };
         let is_awaited = self.waits_for == Wait::Reply(round);
@@ -114,7 +117,8 @@ impl Progress {
         self.inflight.clear();
     }
 
-    /// Ends a piece of a snapshot, of which the node has taken this many bytes.
+    /// Ends a piece of a snapshot, of which the node has taken this many bytes. Returns them with the time that they
+    /// took, or `None` if no piece was in flight.
     fn end_piece(&mut self, bytes: u64, now: Time) -> Option<Carried> {
         let took_us = self.inflight.oldest_sent_ago_us(now)?;
         self.inflight.clear();

@@ -1,7 +1,8 @@
 //! Brings a command to the leader, and to the next one if that fails.
 //!
 //! A follower gives each command a request id from a session of its own, and sends concurrent commands in batches. So
-//! it can repeat a command until it knows the outcome, and forwarding adds no uncertainty.
+//! it can repeat a command until it knows the outcome, and forwarding adds no uncertainty. Only if the leader refuses
+//! that session is a command forwarded without a request id.
 //!
 //! Invariant: a node repeats a command that may have run only with a request id or an idempotency key, and its error
 //! covers all copies of the command.
@@ -76,7 +77,8 @@ struct OwnRequestId {
 }
 
 impl DynLeaderClient {
-    /// Runs a command at the leader. Repeats it while that is safe and there is time.
+    /// Runs a command at the leader and returns its reply. Repeats it while that is safe and there is time. The error
+    /// says whether any of the copies may have taken effect.
     pub(crate) async fn submit(&self, request: Request<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let Request { command, method, ticket, key, mut announce } = request;
         let end = deadline(command.get().len());
@@ -118,7 +120,8 @@ impl DynLeaderClient {
         Err(pending.after_all_copies(self.explained(last_error)))
     }
 
-    /// Notes a failed attempt. Returns whether another one may succeed, and cannot take effect twice.
+    /// Notes a failed attempt. Returns whether another one may succeed, and cannot take effect twice. If the leader no
+    /// longer knows this node's session, that session is given up.
     async fn may_repeat(&self, pending: &mut Pending<'_>, error: &ReplyErr) -> bool {
         pending.is_uncertain |= error.may_be_submitted();
         let has_key = pending.origin.key.is_some();
@@ -138,10 +141,12 @@ impl DynLeaderClient {
         }
     }
 
-    /// One attempt at another node.
+    /// Sends the command once to the leader, which is another node. Waits for the reply at most until `end`, or until
+    /// that leader is replaced. A request id that it issues stays in `pending` for later copies.
     async fn forward(&self, stub: RsmStub, pending: &mut Pending<'_>, end: Instant) -> Result<Box<RawValue>, ReplyErr> {
         let term = self.rsm.raft().status().term;
-        // Every forwarded command gets a request id, by which the leader recognizes a second copy.
+        // The leader recognizes a second copy by its request id. A command without one gets one from this node's
+        // session. If the leader refuses to open that session, the command is forwarded without one.
         let omits_request_id = RsmBug::PassOnAgain.is_seeded();
         if pending.ticket.is_none() && !omits_request_id {
             pending.own = self.try_request_id();
@@ -215,7 +220,7 @@ impl DynLeaderClient {
     }
 
     /// Waits for a call to the leader of `term` until `end`, or until a later term has a leader. A leader that was
-    /// replaced may never answer.
+    /// replaced may never answer. In both cases the error says that the call may have run.
     pub(super) async fn while_leader_lasts<T>(
         &self,
         term: u64,
@@ -256,8 +261,8 @@ impl Pending<'_> {
     }
 }
 
-/// When a node gives up on an unknown outcome. With an idempotency key, it takes at most half of the key's lifetime,
-/// because a copy that arrived after the key has expired would run again.
+/// The instant at which a node stops repeating a command whose outcome it does not know. With an idempotency key, it
+/// takes at most half of the key's lifetime, because a copy that arrived after the key has expired would run again.
 fn settled_by(command: &RawValue, key: Option<&CommandKey>) -> Instant {
     let time = if CallContext::current_deadline().is_some() { SETTLE_TIME_MAX } else { SETTLE_TIME };
     let lifetime = key.map_or(Duration::MAX, |key| Duration::from_secs(key.lifetime_s));

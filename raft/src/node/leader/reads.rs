@@ -58,7 +58,8 @@ impl DynLeaderClient {
         is_current.await.unwrap_or(false)
     }
 
-    /// Makes one request after another, until no query waits.
+    /// Asks the leader for a read index on behalf of all waiting queries, again and again until none waits. Each query
+    /// learns whether this node has applied its index in time.
     async fn request_indices(self) {
         while let Some(queries) = self.reads.take() {
             // Without an index, the queries are dropped here, which they take for `false`.

@@ -27,7 +27,8 @@ pub(super) struct Cluster<'a> {
     pub(super) leader: NodeId,
 }
 
-/// Decides about the node at a URL, given how it identifies itself.
+/// Decides how to add the node at a URL, given its answer to `raft.identify`. `goal` is what it should become once it
+/// has caught up. The error tells the operator why it cannot join.
 pub(super) fn admit(
     cluster: &Cluster<'_>,
     url: &ServerUrl,

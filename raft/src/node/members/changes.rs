@@ -45,6 +45,7 @@ impl MemberService {
                 self.change(member.id, MembershipChange::Add(member)).await
             }
         };
+        // An identical call may have added the node meanwhile. Then this one succeeds too.
         if may_have_lost_race(&changed)
             && let Ok(Admission::IsMember(id)) = admission()
         {
@@ -61,7 +62,7 @@ impl MemberService {
         let mut members = self.membership().members;
         members.retain(|member| is_alive(member.id) && new.goal != Goal::Replace(member.id));
         let node = RsmStub::new(node_client(raft.profile().http.as_ref(), raft.id(), &new.url).build());
-        // A node of an earlier release lacks `rsm.probe`, and is admitted without this check.
+        // If the call itself fails, the node is admitted without this check: an earlier release lacks `rsm.probe`.
         for UnreachablePeer { id, url, reason } in node.probe(members).await.unwrap_or_default() {
             // A member that has just died is still listed as reachable.
             if let Some(probe) = self.others.probe(id)
@@ -94,7 +95,8 @@ impl MemberService {
         if may_have_lost_race(&changed) && is_promoted() { Ok(unchanged(args.id)) } else { changed }
     }
 
-    /// Hands the leadership to a voter, and waits until this node knows its successor.
+    /// Hands the leadership to a voter, and waits until this node knows its successor. If `to` does not take over, the
+    /// result is still `Ok`: the reply names the leader, and its `refusal` says why.
     pub(super) async fn transfer_as_leader(&self, to: Option<NodeId>) -> Result<TransferReply, MemberErr> {
         let raft = self.rsm.raft();
         let membership = self.membership();
@@ -132,7 +134,8 @@ impl MemberService {
         }
     }
 
-    /// Removes a member.
+    /// Removes a member, and waits until that is committed. It first sleeps for as long as a silent node counts as
+    /// alive.
     pub(super) async fn remove_as_leader(&self, args: MemberIdArgs) -> Result<MemberReply, MemberErr> {
         check_member(&self.membership(), args.id)?;
         // A node that has just died still counts as alive. A removal that needs its vote could never be completed.
@@ -175,7 +178,8 @@ impl MemberService {
         Ok(reply)
     }
 
-    /// Takes back a member that has a new data directory or a new URL.
+    /// Takes back a member that has a new data directory or a new URL, after the node has confirmed its identity. The
+    /// *incarnation* identifies a data directory. With a new one, a voter becomes a learner until it has caught up.
     pub(super) async fn rejoin_as_leader(&self, member: Member) -> Result<MemberReply, MemberErr> {
         let url: ServerUrl = member.url.parse().map_err(|error| MemberErr::InvalidUrl(format!("{error}")))?;
         let membership = self.membership();
@@ -227,7 +231,7 @@ impl MemberService {
     }
 
     /// Identifies a member at the URL that this node uses for it. The command line may name another one than the member
-    /// announces.
+    /// announces. `None` if it does not, or if the member does not answer there.
     async fn identify_where_it_is_reached(&self, id: NodeId, announced: &ServerUrl) -> Option<IdentifyReply> {
         let url: ServerUrl = self.others.urls().get(&id)?.parse().ok()?;
         if url == *announced {

@@ -72,6 +72,7 @@ pub fn inspect_to_last_entry(
     show: &mut dyn FnMut(Line),
 ) -> Result<(Inspection, Option<(u64, u64)>), StorageError> {
     let mut shown = Shown(show);
+    // The first pass shows the items up to any damage. The second, `recover`, finds out what a start would do.
     let is_whole = walk(disk, None, 0, &mut shown).is_ok();
     let Recovered { first, end, state, .. } = match Unfinished::refuse(disk).and_then(|()| recover(disk, None, 0)) {
         Ok(log) => log,
@@ -99,6 +100,7 @@ pub fn inspect_to_last_entry(
 /// # Errors
 /// If the disk cannot be read, or the log is damaged.
 pub fn owner(disk: &dyn Disk) -> Result<Option<Identity>, StorageError> {
+    // The owner is in the header of the first segment, which `Recovery` keeps.
     let mut read = Recovery::default();
     if walk(disk, None, 0, &mut read).is_err() {
         // The damage may be in segments that the snapshot replaces. Read the log after them.

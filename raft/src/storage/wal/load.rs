@@ -18,6 +18,8 @@ pub(super) struct SegmentReader {
 }
 
 impl EntryReader for SegmentReader {
+    /// Returns the first entries of the span, as many as follow each other in one segment. If the first entry is not
+    /// found, the log counts as damaged.
     fn read(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError> {
         let disk = &*self.disk;
         let mut found = Found { span, entries: Vec::new() };

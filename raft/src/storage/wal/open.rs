@@ -100,7 +100,9 @@ impl Wal {
         Ok(Opened { storage: Box::new(wal), restored: state.restored(newest) })
     }
 
-    /// Writes what recovery has found out to the stream, and a sentinel after it.
+    /// Makes a log that was just opened ready for use. Writes the header of a new log, the operation `reconciled` that
+    /// makes the log fit its snapshot, and a sentinel (an empty frame that proves the last sync). Then deletes surplus
+    /// segments, and begins to allocate the next one.
     fn start(&mut self, reconciled: Option<Op>) -> Result<(), StorageError> {
         if !self.active.is_begun() {
             self.segments.begin(self.active.number, self.head.last_index);
@@ -117,7 +119,8 @@ impl Wal {
     }
 }
 
-/// Opens the files for writing: the active segment, and the next one if it exists.
+/// Opens the files for writing: the active segment, and the next one if it exists. Zeroes what a torn write has left in
+/// them, and removes any further unused segments. Creates the first segment of a new log.
 fn open_files(
     allocator: &SegmentAllocator,
     identity: &Identity,

@@ -48,7 +48,9 @@ pub(super) struct Tail {
     pub(super) position: FramePosition,
 }
 
-/// Reads the segments of a directory from a number on. If an owner is given, the directory must belong to it.
+/// Passes the headers and frames of the segments from the number `from` on to `visit`, and returns where the stream
+/// ends. A torn last write just ends the stream. A missing segment, or a broken frame that was once synced, is
+/// `StorageError::Damaged`. If an owner is given, the directory must belong to it.
 pub(super) fn walk(
     disk: &dyn Disk,
     owner: Option<&Identity>,
@@ -94,7 +96,9 @@ pub(super) fn walk(
     Ok(End { tail, unused: unread })
 }
 
-/// The header of a segment. `None` if it has none for this number yet.
+/// Decodes the header of segment `number`, whose content is `bytes`, and returns it with its length. `None` if the
+/// header is invalid, or is left from before the segment was recycled. Fails if it has an unknown format, another owner
+/// or a higher number.
 pub(super) fn header(
     disk: &dyn Disk,
     owner: Option<&Identity>,
@@ -131,7 +135,8 @@ pub(super) fn header(
     Ok(Some((header, header_bytes)))
 }
 
-/// Reads the frames of a segment, up to the first place without one.
+/// Passes the frames of a segment to `visit`, up to the first place without a whole frame that continues the stream.
+/// The result describes that place, and takes over `bytes`, the content of the file.
 pub(super) fn frames(
     disk: &dyn Disk,
     header: &SegmentHeader,

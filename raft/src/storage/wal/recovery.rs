@@ -96,7 +96,8 @@ impl Visit for Recovery {
 }
 
 impl Recovery {
-    /// Checks that the snapshot has all entries that the stream lacks, and drops a log that it has overtaken.
+    /// Checks that the newest snapshot has all entries that the stream lacks, and returns the state to start with. If
+    /// the snapshot is ahead of the log, that state has no entries. This writes nothing.
     fn finish(self, disk: &dyn Disk, end: End) -> Result<Recovered, StorageError> {
         let Self { first, mut state, segments, .. } = self;
         let first = first.map_or(1, |header| header.number);

@@ -34,7 +34,8 @@ impl Wal {
         }
     }
 
-    /// Makes a file the next segment. False if there is no such file.
+    /// Renames a file, an obsolete segment or the reserve, so that it is the next segment. False if there is no such
+    /// file.
     fn recycle(&mut self, name: &str) -> Result<bool, StorageError> {
         match self.allocator.recycle(name, self.active.number + 1) {
             Ok(recycled) => {
@@ -87,8 +88,8 @@ impl Wal {
         self.segments.oldest_obsolete(self.previous_base, 0).is_some()
     }
 
-    /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it deletes all but one,
-    /// because others need the space.
+    /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it ignores `count` and
+    /// deletes all but one, because others need the space.
     pub(super) fn delete_obsolete_segments(&mut self, count: usize) -> Result<(), StorageError> {
         let (count, kept) = match self.space {
             Space::Free => (count, self.spares_kept()),

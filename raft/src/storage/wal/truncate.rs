@@ -9,7 +9,7 @@ use super::recovery::{Recovery, damaged_segment, recover};
 use super::segments::{file_name, numbers, zero_from};
 
 /// Drops the log from the first damage that matters, and returns that file and offset. `None` if there is no need.
-/// `keep` gets the name of each file before it is changed or removed.
+/// `keep` gets the name of each file before it is changed or removed, so that the caller can save a copy.
 ///
 /// The node forgets votes and entries that it has promised to keep. So the directory is marked first, and opens again
 /// only after a recovery has made it a new cluster.
@@ -22,6 +22,7 @@ pub(crate) fn truncate_at_damage(
     if Unfinished::read(disk)? == Some(Unfinished::Restore) {
         Unfinished::refuse(disk)?;
     }
+    // The file and the offset of the last truncation.
     let mut end = None;
     // This may take several rounds, because a missing segment is reported before damage in earlier ones.
     while walk(disk, None, 0, &mut Recovery::default()).is_err()
