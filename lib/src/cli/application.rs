@@ -34,7 +34,8 @@ pub(super) fn sibling(name: &str) -> String {
     sibling_of(&program_name(), &arguments.collect::<Vec<_>>(), name)
 }
 
-/// The application decides where the schema commands are nested, so reuse the words before the current one.
+/// The command `name` as it is typed beside the current one: for the arguments `api schema check --lock x`, `bless`
+/// gives `PROGRAM api schema bless`. The application decides where the schema commands are nested.
 fn sibling_of(program: &str, arguments: &[String], name: &str) -> String {
     let current = arguments.iter().position(|argument| COMMANDS.contains(&argument.as_str()));
     let parents = &arguments[..current.unwrap_or(0)];

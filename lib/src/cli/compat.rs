@@ -188,6 +188,7 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
         let bless = sibling("bless");
         note(format_args!("the services have compatible changes that the lock file lacks: record them with `{bless}`"));
     }
+    // A gap is a place in a message for which Protobuf has no exact type.
     let mut gaps = connect_gaps(application.catalogue.services()).map_err(unreadable)?;
     for table in packages.into_iter().flat_map(|package| package.tables) {
         if let Some(field) = table.unrecorded.first() {
@@ -216,15 +217,18 @@ fn connect_gaps(services: &[&'static ServiceDescriptor]) -> Result<Vec<ProtoGap>
     Ok(Catalogue::new(&without_grpc)?.proto_gaps())
 }
 
-/// Runs `schema bless`.
+/// Runs `schema bless`: writes the contract of this binary to the lock file, and updates the files that record the
+/// numbers of gRPC fields. Writes nothing if there is a breaking change that `allowances` do not cover.
 fn bless(
     application: &Application<'_>,
     lock: &LockFile,
     allowances: &[Allowance],
     release: &str,
 ) -> Result<u8, Failure> {
+    // This only checks that the services with the option `grpc` can be described in Protobuf.
     Package::all(application.catalogue.services()).map_err(unreadable)?;
     let own = application.contract();
+    // These are the files with numbers of gRPC fields that are out of date, each with its new text.
     let numbers = application.catalogue.stale_numbers().map_err(unreadable)?;
     let write = |path: &Path, text: &str| {
         std::fs::write(path, text).map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
@@ -258,7 +262,8 @@ fn bless(
 const NODE_SERVICES: [(&str, &str); 4] =
     [("Members", "member"), ("Backup", "backup"), ("Raft", "raft"), ("Rsm", "rsm")];
 
-/// Runs `schema probe`.
+/// Runs `schema probe`: compares the contract of the server at `url`, as the old one, with that of this binary. Returns
+/// the exit code.
 fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Output) -> Result<u8, Failure> {
     let document = fetch.contract(url)?;
     let own = application.contract();

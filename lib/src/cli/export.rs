@@ -62,6 +62,7 @@ pub(super) struct Export {
 }
 
 impl Export {
+    /// Writes each API description wherever the options ask for it, and prints the names of the files in `DIR`.
     pub(super) fn run(&self, catalogue: &Catalogue) -> Result<(), Failure> {
         // The files that have an option of their own, each with the value of that option.
         let single = [
@@ -91,9 +92,9 @@ impl Export {
                 write_file(&directory.join(&path), &text)?;
                 names += &format!("{path}\n");
             }
-            for (directory, module) in [(&self.proto, "proto/"), (&self.grpc, "grpc/")] {
+            for (directory, subdirectory) in [(&self.proto, "proto/"), (&self.grpc, "grpc/")] {
                 if let Some(directory) = directory
-                    && let Some(path) = path.strip_prefix(module)
+                    && let Some(path) = path.strip_prefix(subdirectory)
                 {
                     write_file(&directory.join(path), &text)?;
                 }

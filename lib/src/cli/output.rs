@@ -20,8 +20,8 @@ pub fn print_line(line: impl Display) -> Result<(), Failure> {
     print_text(escaped(&format!("{line}\n")))
 }
 
-/// A text that no terminal takes for a command. Control characters other than tabs and line feeds are written as JSON
-/// writes them, so JSON keeps its meaning.
+/// Escapes control characters other than tabs and line feeds, so that a terminal does not act on them. ESC becomes
+/// `\u001b`, as in JSON, so JSON keeps its meaning.
 pub fn escaped(text: &str) -> Cow<'_, str> {
     let is_kept = |letter: char| is_plain(letter) || matches!(letter, '\n' | '\t');
     if text.chars().all(is_kept) {

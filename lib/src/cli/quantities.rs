@@ -75,7 +75,8 @@ impl<P: TypedValueParser> TypedValueParser for ListOf<P> {
         value: &OsStr,
     ) -> Result<Self::Value, clap::Error> {
         let text = value.to_str().ok_or_else(|| clap::Error::new(ErrorKind::InvalidUtf8).with_cmd(command))?.trim();
-        // Any other empty item is more likely a variable that was not set.
+        // Only a comma at the end is dropped. Any other empty item goes to the parser, because it probably comes from a
+        // shell variable that was not set.
         let items = text.strip_suffix(',').unwrap_or(text).split(',');
         items.map(|item| self.0.parse_ref(command, option, item.trim().as_ref())).collect::<Result<_, _>>().map(List)
     }

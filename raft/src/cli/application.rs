@@ -110,7 +110,8 @@ impl Application {
         option.long(name)
     }
 
-    /// The name of a built-in option of nodes. A setting keeps its name when a later release adds such an option.
+    /// The name of a built-in option of nodes: `threads`, or `node-threads` if the application has a setting called
+    /// `threads`. So a setting keeps its name when a later release adds such an option.
     pub(super) fn own_option(&self, name: &str) -> String {
         if self.settings.iter().any(|(setting, _)| *setting == name) { format!("node-{name}") } else { name.to_owned() }
     }

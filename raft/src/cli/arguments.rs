@@ -81,8 +81,8 @@ impl Endpoints {
         }
     }
 
-    /// The same servers, once it is certain that they belong to one cluster. Nodes of other clusters then refuse the
-    /// calls.
+    /// Asks the nodes for their cluster, and fails if they name several. Returns the same endpoints, bound to that
+    /// cluster, so that nodes of others refuse the calls. A single URL is not asked, and stays unbound.
     pub(super) async fn in_one_cluster(&self) -> Result<Self, Failure> {
         self.refuse_foreign()?;
         if self.urls().count() == 1 {
@@ -142,6 +142,7 @@ impl TypedValueParser for EndpointParser {
         arg: Option<&clap::Arg>,
         value: &OsStr,
     ) -> Result<String, clap::Error> {
+        // Without a password, clap may repeat the URL. It turns the function `endpoint` into a parser.
         let Some(text) = value.to_str().filter(|text| may_contain_password(text)) else {
             return endpoint.parse_ref(command, arg, value);
         };
@@ -152,7 +153,8 @@ impl TypedValueParser for EndpointParser {
     }
 }
 
-/// A comma in a password splits the URL before its `@`, so each URL of a foreign server counts, even one without `@`.
+/// Whether a URL must not be shown. A comma in a password splits `scheme://user:a,b@host` before its `@`, so every URL
+/// with the scheme of a foreign server (one that is not a node) counts, even without an `@`.
 fn may_contain_password(url: &str) -> bool {
     let foreign = application().extras.foreign.as_ref();
     url.contains('@') || foreign.is_some_and(|foreign| url.starts_with(foreign.scheme))

@@ -92,6 +92,7 @@ impl Preference {
 }
 
 impl Backup {
+    /// Writes the backup. With `--keep`, it names the file after the time, and also deletes old and abandoned backups.
     pub(super) async fn run(mut self) -> Result<u8, Failure> {
         let Some(keep) = self.keep else { return self.write().await };
         if !self.out.is_dir() {
@@ -138,6 +139,7 @@ impl Backup {
         self.check_target()?;
         let directory = directory_of(&self.out);
         let cannot = |error: io::Error| Failure::new(format!("cannot write {}: {error}", self.out.display()));
+        // The closure runs for each attempt, and leaves its temporary file here. `save` writes through a second handle.
         let mut file: Option<NamedTempFile> = None;
         let written = self
             .save(|| {
@@ -185,6 +187,7 @@ impl Backup {
     }
 
     /// Tries the nodes one after the other until one has delivered a whole backup. Each attempt gets a new output.
+    /// If all attempts fail, returns the first failure.
     async fn save<W: Write + Send + 'static>(
         &self,
         mut output: impl FnMut() -> Result<W, Failure>,

@@ -110,6 +110,7 @@ enum Reply {
 }
 
 impl Call {
+    /// Makes the call, and prints its reply or each item of its stream. A stream may go on forever.
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let arguments = self.arguments()?;
         let mut reply = self.call_in_time(Request { arguments: &arguments, position: None }).await?;
@@ -266,7 +267,8 @@ impl Call {
         serde_json::from_str(&json).map_err(|error| not_sent(format!("the arguments are not JSON: {error}")))
     }
 
-    /// Checks the call against the schemas of the server at `url`.
+    /// Checks the call against the schemas of the server at `url`. Fails if the method does not exist or the arguments
+    /// are invalid. With `--no-check`, or if the server publishes no schema, the call passes unchecked.
     async fn check(&self, url: &str, arguments: &RawValue) -> Result<Checked, Failure> {
         let published = self.published(url.trim_end_matches('/')).await;
         let is_silent = matches!(published, Ok(Published { schema: Err(NoDocument::NoAnswer(_)), .. }));
@@ -300,7 +302,8 @@ impl Call {
         Ok(Checked::Good(kind))
     }
 
-    /// What the server publishes about the method. Fails if the method does not exist.
+    /// Fetches what the server publishes about the method. Fails only if the server's index lacks the method. If a
+    /// document cannot be fetched, the reason is in `schema`.
     async fn published(&self, url: &str) -> Result<Published, Failure> {
         let nothing = |why| Ok(Published { schema: Err(why), kind: MethodKind::default() });
         let document_time = DOCUMENT_TIME_MIN.max(self.timeout / 3);

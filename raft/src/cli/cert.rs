@@ -238,6 +238,7 @@ pub(super) fn create_authority(directory: &Path, cluster: &str, days: u32) -> Re
     // A list of revoked certificates applies to all CAs with the name of its issuer. If a successor had the
     // same name, all its certificates would be refused, because it has not signed the list.
     params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{:016x}", fastrand::u64(..)));
+    // With a path length of 0, it cannot sign further CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;

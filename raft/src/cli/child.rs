@@ -151,7 +151,8 @@ impl Child {
 }
 
 impl Drop for Child {
-    /// Waits until the process is gone, so that its data directory can be removed.
+    /// Kills the process, and blocks for up to about a second until it is gone, so that its data directory can be
+    /// removed.
     fn drop(&mut self) {
         const POLL_INTERVAL: Duration = Duration::from_millis(1);
         const POLLS_MAX: u32 = 1_000;
@@ -185,7 +186,8 @@ fn describe(status: Option<ExitStatus>) -> String {
     }
 }
 
-/// Opens a log file for appending. Only this user can read it.
+/// Opens a log file for appending, and creates it and its directory for this user alone if necessary. A file above
+/// `LOG_BYTES_MAX` is first renamed, as from `node-1.log` to `node-1.log.old`.
 fn open_log(path: &Path) -> Result<File, Failure> {
     let failed = |error| Failure::new(format!("{}: {error}", path.display()));
     if let Some(directory) = path.parent() {
@@ -269,7 +271,7 @@ impl Nodes {
         Self::start(&ports, data, Vec::new(), None).await
     }
 
-    /// Starts the process of a node that is not running. Pass it to [`Nodes::add`].
+    /// Returns a future that starts the process of a node that is not running. Pass its result to [`Nodes::add`].
     pub(super) fn start_node(&self, id: u64) -> impl Future<Output = Result<Child, Failure>> + Send + use<> {
         let address = self.urls[&id].split_once("://").map_or("", |(_, address)| address).to_owned();
         let mut arguments: Vec<OsString> = vec![
@@ -326,6 +328,7 @@ impl Nodes {
     }
 
     /// Waits until a node has exited by itself, and removes it from the running ones.
+    /// Never completes if no node is running.
     pub(super) async fn next_exited(&mut self) -> ExitedNode {
         let running = &mut self.running;
         let (id, status) = poll_fn(|context| {

@@ -63,6 +63,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
+    /// Starts the nodes, and supervises them until a signal arrives, standard input closes, or all have exited. Returns
+    /// the exit code.
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let ports = self.ports()?;
         let mut signals = Signals::new().map_err(Failure::new)?;

@@ -100,6 +100,8 @@ fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failure> {
     });
     let (mut inspection, last) = inspected.map_err(Failure::new)?;
 
+    // So far only the log is inspected. Damage to the other files replaces its result, and `refusal` says what the
+    // damage means for the node.
     let mut refusal = "the node would not start";
     if let Err(error) = check_other_files(&disk, identity) {
         inspection.verdict = Verdict::Refused(error);
@@ -129,6 +131,7 @@ fn check_other_files(
     disk: &RealDisk,
     identity: Result<Option<NodeIdentity>, StorageError>,
 ) -> Result<(), StorageError> {
+    // The identity file may be absent only as long as no membership in the directory has a cluster id.
     if identity?.is_none()
         && let Some(cluster_id) = remains(disk).membership.and_then(|membership| membership.cluster_id)
     {

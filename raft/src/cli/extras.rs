@@ -98,6 +98,7 @@ impl Started {
     }
 
     pub fn memory(server: HttpServer) -> Self {
+        // This registers nothing, but turns the metrics on.
         Self { server: server.metrics(|_| {}), node: None }
     }
 }

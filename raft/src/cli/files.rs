@@ -8,6 +8,7 @@ use std::path::Path;
 use super::failure::Failure;
 
 /// Replaces a file atomically, so that no process reads a partial file.
+/// `mode` has the Unix permissions of the new file, such as `0o600`.
 pub(super) fn replace(path: &Path, mode: u32, text: &str) -> Result<(), Failure> {
     let directory = directory_of(path);
     if !directory.is_dir() {

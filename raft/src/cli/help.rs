@@ -63,7 +63,8 @@ fn named_styled(text: &StyledStr) -> StyledStr {
     StyledStr::from(named(&text.to_string()))
 }
 
-/// Adjusts the options that depend on what else the application can do.
+/// Adjusts the help to the application's `Extras`: `--endpoints` mentions other kinds of servers if it accepts any, and
+/// `--read` and `--write` of `token add` are hidden unless it has keys.
 fn with_extras(command: Command) -> Command {
     let extras = &application().extras;
     command.mut_subcommands(with_extras).mut_args(|option| match (option.get_id().as_str(), &extras.foreign) {

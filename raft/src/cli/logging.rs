@@ -95,7 +95,8 @@ pub(super) fn crates_in(type_name: &str) -> impl Iterator<Item = &str> {
     first_segments.filter(|name| !name.is_empty())
 }
 
-/// From now on, no line of the log waits for standard error, and neither does the report of a panic.
+/// Starts a thread that writes the log, and sets a panic hook. From now on, neither a line of the log nor the report of
+/// a panic blocks on standard error. Lines are dropped if too many wait.
 pub(super) fn stop_blocking() -> io::Result<()> {
     let queue = LineQueue::start(io::stderr())?;
     let queue = QUEUE.get_or_init(|| queue);
@@ -136,7 +137,7 @@ impl Write for Destination {
     }
 }
 
-/// Sends log lines to standard error, filtered by `RUST_LOG`.
+/// Sends log lines to standard error, filtered by `--log-level` or else by `RUST_LOG`. Call it once per process.
 pub(super) fn start(options: LogOptions) {
     let (filter, problem) = match options.log_level {
         Some(LogLevel::Error) => (EnvFilter::new("error"), None),
@@ -178,8 +179,8 @@ impl<W: Write> Write for Events<W> {
     }
 }
 
-/// Returns the filter, and what is wrong with the variable. An invalid one is not fatal: it may be meant for another
-/// program.
+/// The filter for a value of `RUST_LOG`. An invalid value gives the default filter and a warning to log. It is not
+/// fatal, because it may be meant for another program.
 fn filter(variable: Option<&std::ffi::OsStr>) -> (EnvFilter, Option<String>) {
     let default = || own_filter("info");
     let Some(variable) = variable.filter(|value| !value.is_empty()) else { return (default(), None) };

@@ -188,7 +188,7 @@ impl Options {
         }
     }
 
-    /// Makes a change, and waits until it is complete.
+    /// Makes a change, waits until it is complete, and prints the member. A signal ends the wait, but not the change.
     async fn change<F>(&self, change: impl Fn(MembersStub) -> F, awaited: Awaited) -> Result<u8, Failure>
     where
         F: Future<Output = Result<crate::services::member::MemberReply, MemberErr>>,

@@ -243,6 +243,7 @@ impl Additions {
         for change in configure {
             config = config.map(change);
         }
+        // The key-value store starts its server itself, through `extras`.
         let mut started = match (super::application().extras.start, config) {
             (Some(start), config) => start(config.as_ref())?,
             (None, Some(config)) => {

@@ -128,14 +128,18 @@ pub(super) struct Serve {
 }
 
 impl Serve {
+    /// Runs the node until it is asked to stop or fails, and returns the exit code. With `--check`, it only checks and
+    /// prints the settings.
     pub(super) async fn run(self, service: Box<dyn Service>) -> Result<u8, Failure> {
+        // This is only a check. It fails if a service cannot be served by gRPC, as when the file that records the
+        // numbers of its Protobuf fields lacks a field.
         traitwire_schema::grpc::Package::all_in_use(&application().services).map_err(Failure::new)?;
         let tls = self.tls()?;
         let mut config = self.config(tls.as_ref()).await?;
         let tokens = self.tokens.clone().map(TokenFile::open).transpose()?;
-        let address = resolve(&self.listen).await?;
-        self.check_exposure(&address, tls.as_ref())?;
-        self.check_own_url(&config, &address, tls.as_ref())?;
+        let addresses = resolve(&self.listen).await?;
+        self.check_exposure(&addresses, tls.as_ref())?;
+        self.check_own_url(&config, &addresses, tls.as_ref())?;
         if self.check {
             self.check_without_starting(&config).await?;
             self.print_settings(&config, tls.as_ref())?;
@@ -146,17 +150,20 @@ impl Serve {
         raise_descriptor_limit();
         // Binding before the data is opened reveals a taken address first. Listening comes later, so that clients
         // connect only to a node whose data is usable.
-        let socket = bind(&self.listen, &address)?;
+        let socket = bind(&self.listen, &addresses)?;
         let monitoring = self.monitoring().await?;
         config.url = socket.local_addr().ok().and_then(|address| self.own_url(address, tls.as_ref()));
         let node_config = if self.memory { None } else { Some(config.clone()) };
         let Started { mut server, node } = service.start(node_config).map_err(Failure::new)?;
+        // A node with data adds this check of its callers itself.
         if self.memory && tls.is_some() {
             server = server.outer_layer(RequireCaller::new(&config.cluster));
         }
         server = console::add(self.options.allow(server).threads(self.options.threads()));
         server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
         server = server.metrics(|registry| metrics::register(registry, tls.clone()));
+        // Each `outer_layer` goes around the earlier ones. So tokens are recognized before `RequireCaller` runs, and a
+        // span also covers a call that is refused.
         let info = document_info();
         server = match tokens {
             Some(tokens) => server.outer_layer(RecognizeTokens(tokens)).document_info(info.bearer_security()),
@@ -185,7 +192,7 @@ impl Serve {
         Ok(0)
     }
 
-    /// Checks for `--check` what a real start would find out by opening the data and the second address.
+    /// Checks for `--check` what a real start would find out by opening the data and resolving `--metrics-listen`.
     async fn check_without_starting(&self, config: &NodeConfig) -> Result<(), Failure> {
         if !self.memory {
             config.check_with_data().map_err(Failure::new)?;
@@ -197,7 +204,8 @@ impl Serve {
         Ok(())
     }
 
-    /// The settings of the node. Fails if the arguments contradict each other.
+    /// The settings of the node. Fails if the arguments contradict each other. To find the node's identity, this reads
+    /// the data directory, and may call the cluster of `--join`.
     async fn config(&self, tls: Option<&Tls>) -> Result<NodeConfig, Failure> {
         let peers = self.peer_urls(tls)?;
         if self.metrics_listen.as_ref() == Some(&self.listen) {
@@ -268,7 +276,7 @@ impl Serve {
         )))
     }
 
-    /// Listens for health checks and requests for metrics.
+    /// The listener of `--metrics-listen`, for health checks and metrics. `None` without that option.
     async fn monitoring(&self) -> Result<Option<TcpListener>, Failure> {
         let Some(address) = &self.metrics_listen else { return Ok(None) };
         let listener = bind(address, &resolve(address).await?)?.listen(BACKLOG);

@@ -63,6 +63,7 @@ impl Signals {
 
 /// Runs a command until it ends or a signal arrives. A signal drops the command, and with it the processes that it has
 /// started.
+/// The result is then `Ok`, with the exit code of that signal.
 pub async fn or_signal(command: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
     let mut signals = Signals::new().map_err(Failure::new)?;
     tokio::select! {

@@ -63,6 +63,7 @@ impl Status {
             note("warning: no node has listed the members in time, so some may be missing here");
         }
         self.check(&survey)?;
+        // A node that does not answer gives exit code 1 even if the cluster serves. Its line already says why.
         let have_all_answered = survey.answers.iter().all(|(_, answer)| answer.is_ok());
         Ok(if have_all_answered { 0 } else { 1 })
     }

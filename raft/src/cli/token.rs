@@ -103,7 +103,7 @@ struct TokenFile {
     path: PathBuf,
 }
 
-/// Checks the name of a method.
+/// Checks the value of `--method`. Returns the method's own name, even if an alias was given.
 fn method(name: &str) -> Result<String, String> {
     let methods = || application().services.iter().flat_map(|service| service.methods);
     if let Some(method) = methods().find(|method| method.answers_to(name)) {
@@ -319,7 +319,8 @@ impl Add {
     }
 }
 
-/// Makes sure that `secret` contains a token that `file` knows. Otherwise the admin `name` gets a new one.
+/// Makes sure that the file `secret` holds a token that the token file `file` lists. If it does not, this creates an
+/// admin token for `name`, which replaces any earlier one of that name, and writes both files.
 pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(), Failure> {
     let mut tokens = Tokens::read_or_default(file)?;
     let is_known = |token: String| tokens.tokens.iter().any(|entry| entry.sha256 == to_hex(&hash(token.trim())));

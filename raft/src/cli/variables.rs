@@ -45,6 +45,7 @@ pub(super) fn parse<T>(
 ) -> Result<(T, bool), ExitCode> {
     let mut command = ignore_disabled_flags(command());
     let arguments = &with_leading_options_moved(&command, arguments);
+    // These options get their values from variables.
     let in_effect = in_effect(&command, arguments);
     let json = wants_json(arguments) || in_effect.iter().any(|set| set.option == "--json");
     let arguments = with_trimmed_variables(&command, arguments, &in_effect);
@@ -74,6 +75,7 @@ fn add_variables(command: Command, parent: &str) -> Command {
 }
 
 /// Gives a named option its variable, and lets its value be written in the ways that are usual for variables.
+/// A flag accepts `yes` or `1`, for example, and a choice may have any case.
 fn add_variable(option: Arg, prefix: &str) -> Arg {
     let has_choices = option.get_action().takes_values() && !option.get_possible_values().is_empty();
     let option = option.ignore_case(has_choices);
@@ -130,7 +132,8 @@ fn without_carriage_return(variable: &OsStr) -> Option<String> {
     std::env::var(variable).ok()?.strip_suffix('\r').map(str::to_owned)
 }
 
-/// Adds an option for each variable with a carriage return. clap reads variables itself, and options take precedence.
+/// Returns the arguments with a further option for each variable that ends with a carriage return, which has the value
+/// without it. clap reads variables itself, so only an option, which takes precedence, can correct one.
 fn with_trimmed_variables(
     mut command: &Command,
     arguments: &[OsString],

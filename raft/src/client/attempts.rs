@@ -138,7 +138,8 @@ fn is_permanent(code: Code) -> bool {
     )
 }
 
-/// Repeats a command with an idempotency key while its outcome is unknown.
+/// Sends a command with an idempotency key, and repeats it while its outcome is unknown: until the deadline, and at
+/// most `KEYED_REPEATS_MAX` times.
 pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
     deadline: Option<Instant>,
     submit: impl Fn() -> F,

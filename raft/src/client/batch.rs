@@ -121,7 +121,8 @@ impl Attempt<'_> {
         Ok(self.stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
     }
 
-    /// The same for the command of another caller. The error of a node without `rsm.forward` is the outer one.
+    /// Like `submit`, for a command that a follower forwards to the leader. The inner result is that of the command.
+    /// The outer error says that the call of `rsm.forward` itself has failed, as it does at a node without that method.
     pub(crate) async fn forward(
         &self,
         ticket: Option<Ticket>,
@@ -141,7 +142,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Sends a query.
+    /// Sends a query, in a batch if possible and otherwise alone. Returns the JSON of its answer.
     pub(super) async fn ask(&self, question: &RawValue) -> Result<Bytes, ReplyErr> {
         let _counted = self.batcher.map(Batcher::count);
         if let Some(result) = self.in_batch(None, None, question, &mut false).await {
@@ -153,6 +154,8 @@ impl Attempt<'_> {
 
     /// Sends an item in a batch, and returns its result. `None` if it must be sent alone. Sets `maybe_executed` if the
     /// batch may have run it nevertheless.
+    ///
+    /// If the node refuses the batch or omits the outcome, all calls of this batcher go alone for `PAUSE`.
     async fn in_batch(
         &self,
         ticket: Option<Ticket>,
@@ -197,7 +200,8 @@ impl Batcher {
         Counted::new(&self.calls)
     }
 
-    /// Adds an item to the open batch, or to a new one. `None` if it should be sent alone.
+    /// Adds an item to the open batch, or to a new one, for which it spawns the task that sends it. Returns the
+    /// receiver of the item's outcome, or `None` if the item should be sent alone.
     fn join(
         &self,
         stub: &RsmStub,
@@ -240,7 +244,7 @@ impl Batcher {
             // Let the callers that are ready join first. A runtime with several threads would run this task before
             // them.
             after_others().await;
-            // This closes the batch, because nothing is added to an empty one.
+            // Taking the items closes the batch, because `is_open_for` is false for an empty one.
             let items = std::mem::take(&mut batch.lock().items);
             send(&stub, items, method).await;
         });

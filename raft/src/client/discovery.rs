@@ -148,7 +148,8 @@ impl Discovery {
         self.is_settled.load(Ordering::Relaxed)
     }
 
-    /// Compares the clusters of the nodes that the caller has named. Without an answer, the next call does so again.
+    /// Checks that the nodes that the caller has named belong to one cluster. `Ok` does not prove that: if none of
+    /// them answers, the client stays unsettled, and the next call checks again.
     ///
     /// # Errors
     /// If there are several clusters.
@@ -162,7 +163,8 @@ impl Discovery {
         }
     }
 
-    /// The result of the comparison that is under way, or else of a new one.
+    /// The receiver of the result of `settle`, which is `None` until the comparison ends. Spawns a task for a new
+    /// comparison unless one is under way.
     fn settling(self: &Arc<Self>) -> watch::Receiver<Option<RpcResult<()>>> {
         let mut settling = self.settling.lock();
         if let Some(running) = &*settling {
@@ -195,7 +197,8 @@ impl Discovery {
         self.read().any(self.now_ms()).clone()
     }
 
-    /// Switches from this endpoint to another one.
+    /// Switches from this endpoint to another one, and makes the next call ask for the members. If the URL may be a
+    /// load balancer, it also gets new connections.
     pub(super) fn move_on(&self, from: &Arc<Endpoint>) {
         from.reconnect(self.now_ms());
         if self.write().move_on(from, self.now_ms()) {
@@ -237,6 +240,7 @@ impl Discovery {
 
     /// The endpoint of the node with this id, which the node at `from` has named as the leader. If none is known, asks
     /// the other endpoints for their ids until `until`.
+    /// Returns `None` if no reachable endpoint has that id by then.
     pub(super) async fn find(
         &self,
         id: NodeId,
@@ -377,7 +381,7 @@ impl Discovery {
                 self.schedule.retry(self.now_ms());
                 None
             }
-            // A single server has no members.
+            // For example, a server without a cluster has no members. Asking again sooner would not help.
             Ok(Err(_)) => None,
         }
     }

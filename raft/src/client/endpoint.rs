@@ -196,8 +196,8 @@ impl Endpoint {
         self.is_balancer.load(Ordering::Relaxed)
     }
 
-    /// Notes that the node which has answered is not the one with this id. If that one has answered here before, the
-    /// URL leads to several nodes, unless it is a member's.
+    /// Notes that the node which has just answered here is not node `id`. If the endpoint was taken for that node, it
+    /// loses the id. Its URL then leads to several nodes, so it counts as a load balancer unless it is a member's.
     pub(super) fn note_other_than(&self, id: NodeId) {
         if self.id() == Some(id) {
             self.set_id(0);
@@ -242,7 +242,8 @@ impl Endpoint {
         self.forwards_until_ms.store(0, Ordering::Relaxed);
     }
 
-    /// Notes that the node has answered a call.
+    /// Notes that the node has answered a call, so that calls may go here again: it is confirmed, and neither silent
+    /// nor gone.
     pub(super) fn note_answer(&self) {
         // Read before writing: this runs for every call, and a cache line that is only read is not passed between
         // cores.
@@ -272,7 +273,7 @@ impl Endpoint {
         self.note_silence(now_ms)
     }
 
-    /// Notes that the node has not answered a call. Returns whether the endpoint has become silent.
+    /// Notes that the node has not answered a call. Returns `true` only if a silence begins with this call.
     pub(super) fn note_silence(&self, now_ms: u64) -> bool {
         let since_ms = self.silent_since_ms.load(Ordering::Relaxed);
         // An endpoint that has got another chance starts a new silence, so that it can be lost again.
@@ -303,8 +304,8 @@ impl Endpoint {
         begin_if_due(&self.probed_ms, PROBE_INTERVAL, now_ms)
     }
 
-    /// Asks whether the node is back. Calls avoid a lost endpoint, so they would not notice. After a rolling restart, a
-    /// client would then have only the failed leader to call.
+    /// Asks whether the node is back, and if so lets calls go here again. Calls avoid a lost endpoint, so they would
+    /// not notice. After a rolling restart, a client would then have only the failed leader to call.
     pub(super) async fn probe(&self) {
         let is_back = match self.rsm().status().await {
             // Another node may have taken over the URL.

@@ -91,7 +91,8 @@ impl Endpoints {
         self.cluster_id
     }
 
-    /// Notes which servers are at some endpoints.
+    /// Records the node ids with which some endpoints have answered. The first answers that name a cluster also bind
+    /// the client to that cluster, and decide which endpoint is called first.
     ///
     /// # Errors
     /// If the client knows of several clusters, and has used none of them yet.
@@ -119,7 +120,8 @@ impl Endpoints {
         Ok(())
     }
 
-    /// Compares the clusters of all servers that have said where they belong, also of those that are silent now.
+    /// Adds the clusters of the `found` servers to `seen`, and fails if that holds more than one cluster. So a server
+    /// that has answered earlier and is silent now still counts.
     fn compare(&mut self, found: &[(Arc<Endpoint>, Server)]) -> Result<(), SeveralClusters> {
         for (endpoint, server) in found {
             let cluster_id = match server {
@@ -139,7 +141,7 @@ impl Endpoints {
         if clusters.len() > 1 { Err(SeveralClusters(clusters)) } else { Ok(()) }
     }
 
-    /// Calls the leader first, or else a node that has answered.
+    /// Chooses the endpoint that is called first: the leader's if it is among `found`, or else that of any node there.
     fn begin_with(&mut self, found: &[(Arc<Endpoint>, Server)]) {
         let nodes = || found.iter().filter_map(|(endpoint, server)| Some((endpoint, server.status()?)));
         let leader = nodes().find_map(|(_, status)| status.leader);
@@ -164,8 +166,8 @@ impl Endpoints {
         fastrand::choice(usable).unwrap_or_else(|| self.current())
     }
 
-    /// Switches from the endpoint `from` to another one. Returns whether anything changed, since another call may have
-    /// switched already.
+    /// Makes the next usable endpoint after `from` the current one. Returns `false` and changes nothing if `from` is no
+    /// longer current, because another call has switched already.
     pub(super) fn move_on(&mut self, from: &Arc<Endpoint>, now_ms: u64) -> bool {
         if !Arc::ptr_eq(self.current(), from) {
             return false;
@@ -182,7 +184,7 @@ impl Endpoints {
         true
     }
 
-    /// Calls this endpoint first. Returns whether the client still has it.
+    /// Makes this the endpoint that is called first. Returns `false` if the client no longer has it.
     pub(super) fn prefer(&mut self, endpoint: &Arc<Endpoint>) -> bool {
         let Some(position) = self.position_of(endpoint) else { return false };
         self.current = position;
@@ -205,8 +207,8 @@ impl Endpoints {
         !endpoint.is_gone() && endpoint.is_reachable(now_ms) && endpoint.id().is_none_or(is_first_choice)
     }
 
-    /// Follows a list of the members, unless it is out of date or of another cluster. `connect` makes the client for a
-    /// URL.
+    /// Updates the endpoints from a list of the members, unless it is out of date or of another cluster. `connect`
+    /// makes the client for a new URL.
     pub(super) fn follow(&mut self, list: &MemberList, connect: impl Fn(&str) -> RpcClient, now_ms: u64) {
         if list.members.is_empty() || !self.is_newest(list) {
             return;

@@ -141,7 +141,8 @@ impl Tries {
         error
     }
 
-    /// Waits before the next attempt, or ends the call with `error`.
+    /// Waits before the next attempt, unless `go_on_at_once` has skipped this pause. Ends the call with `error`
+    /// instead if that is permanent, or the deadline is too near.
     pub async fn pause<D: Deadline>(&mut self, error: RpcError, deadline: D) -> Result<(), GivenUp<D::Missed>> {
         let is_over = deadline.at().is_some_and(|end| Instant::now() >= end);
         let has_hint = std::mem::take(&mut self.has_hint);
@@ -170,14 +171,17 @@ impl Router {
 
     /// Waits until the client knows that the nodes it was given belong to one cluster. A call with little time goes on
     /// if one of them does not answer.
+    ///
+    /// It fails only if the call has a deadline, `end`, and the nodes keep naming several clusters. Without a deadline,
+    /// it waits for as long as they do.
     pub async fn settle(&self, end: Option<Instant>) -> RpcResult<()> {
         let mut refusals = 0;
         while !self.discovery.is_settled() {
             // The call itself needs the other half of the time.
             let left = end.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()) / 2);
             match Box::pin(timeout(left, self.discovery.settle())).await {
-                // A node that is just being taken back may still name another cluster. A call without a deadline waits
-                // until an operator has acted.
+                // The nodes name several clusters. One that is rejoining may still name another cluster, so this tries
+                // again. A call without a deadline waits until an operator has acted.
                 Ok(Err(error)) => {
                     refusals += 1;
                     if end.is_some() && refusals == REFUSALS_MAX {
@@ -212,9 +216,11 @@ impl Router {
         if let Some(options) = options {
             client = client.with(options.clone());
         }
+        // Closing the connection afterwards lets a load balancer pick another node for the next attempt.
         if tries.has_moved_on && endpoint.may_be_balancer() {
             client = client.with(closing());
         }
+        // What a node forwards goes by name, except for a command with its request id. So forwarded queries do too.
         if forwarding.is_none() || tries.is_forwarded {
             (endpoint, Route::Wrapped(tries.with_timeout(RsmStub::new(client))))
         } else {
@@ -345,7 +351,8 @@ impl Router {
         tries.go_on_at_once(self.len());
     }
 
-    /// The session of this client. The first command opens it.
+    /// The session of this client. If there is none, this opens one at `endpoint`, while other commands wait for it.
+    /// An error says that the command was not submitted.
     pub async fn session(
         &self,
         endpoint: &Arc<Endpoint>,

@@ -89,6 +89,7 @@ impl Session {
         self.issue(self.window.acquire().await.expect("the semaphore is never closed"))
     }
 
+    /// Gives out the next number as a request id. It counts as unanswered until the result is dropped.
     fn issue(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> OpenRequestId {
         // `OpenRequestId::drop` returns the permit once this command and all before it are answered.
         permit.forget();

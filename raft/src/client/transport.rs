@@ -163,6 +163,7 @@ impl ClusterTransport {
         let mut tries = Tries::default();
         loop {
             self.router.settle(call.deadline).await?;
+            // Only retries take a permit, which limits how many of them are under way.
             let permit = if tries.is_first() { None } else { self.retry_permit(call.deadline).await };
             let (endpoint, route) = self.router.route(call, options, &mut tries);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
@@ -200,6 +201,7 @@ impl ClusterTransport {
                 Err(error) => tries.pause(error.for_cluster().into(), call.deadline).await?,
             }
             if endpoint.may_be_balancer() {
+                // On a new connection, the load balancer can pick another node.
                 call.set_header(header::CONNECTION, CLOSE.clone());
             }
         }
@@ -290,6 +292,9 @@ impl ClusterTransport {
     }
 
     /// One attempt of a command with a request id. Opens a session if there is none.
+    ///
+    /// The first attempt stores the request id in `sent`, where later ones find it, and each notes there whether it may
+    /// have taken effect. The inner result is that of the method; the outer error says that the node has given none.
     async fn submit_with_request_id(
         &self,
         endpoint: &Arc<Endpoint>,
@@ -316,7 +321,8 @@ impl ClusterTransport {
                 sent.insert(SentCommand { session, ticket, maybe_executed: false })
             }
         };
-        // All copies of a command have the same request id, which is how nodes recognize them.
+        // All copies of a command have the same request id, which is how nodes recognize them. Only a seeded bug, with
+        // which the tests are tested, takes a new one.
         let new_ticket = if RsmBug::TicketPerTry.is_seeded() { command.session.try_ticket() } else { None };
         let ticket = match &new_ticket {
             Some(new_ticket) => **new_ticket,
@@ -360,6 +366,7 @@ async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, Re
 
 #[traitwire::async_trait]
 impl Transport for ClusterTransport {
+    /// Sends a stale query or the call of a stream to any node, and every other call to the leader.
     async fn send(&self, mut call: Call) -> RpcResult<Bytes> {
         // A call that is passed on may come from a client of another cluster.
         call.remove_header(&CLUSTER_ID);
@@ -370,11 +377,12 @@ impl Transport for ClusterTransport {
             return Box::pin(self.ask_any_node(call)).await;
         }
         let options = CallOptions::from_call(&call).map(Box::new);
-        // A method that is called by name is forwarded, and only the size of its call matters here.
+        // This is the call in the form of the log. A method without a descriptor is never sent in that form, so its
+        // name stays empty, and only the size matters.
         let logged = LoggedCall::write(call.descriptor.map_or("", |method| method.name), &call.arguments)?;
         let bytes = logged.get().len();
         if bytes > COMMAND_BYTES_MAX {
-            // A server refuses such a body like one that it has no room for at the moment.
+            // A server would refuse this body as if it were short of room just now, and the call would be repeated.
             let message = format!("the call has {bytes} bytes; the limit is {COMMAND_BYTES_MAX}");
             return Err(RpcError::invalid_argument(message));
         }

@@ -81,7 +81,10 @@ pub(super) struct QueryAnswer {
     pub(super) has_read_time: bool,
 }
 
-/// Answers the call of a method with a stream, whose arguments were checked.
+/// Opens the stream of a live query or of events, for a call whose arguments were checked.
+///
+/// The stream reaches the caller through the context of the current call, so the returned bytes are empty. It closes
+/// once the state may be stale, or the caller's permissions change (`WatchPermit`).
 pub(super) async fn follow(
     state: Arc<dyn StreamSource>,
     methods: &Methods,
@@ -133,6 +136,7 @@ fn requested_revision(arguments: &[u8], last_event_id: Option<String>) -> RpcRes
         return Ok(Some(revision));
     }
     let arguments: serde_json::Value = serde_json::from_slice(arguments).unwrap_or_default();
+    // The arguments are `{"after":7}`, or the bare value `7`.
     let after = arguments.get("after").unwrap_or(&arguments);
     // The arguments fit their type, which accepts `7.0` too.
     Ok(after.as_u64().or_else(|| after.as_f64().map(|number| number as u64)))
@@ -163,8 +167,8 @@ async fn start_revision(state: &dyn StreamSource, after: Option<u64>) -> RpcResu
     Ok(after)
 }
 
-/// Sends the events after a revision, and then each new one. Returns only if the subscriber is gone, or so slow that
-/// its next events are.
+/// Sends the events after a revision, and then each new one. Returns only with an error: if the subscriber is gone, or
+/// is so slow that the node no longer keeps its next events.
 async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: ItemSender<StreamItem>) -> RpcResult<()> {
     let mut emitted = effects.emitted();
     loop {
@@ -193,6 +197,7 @@ async fn send_answers(
     let mut last_sent = None;
     loop {
         let change_count = *changes.borrow_and_update();
+        // There is no answer while the state cannot be read, so this tries again shortly.
         let Some(LiveAnswer { json, expires_at, .. }) = subscription.answer(state, change_count) else {
             sleep(LIVE_PAUSE).await;
             continue;
@@ -282,6 +287,7 @@ impl Subscription {
         let fresh = state.try_answer(self.question.method, &self.question.arguments)?;
         let expires_at = if fresh.has_read_time { Some(Instant::now() + TIMED_INTERVAL) } else { None };
         let answer = LiveAnswer { json: fresh.json, change_count, expires_at };
+        // An answer that depends on its caller must not reach other subscribers.
         *cache = if fresh.is_personal { None } else { Some(answer.clone()) };
         Some(answer)
     }

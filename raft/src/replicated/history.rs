@@ -134,6 +134,7 @@ struct TestedServices<'a> {
 type Calls<'a> = Box<dyn FnOnce(RpcClient) -> LocalBoxFuture<'a, ()> + 'a>;
 
 /// Replays all histories in a directory, and makes sure that one of them has today's calls at today's versions.
+/// If none has, `mode` decides whether that is an error or a new file is written.
 fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: Mode) -> Result<(), String> {
     let supported = &tested.supported;
     let newest = newest_service_versions(supported);
@@ -155,6 +156,7 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
         upgraded: BTreeMap::new(),
         lines,
     };
+    // Replaying what was just recorded finds a method that is not deterministic, before its history is written.
     replay(&file, tested.initial_state, ADVICE_FOR_SAME_CODE)?;
     match mode {
         Mode::Record => write_file(directory, &path, &file.lines),
@@ -198,6 +200,7 @@ fn check_files(
 }
 
 /// Whether a file has the commands that were just recorded in `lines`.
+/// Only the calls are compared, not their replies.
 fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], mode: Mode) -> bool {
     if commands(&file.lines).eq(commands(lines)) {
         return true;
@@ -246,6 +249,7 @@ struct HistoryFile {
 
 impl HistoryFile {
     /// The field in which today's digest differs from one that this file has recorded, if they can be compared.
+    /// `None` if they are equal, or if the file's digests have another format.
     fn differing_field(&self, today: &Sums, recorded: &Sums) -> Option<String> {
         if !self.has_current_digests {
             return None;
@@ -342,7 +346,8 @@ fn replay(
     Ok(runner)
 }
 
-/// The state in the snapshot of a file, and the positions of the snapshot's parts among today's.
+/// Restores the snapshot of a file into a new machine. The state of several services has one *part* for each, so this
+/// also returns where the snapshot's parts are among today's: services may have been added since.
 fn restore(
     file: &HistoryFile,
     initial_state: &dyn Fn() -> Box<dyn DynMachine>,

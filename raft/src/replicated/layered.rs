@@ -1,6 +1,8 @@
 //! The `rsm` methods of a node with replicated services. Cluster clients wrap their calls in them, so each command and
 //! query passes through the layers of the server under its own name too.
 //!
+//! A *ticket* is the request id of a command. An *outcome* is its reply or its error as JSON: see `write_outcome`.
+//!
 //! With such layers, the calls of a batch run side by side, each as if it had come alone.
 
 use std::sync::Arc;
@@ -81,7 +83,8 @@ impl<S: Rsm> Layered<S> {
         into_json(outcome)
     }
 
-    /// Runs the command of a cluster client at this node, which must lead.
+    /// Runs the command of a cluster client at this node, which must lead, and returns its outcome. With an idempotency
+    /// `key`, that may be the stored outcome of an earlier call, which `read_replay` recognizes.
     async fn submit_here(&self, args: SubmitArgs, key: Option<&KeyHeader>) -> Result<Box<RawValue>, ReplyErr> {
         let SubmitArgs { ticket, command } = args;
         let submit = move |command: Box<RawValue>| async move {
@@ -115,8 +118,10 @@ impl<S: Rsm> Layered<S> {
         self.submit_through_layers(command, submit).await
     }
 
-    /// Awaits a call that this node forwards. Its error names no leader, which a client would take for a refusal to
-    /// forward. Without a leader, the client is better off at another node than waiting here.
+    /// Awaits a call that this node forwards to the leader. Fails at once if no leader is known, because the client is
+    /// better off at another node than waiting here.
+    ///
+    /// The error never names a leader, because a client would take that for a refusal to forward.
     async fn await_forwarded<T>(&self, call: impl Future<Output = Result<T, ReplyErr>>) -> Result<T, ReplyErr> {
         if self.rsm.raft().status().leader.is_none() {
             return Err(ReplyErr::WrongLeader { leader: None, submitted: false });
@@ -260,6 +265,8 @@ fn batch_reply(results: Vec<Result<Box<RawValue>, ReplyErr>>) -> BatchReply {
 
 #[traitwire::async_trait]
 impl<S: Rsm> Rsm for Layered<S> {
+    /// Forwards the command to the leader if a header asks for that, and otherwise runs it here. If the reply is the
+    /// stored one of an idempotency key, a response header says so.
     async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
         let context = CallContext::current().unwrap_or_default();
         let key = KeyHeader::read(&context)?;
@@ -329,6 +336,7 @@ impl<S: Rsm> Rsm for Layered<S> {
             let asked = questions.iter().map(|question| self.query_through_layers(&layers, question));
             reply.outcomes.extend(batch_reply(join_all(asked).await).outcomes);
         }
+        // The client repeats the queries for which the reply had no room.
         reply.outcomes.resize(args.questions.len(), BatchOutcome::Omitted);
         Ok(reply)
     }
@@ -344,6 +352,7 @@ impl<S: Rsm> Rsm for Layered<S> {
                 Route::Remote(stub) => stub.open_session().await,
             }
         };
+        // The 0 is the size of the command, by which the time limit grows.
         self.await_forwarded(self.leader.call(0, open)).await
     }
 

@@ -108,6 +108,7 @@ impl DynLocalServer {
 }
 
 /// Runs the task once in each term in which this node leads, and drops it when that leadership ends.
+/// Returns only when the node has stopped.
 async fn run_in_each_term(rsm: &DynRsm, client: &RpcClient, task: &Task) {
     let mut status = rsm.raft().watch();
     loop {
@@ -131,7 +132,9 @@ async fn run_in_each_term(rsm: &DynRsm, client: &RpcClient, task: &Task) {
     }
 }
 
-/// Waits for a committed index of this term. Those of a later term follow all of them in the log.
+/// Waits for a committed index of this term, which is lower than the index of any entry of a later term.
+///
+/// Never returns if the term ends first, so the caller must drop it then.
 async fn fencing_token(rsm: &DynRsm, term: Term) -> u64 {
     loop {
         // The term may have no entry yet, so this writes one without effect.
@@ -146,7 +149,7 @@ async fn fencing_token(rsm: &DynRsm, term: Term) -> u64 {
     }
 }
 
-/// Runs the task, and again after each error or panic.
+/// Runs the task until it returns `Ok`. After an error or a panic, it logs that, pauses, and starts the task again.
 async fn run_until_ok(task: &Task, leading: Leading) {
     loop {
         // The call is inside the future, so that a panic in it is caught too.

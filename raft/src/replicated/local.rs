@@ -280,7 +280,8 @@ impl DynLocalServer {
         }
     }
 
-    /// Passes the JSON of each new [`Emitted`] to `take`.
+    /// Passes the JSON of each [`Emitted`] to `take`, except those that an earlier call has taken. Panics if some of
+    /// them are no longer kept.
     fn take_events(&self, take: &mut dyn FnMut(&[u8])) {
         let mut locked = self.0.lock_current();
         let stream = self.0.methods.event_stream().unwrap_or_default();
@@ -302,8 +303,9 @@ impl LocalNode {
         let mut locked = self.locked.lock();
         let elapsed = self.began_at.elapsed() + locked.advanced;
         let now_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        // A millisecond has room for the timers that are pending when it begins. So time passes even if a timer sets
-        // itself again without a wait. This is `None` before the first timer.
+        // A timer that sets itself again without a wait would keep this loop in one millisecond forever. So only as
+        // many timers run in a millisecond as were pending when it began, and further ones move to the next. This
+        // counts how many may still run in the current millisecond, and is `None` before the first timer.
         let mut room_in_millisecond: Option<usize> = None;
         while let Some(timer) = self.effects.take_due(now_ms) {
             let earliest_ms = if room_in_millisecond == Some(0) { locked.time_ms + 1 } else { locked.time_ms };
@@ -361,6 +363,7 @@ impl LocalNode {
         let cx = self.context(&locked, Some(&self.cluster));
         let answer = locked.state.answer(&cx, method, arguments);
         drop(locked);
+        // A query returns a function that writes its answer as JSON.
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
         QueryAnswer { json, is_personal: cx.has_read_caller(), has_read_time: cx.has_read_time() }
     }
@@ -388,7 +391,8 @@ impl StreamSource for LocalNode {
         Some(self.answer(method, arguments))
     }
 
-    /// Never completes, and runs the timers for as long as a stream waits for that.
+    /// Never completes, because a local state is never stale. Every open stream awaits this future, so it runs the
+    /// timers when they are due. Otherwise their events would wait for the next call.
     async fn outdated(&self) -> RpcError {
         let mut next_due = self.effects.next_due_ms();
         loop {

@@ -169,6 +169,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         Methods::for_services::<R>().check_command(command)
     }
 
+    /// Runs a command or a timer, and returns its reply or its error as JSON. Fails only if the call is invalid.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
             // A command is refused while a voter does not know it. Ignoring it would make the states differ.
@@ -177,7 +178,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
             }
             self.counts.add(name);
             let result = R::run(&mut self.state, cx, name, arguments).map_err(invalid)?;
-            // Of an error, the digest of the replies gets the code.
+            // Nodes compare digests of their replies. For an error, only its code enters the digest, not its message.
             if let Err(error) = &result {
                 cx.add_reply(name, error.code().as_str());
             }

@@ -133,6 +133,7 @@ impl DynReplica {
         self.beside.push(server);
     }
 
+    /// The HTTP server of all services of the node, with a metric that counts the calls of each method.
     pub(crate) fn server(&self) -> HttpServer {
         let rsm = self.node.rsm().clone();
         let counts_of = self.access.counts;
@@ -156,6 +157,7 @@ impl DynReplica {
         }
         let rsm = self.node.rsm().clone();
         let leader = self.node.leader();
+        // This adds the node's own services. `inner` is its `rsm` service, whose calls must pass the layers too.
         self.node.mount_with(services, |inner| Arc::new(Layered { inner, rsm, leader, methods, keys }))
     }
 

@@ -61,6 +61,7 @@ impl StreamSource for ReplicaService {
             (answer, cx.has_read_caller(), cx.has_read_time())
         })?;
         // The answer is encoded without the lock of the state, because that can take long.
+        // `write` is the function that encodes it.
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
         Some(QueryAnswer { json, is_personal, has_read_time })
     }
@@ -86,6 +87,7 @@ impl ReplicaService {
 
     /// Like [`ReplicaService::query`], with retries at whichever node leads.
     async fn query_any_leader(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
+        // Queries share a request for the read index only if many are under way, so each one is counted.
         let _count_guard = self.leader.count_query();
         let ask = |route: Route<RsmStub>| async move {
             match route {
@@ -94,6 +96,7 @@ impl ReplicaService {
                     // This node has the same state once it has applied the same entries, and need not fetch the answer.
                     // That pays if many queries share the read index, or if the answer is large.
                     let mut is_current = self.leader.catch_up_by_shared_read().await;
+                    // `expects` says whether the last answer to this query was large, as `note` below has recorded.
                     if !is_current && self.rsm.large().expects(&(name, args)) {
                         let read_index = stub.read_index().await?.index;
                         is_current = self.rsm.catches_up(read_index).await;
@@ -108,6 +111,7 @@ impl ReplicaService {
             }
             self.answer(name, args).await
         };
+        // The 0 is the size of the command, by which the time limit grows. A query has none.
         self.leader.call(0, ask).await
     }
 
@@ -117,7 +121,8 @@ impl ReplicaService {
         self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
     }
 
-    /// Answers a query from the state of this node, which may be behind.
+    /// Answers a query from the state of this node, which may be behind. Fails if the node has no state yet, or has a
+    /// problem that keeps it from taking part in its cluster.
     async fn query_locally(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
         if let Some(problem) = self.rsm.raft().problems().own() {
             return Err(RpcError::unavailable(problem).not_executed());
@@ -128,7 +133,8 @@ impl ReplicaService {
         Ok(self.answer(name, args).await?)
     }
 
-    /// Runs a command whose arguments were checked.
+    /// Takes a command whose arguments were checked to the leader, and returns its reply. If that is the stored reply
+    /// of an idempotency key, a response header says so.
     async fn submit(&self, method: &'static MethodDescriptor, args: &Bytes) -> RpcResult<Bytes> {
         let context = CallContext::current().unwrap_or_default();
         let began = Instant::now();
@@ -138,6 +144,7 @@ impl ReplicaService {
             let (_, arguments) = first_member(command.get()).expect("it was just written");
             self.keys.bind(header, method.name, arguments)
         });
+        // A retry is safe with an idempotency key, with a request id (`ticket`), or for an idempotent method.
         let may_be_retried = key.is_some() || ticket.is_some() || method.idempotency != Idempotency::None;
         if !may_be_retried && retries::is_retry(&context) {
             Box::pin(self.check_retry(&command)).await?;

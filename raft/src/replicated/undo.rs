@@ -77,6 +77,7 @@ impl Undo {
         // A context looks up its caller on first use. Its copy must know the caller once the call is over.
         cx.caller();
         let logged = LoggedCommand { cx: cx.clone(), method: method.into(), arguments: arguments.into() };
+        // This catches a panic of the command.
         let (result_or_panic, _) = meter::run(Limit::Command, || state.run(cx, method, arguments));
         let Ok(result) = result_or_panic else { return Err(self.undo_panic(state, method)) };
         self.room = self.room.saturating_sub(size_of::<LoggedCommand>() + method.len() + arguments.len());

@@ -100,6 +100,7 @@ struct Tee<W> {
 }
 
 impl<W: Write> Tee<W> {
+    /// Copies the whole backup to the output, and checks it. `Reader` drives the copy, by reading from `self`.
     fn run(mut self) -> Result<Summary, Interrupted> {
         let checked = Reader::open(&mut self).and_then(Reader::finish);
         self.progress.finish_and_clear();
@@ -114,7 +115,8 @@ impl<W: Write> Tee<W> {
         Err(Interrupted::Node(RpcError::new(Code::DataLoss, message)))
     }
 
-    /// Fills `unread`, unless the stream has ended.
+    /// If `unread` is empty, blocks until the next chunk arrives, writes that to the output, and puts it into `unread`.
+    /// At the end of the stream, `unread` stays empty.
     fn receive(&mut self) -> Result<(), Interrupted> {
         while self.unread.is_empty() {
             let chunk = Handle::current().block_on(next(&mut self.chunks));

@@ -47,7 +47,8 @@ impl Authority {
         Ok(Self { issuer, cluster, name, path, blocks })
     }
 
-    /// Refuses a new certificate that names another issuer. The library keeps only one part of each kind in a name.
+    /// Refuses a new certificate whose issuer is not exactly the name of this CA. That happens with a name such as
+    /// `DC=example, DC=com`, because `rcgen` keeps only one part of each kind.
     pub(super) fn check_issued(&self, certificate: &[u8]) -> Result<(), Failure> {
         if parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.issuer().as_raw() == self.name) {
             return Ok(());
@@ -57,7 +58,7 @@ impl Authority {
         Err(unusable(&self.path, problem))
     }
 
-    /// Adds a certificate to the list, and returns the file with the list.
+    /// Adds a certificate to this CA's list of revoked ones, rewrites `ca.pem` with that list, and returns its path.
     pub(super) fn revoke(self, certificate: &Path) -> Result<PathBuf, Failure> {
         let mut serials = vec![self.serial(certificate)?];
         // The new list replaces this CA's earlier one. All other blocks stay.

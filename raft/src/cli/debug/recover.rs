@@ -104,12 +104,13 @@ impl Recover {
 
     /// Cuts the log at its damage, after copying the files that this changes.
     fn truncate(&self) -> Result<(), Failure> {
+        // `remains` reads whatever is still intact. Its `owner` is the node that a header of the log names.
         if remains(&RealDisk::view(&self.directory)).owner.is_none() {
             let why = "has no log with an intact header: check the path, or restore a backup";
             return Err(Failure::new(format!("{} {why}", self.directory.display())));
         }
         let disk = RealDisk::new(&self.directory).map_err(Failure::new)?;
-        // A log is of no use without its snapshot.
+        // A log is of no use without its snapshot, so this checks the snapshot before anything is changed.
         SnapshotScan::all(&disk).map_err(Failure::new)?;
         let copies = self.directory.join(format!("damaged-log-{:08x}", fastrand::u32(..)));
         let keep = |name: &str| copy_once(&self.directory.join(name), &copies);
@@ -120,6 +121,7 @@ impl Recover {
         Ok(())
     }
 
+    /// Runs `--skip-entry`: makes the node pass over the command at `index`, and prints that command.
     fn skip(&self, index: u64) -> Result<u8, Failure> {
         let command = keeping_owner(&self.directory, || skip_entry(&self.directory, index)).map_err(Failure::new)?;
         if self.json {

@@ -15,6 +15,7 @@ pub(crate) struct Request {
 impl Request {
     /// Tries each node until one has reached the leader. The call must be harmless to repeat.
     pub(super) async fn send(self, call: impl AsyncFn(RsmStub) -> RpcResult<()>) -> Result<u8, Failure> {
+        // This fails for the URL of a server that is not a node.
         self.endpoints.refuse_foreign()?;
         let mut failure = Failure::new("no node is given");
         for (url, client) in self.endpoints.in_one_cluster().await?.clients(None) {

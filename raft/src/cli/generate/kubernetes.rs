@@ -131,6 +131,8 @@ pub(in crate::cli) struct Kubernetes {
 }
 
 impl Kubernetes {
+    /// The YAML of the cluster, or with `--restore` that of the restore. For a cluster, `--certs` also makes this write
+    /// new certificates to that directory.
     pub(super) fn manifests(&self) -> Result<String, Failure> {
         let mut values = self.values();
         if let Some(file) = &self.restore {
@@ -187,7 +189,8 @@ impl Kubernetes {
         format!("accessModes: [ReadWriteOnce]\nresources:\n  requests: {{ storage: {size} }}{class}")
     }
 
-    /// Issues the certificates. All pods of a template mount the same Secrets, so the nodes share one.
+    /// Issues the certificates of the nodes and of the backup job, writes them to `directory`, and returns their
+    /// Secrets as YAML. All pods of a template mount the same Secrets, so the nodes share one certificate.
     fn secrets(&self, directory: &Path) -> Result<String, Failure> {
         let name = self.name();
         let namespace = &self.namespace;

@@ -52,7 +52,7 @@ impl LineQueue {
         waited.is_ok_and(|(_, wait)| !wait.timed_out())
     }
 
-    /// The loop of the thread: writes the queued lines, and reports those that were dropped.
+    /// The loop of the thread, which never ends: writes the queued lines, and reports those that were dropped.
     fn write_to(&self, mut out: impl Write) {
         let mut reported = 0;
         loop {

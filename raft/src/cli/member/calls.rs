@@ -59,7 +59,10 @@ impl Calls {
         self.may_have_acted
     }
 
-    /// Sends a change to each node in turn until one answers.
+    /// Sends a change to each node of `--endpoints` in turn, until one accepts it or refuses it for good. No new round
+    /// begins after `ANSWER_TIME`, and `limit` ends even a call that is under way.
+    ///
+    /// Sets `may_have_acted` if an attempt may have taken effect.
     pub(super) async fn call<T, F>(&mut self, call: impl Fn(MembersStub) -> F) -> Result<T, MemberErr>
     where
         F: Future<Output = Result<T, MemberErr>>,
@@ -159,7 +162,7 @@ impl Calls {
         }
     }
 
-    /// Notes the members of a list, and returns those that are new.
+    /// Notes the cluster and the members of a list. Returns a stub for each URL that was not learned before.
     fn learn(&mut self, list: &MemberList) -> Vec<MembersStub> {
         self.cluster_id = list.cluster_id.or(self.cluster_id);
         let mut new = Vec::new();
@@ -186,7 +189,8 @@ fn is_worth_another(error: &MemberErr) -> bool {
     error.is_transient() || matches!(error, MemberErr::NoAnswer { .. })
 }
 
-/// Turns the error of a call into a failure of the command.
+/// Turns the error of a call into a failure of the command, with its exit code. The error object for `--json` gets the
+/// name of the variant as its `code`, and the fields of the variant.
 pub(super) fn failure(error: MemberErr) -> Failure {
     let message = error.to_string();
     let exit_code = match &error {

@@ -42,10 +42,11 @@ impl Wait {
         Self { id, awaited, time, progress: CatchUpDisplay::default() }
     }
 
-    /// Waits until the change is complete, and returns the member.
+    /// Waits until the change is complete, and returns the member. Shows the progress on standard error. Fails if the
+    /// node is removed meanwhile, or if the time is up; the change itself continues then.
     pub(super) async fn run(mut self, calls: &mut Calls) -> Result<MemberInfo, Failure> {
         let began = Instant::now();
-        let mut was_seen = false;
+        let mut was_listed = false;
         loop {
             let list = calls.list().await;
             if let Ok(list) = &list {
@@ -57,14 +58,14 @@ impl Wait {
                     }
                     Some(member) => self.progress.show(self.id, list, member),
                     // Only the leader's own list counts here, since that of another node may be behind.
-                    None if was_seen && list.leader == Some(list.node) => {
+                    None if was_listed && list.leader == Some(list.node) => {
                         self.progress.finish();
                         let message = format!("node {} was removed before the change was complete", self.id);
                         return Err(Failure::new(message).with("code", "removed"));
                     }
                     None => {}
                 }
-                was_seen |= member.is_some();
+                was_listed |= member.is_some();
             }
             if began.elapsed() >= self.time {
                 self.progress.finish();

@@ -11,6 +11,7 @@ const ROOT: u32 = 0;
 
 /// Runs `write`, and then gives root's files in `data` to the user who owned that directory, or its parent if it is
 /// new.
+/// If `write` fails, no owner is changed. If changing them fails, that is only reported on standard error.
 pub(in crate::cli) fn keeping_owner<T, E>(data: &Path, write: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     let owner = metadata_or_that_of_parent(data);
     let written = write()?;

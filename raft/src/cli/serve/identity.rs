@@ -49,6 +49,7 @@ impl Serve {
     pub(super) async fn identity(&self, tls: Option<&Tls>) -> Result<Identity, Failure> {
         let certified = tls.and_then(CertifiedNode::read);
         if !self.memory {
+            // A data directory that is not new says which node it belongs to.
             if let Some((id, cluster)) = settings::owner(&self.data)? {
                 return Ok(self.identity_with_defaults(id, cluster));
             }
@@ -62,7 +63,9 @@ impl Serve {
         Ok(Identity { id, cluster, join: Some(cluster_id) })
     }
 
-    /// The identity of a new node without `--join`.
+    /// The identity of a new node without `--join`. Unless `--id` gives the id, it comes from a certificate for one
+    /// node, or else from the entry of `--peers` with this host's name. The last resort is the first node of a shared
+    /// certificate, or 1.
     fn identity_for_bootstrap(&self, certified: Option<CertifiedNode>) -> Result<Identity, Failure> {
         let Some(CertifiedNode { id, cluster, is_shared }) = certified else {
             // Without a shared certificate, node 1 may have any host name, so one that fits no peer is not an error.

@@ -26,7 +26,8 @@ pub(super) struct Joining {
     pub(super) cluster_id: ClusterId,
 }
 
-/// Asks a member of the cluster for the identity of this node.
+/// Lists the members at `url`, and derives the identity of this node from them. Keeps trying for `ASK_TIME`. `id` and
+/// `cluster` are what the operator has asked for, if anything. This does not add the node to the cluster.
 pub(super) async fn ask(
     url: &ServerUrl,
     id: Option<NodeId>,

@@ -14,8 +14,8 @@ pub(super) fn host_name() -> Option<String> {
 /// The id of the only peer with this host name and with the port of `listen`. If no peer has that port, the ports are
 /// taken to be mapped, and the name alone decides. `None` if no peer fits, or several do.
 ///
-/// Fails for a host that is numbered like the peers and is none of them, such as an extra pod of their template. By
-/// default it would claim to be node 1.
+/// Fails for a host that is numbered like the peers and is none of them, such as an extra pod `shop-3` beside `shop-0`
+/// to `shop-2`. By default it would claim to be node 1.
 pub(super) fn among_peers<'a>(
     host: &str,
     listen: &str,

@@ -12,7 +12,8 @@ use crate::program_name::program_name;
 use crate::rsm::NodeConfig;
 
 impl Serve {
-    /// The URL that follows from --listen, with its host name as it was typed. `None` for all addresses.
+    /// The URL that follows from --listen, with its host name as it was typed. `None` for an address such as `0.0.0.0`,
+    /// which does not say how to reach this machine.
     pub(super) fn own_url(&self, address: SocketAddr, tls: Option<&Tls>) -> Option<String> {
         if address.ip().is_unspecified() {
             return None;

@@ -22,7 +22,8 @@ const FOR_ALL: [&str; 8] = [
 ];
 
 impl MethodPermissions {
-    /// Refuses a call of the caller `name`, unless it may make it and all that are inside it.
+    /// Refuses a call that these permissions do not allow. For `rsm.submit`, `rsm.query` and their batches, the calls
+    /// inside them decide, and all must be allowed. `name` is that of the caller, for the error.
     pub(super) fn check(&self, name: &str, call: &Call, services: &[&ServiceDescriptor]) -> RpcResult<()> {
         let method = call.descriptor.map_or(&*call.method, |method| method.name);
         let denied = |method: &str| {

@@ -35,6 +35,9 @@ pub(super) enum ClientAuth {
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Makes an expired certificate a problem of the node, which is not ready then: no new caller can reach it.
+///
+/// Returns the server with a health check for that. With `raft`, it also spawns a task that never ends, and keeps the
+/// problem in the node's status up to date.
 pub(super) fn watch_expiry(server: HttpServer, tls: Option<Tls>, raft: Option<Arc<RaftHandle>>) -> HttpServer {
     let Some(tls) = tls else { return server };
     let check = move || match tls.expires() {
@@ -54,7 +57,7 @@ pub(super) fn watch_expiry(server: HttpServer, tls: Option<Tls>, raft: Option<Ar
 }
 
 impl Serve {
-    /// The certificates of the node, if there are any.
+    /// Reads the certificates of the node. `None` if the options name none. Fails for options that do not fit together.
     pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
         let CertificateFiles { cert, key, ca } = self.certificates.clone();
         if cert.is_some() != ca.is_some() {
@@ -96,7 +99,7 @@ impl Serve {
         self.client_auth.unwrap_or(default)
     }
 
-    /// Refuses to serve other machines without certificates, unless that is wanted.
+    /// Refuses to serve other machines without certificates, unless `--insecure` allows that.
     pub(super) fn check_exposure(&self, addresses: &[SocketAddr], tls: Option<&Tls>) -> Result<(), Failure> {
         if tls.is_some() || self.insecure {
             return Ok(());

@@ -14,6 +14,7 @@ use crate::storage::{IdentityFile, RealDisk, StorageError, wal};
 
 /// Checks that this user can write to the data directory, or create it. Leaves nothing behind.
 pub(super) fn check_writable(data: &Path) -> Result<(), Failure> {
+    // This is the directory itself if it exists, and otherwise the nearest one above it that does.
     let existing = data.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(Path::new("."));
     // The temporary file disappears when it is dropped.
     if let Err(error) = tempfile::tempfile_in(existing) {

@@ -11,8 +11,8 @@ use crate::cli::signals::Signals;
 /// How long a node may take to stop. It may hang, for example on disk I/O.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
-/// Waits for the request to stop. After that, a second signal ends the process at once, and so does a stop that takes
-/// too long.
+/// Waits for the request to stop: a signal, or the completion of `closed`. It leaves a task and a thread behind, which
+/// exit the process at once on a further signal, or if the stop takes longer than `STOP_TIME`.
 pub(super) async fn stop_requested(mut signals: Signals, closed: impl Future<Output = ()> + Send + 'static) {
     let (request, requested) = oneshot::channel();
     tokio::spawn(async move {

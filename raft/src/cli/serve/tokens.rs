@@ -55,7 +55,7 @@ struct Recognized {
     entry: Entry,
     /// Its permissions for keys. `None` if the application has no keys, or if the token names only methods.
     keys: Option<Box<dyn KeyPermissions>>,
-    /// Closes the watches of the caller when it is dropped.
+    /// Closes the streams of the caller when it is dropped.
     watches: Sender<()>,
 }
 
@@ -72,7 +72,8 @@ impl Recognized {
         Self { caller, entry, keys, watches: Sender::new(()) }
     }
 
-    /// Whether the caller may make the call with some arguments.
+    /// Whether the caller could be allowed this method, given the right arguments. This only decides which MCP tools
+    /// it is shown; `check` decides about each call.
     fn may_try(&self, call: &Call) -> bool {
         let Entry { name, allow, admin, read, write, .. } = &self.entry;
         let has_fitting_prefix = !write.is_empty() || (call.is_read_only() && !read.is_empty());
@@ -97,7 +98,7 @@ impl Recognized {
 }
 
 impl TokenFile {
-    /// Reads the file now, and again when it changes.
+    /// Reads the file, and starts a thread that reads it again when it changes, until the result is dropped.
     pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
         let seen = traitwire_schema::text::read(&path).map_err(|error| error.to_string());
         let known = seen.clone().and_then(|text| read(&text));
@@ -113,6 +114,7 @@ impl TokenFile {
     }
 
     /// Finds the caller by its token, and adds it to the extensions of the call. `None` if there is no token.
+    /// Fails for a token that is not known.
     fn recognize(&self, call: &mut Call) -> RpcResult<Option<Arc<Recognized>>> {
         let mut last = self.last.lock();
         if let Some(last) = &*last
@@ -195,7 +197,7 @@ fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, Stri
     }
 }
 
-/// Takes over the tokens that have not changed, so that their watches go on.
+/// Reuses the `old` value of each token that has not changed. Dropping that value would close its caller's streams.
 fn keep_unchanged(new: &mut Known, old: &Known) {
     for (token, recognized) in new {
         if let Some(same) = old.get(token)
@@ -214,6 +216,7 @@ impl Layer for RecognizeTokens {
                 call.arguments = recognized.check(&call).await?;
             }
             if call.wants_stream() {
+                // With this, the stream closes when the token is changed or removed.
                 call.set_extension(WatchPermit(recognized.watches.subscribe()));
             }
         }

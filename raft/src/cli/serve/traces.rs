@@ -38,7 +38,7 @@ const FLUSH_TIME: Duration = Duration::from_secs(2);
 pub(super) struct Traces(SdkTracerProvider);
 
 impl Traces {
-    /// Begins to send spans, if the environment names a collector.
+    /// Begins to send spans. `None` if the environment names no collector, or disables tracing.
     pub(super) fn start(node: u64) -> Result<Option<Self>, Failure> {
         if VARIABLES.iter().all(|name| std::env::var_os(name).is_none_or(|value| value.is_empty())) {
             return Ok(None);

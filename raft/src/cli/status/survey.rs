@@ -72,8 +72,8 @@ fn is_conclusive(answer: &Answer) -> bool {
     }
 }
 
-/// Whether a member was among the given servers: it has answered with its id, or something else has happened at its
-/// URL.
+/// Whether a member was among the given servers: a node has answered with its id, or its URL was asked and has given
+/// an error or the answer of a server without a cluster.
 fn was_asked(answers: &[(String, RpcResult<Answer>)], id: NodeId, url: &str) -> bool {
     answers.iter().any(|(asked_url, answer)| match node(answer) {
         Some(node) => node.status.id == id,
@@ -135,6 +135,7 @@ impl Status {
         match OverviewReply::fetch(&RsmStub::new(client.clone()), self.probe_ms()).await {
             Ok(node) => Ok(Answer::Node(Box::new(node))),
             Err(error) if error.code() == Code::Unimplemented => {
+                // Any server may lack the method, so a call of the application checks that this one is its own.
                 if let Some((method, arguments)) = application().extras.probe {
                     client.forward(Call::new(method, arguments)).await?;
                 }
@@ -145,6 +146,9 @@ impl Status {
     }
 
     /// Asks a member at its own URL and through `relay` at the same time.
+    ///
+    /// Returns the first answer that comes from that member. Otherwise it returns what the relay has learned, and the
+    /// result at the URL only if the relay itself has failed.
     async fn ask_member(&self, id: NodeId, url: &str, relay: &RsmStub, list: &MemberList) -> RpcResult<Answer> {
         let client = self.endpoints.client(url).build();
         let direct = pin!(self.in_time(self.ask(&client)));
@@ -185,6 +189,8 @@ impl Status {
 
     /// The first good answer to a request, or else the first answer, or else the first error. A load balancer may pick
     /// a node that hangs, so later requests do not wait for earlier ones.
+    ///
+    /// The request is repeated only if there is a single URL, which may be such a load balancer.
     async fn best<T, F: Future<Output = RpcResult<T>>>(
         &self,
         ask: impl Fn() -> F,
@@ -208,6 +214,7 @@ impl Status {
         ended.into_iter().min_by_key(Result::is_err).expect("there was an attempt")
     }
 
+    /// Awaits an answer for at most `--timeout`, or twice that with `--strict`.
     async fn in_time<T>(&self, answer: impl Future<Output = RpcResult<T>>) -> RpcResult<T> {
         // A node that probes its peers waits for them first.
         let time = self.timeout.saturating_mul(if self.strict { 2 } else { 1 });

@@ -47,7 +47,8 @@ impl HistoryRunner {
         ApplyContext::new(self.index, time, self.index).with_log_versions(self.versions.clone())
     }
 
-    /// Runs the next command. Returns its reply, and the digest of that reply.
+    /// Runs the next command, and keeps the timers that it sets. Returns its reply, and the digest of that reply. The
+    /// error says that the call is invalid; an error of the method itself is a reply.
     pub(super) fn run(&mut self, call: &str, caller: Option<&str>) -> Result<(String, Sums), String> {
         self.index += 1;
         let mut cx = self.context();
@@ -77,6 +78,7 @@ impl HistoryRunner {
             let Some(timer) = self.effects.take_due(u64::MAX - 1) else { break };
             let count = runs_by_key.entry(timer.key().to_owned()).or_insert(0);
             *count += 1;
+            // A timer beyond the limit is dropped, which ends one that keeps setting itself.
             if *count <= LATER_RUNS_PER_KEY {
                 self.later_ms = Some(timer.due_ms.max(self.context().time_ms()));
                 self.record(lines, timer.call().to_owned(), None)?;
@@ -150,11 +152,13 @@ impl Server for Recorder {
         to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
     }
 
+    /// Answers a query without recording it. Runs a command after the timers that are due, and records all of them.
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = self.access.methods.find(name)?;
         let args = self.access.methods.checked(method, args)?;
         let Recording { runner, lines } = &mut *self.recording.lock();
         if method.is_read_only() {
+            // A query returns a function that writes its answer as JSON.
             let mut write = (self.access.answer)(&*runner.machine, &runner.context(), method.name, text(&args)?)??;
             return write(String::new()).map(Bytes::from);
         }

@@ -16,18 +16,21 @@ impl LocalNode {
     pub(super) fn submit(&self, descriptor: &MethodDescriptor, arguments: &str) -> RpcResult<Bytes> {
         let method = descriptor.name;
         let context = CallContext::current();
+        // gRPC clients mark their own retries, which would run a method that is not idempotent a second time.
         let is_unsafe_retry =
             descriptor.idempotency == Idempotency::None && context.as_ref().is_some_and(retries::is_retry);
         let key = match &context {
             Some(context) => self.idempotency_key(context, method, arguments)?,
             None => None,
         };
+        // A method with `#[rpc(frees_space)]` may exceed the limits on keys and timers below.
         let frees_space = || (self.methods.frees_space)(method);
         let mut locked = self.lock_current();
         let now_ms = locked.time_ms;
         if let Some(key) = key
             && let Some(context) = context
         {
+            // This frees the memory of keys that have expired.
             locked.keys.free(now_ms);
             if let Some(outcome) = locked.keys.find(key, now_ms)? {
                 key_header::mark_replay(&context);

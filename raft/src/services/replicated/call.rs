@@ -97,10 +97,10 @@ pub(crate) fn read_replay(outcome: Box<RawValue>) -> (Box<RawValue>, bool) {
     (outcome, false)
 }
 
-/// Reads what a command has returned.
+/// Undoes [`write_outcome`]: returns the JSON of a command's reply, or its error.
 pub(crate) fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
-    // The usual outcome is `{"METHOD":REPLY}`, from which the reply is cut without parsing. Only a name that `Failed`
-    // has too leaves any doubt about that.
+    // The usual outcome is `{"METHOD":REPLY}`, from which the reply is cut without parsing. An error is
+    // `{"method":..,"error":..}`, so an outcome that begins with one of these two names is parsed below.
     if let Some((name, _)) = first_member(outcome.get())
         && !matches!(name, "method" | "error")
     {

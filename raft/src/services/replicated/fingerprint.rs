@@ -59,7 +59,8 @@ impl Fingerprinter {
         }
         let mut defaults = BTreeSet::new();
         for (name, values) in defaults_by_name {
-            // Defaults go by name, so a name that has several in different places has none.
+            // A member is recognized by its name alone. So if fields of one name have different defaults in different
+            // types, none of them counts as a default.
             if values.len() == 1
                 && let Some(value) = values.first()
             {

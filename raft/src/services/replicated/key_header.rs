@@ -101,7 +101,8 @@ impl KeyRules {
         Self { services, commands: OnceLock::new() }
     }
 
-    /// Ties a key to a call, or returns `None` for a query. `method` must not be an alias.
+    /// Adds a fingerprint (a hash) of the call to its key, so that reuse of the key for another call can be detected,
+    /// and limits the key's lifetime. Returns `None` for a query. `method` must not be an alias.
     pub(crate) fn bind(&self, key: KeyHeader, method: &str, arguments: &str) -> Option<CommandKey> {
         let rule = self.commands.get_or_init(|| self.make_rules()).get(method)?;
         let fingerprint = rule.fingerprinter.hash_call(method, arguments);
