@@ -112,7 +112,7 @@ pub use crate::services::rsm::input::{InvalidInput, time_for};
 const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// An [`RsmHandle`] without the type of its state machine. The rest of the node works with this, and is compiled once.
-/// Methods that both have are documented there.
+/// Methods that both have are documented in full there.
 pub(crate) struct DynRsm {
     machine_type: &'static MachineType,
     raft: Arc<RaftHandle>,
@@ -149,6 +149,7 @@ impl DynRsm {
         Self::start_with(raft, apply_stream, start, config)
     }
 
+    /// Spawns the applier, the leader's tasks and their supervisor, and returns the handle to them.
     fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start, config: RsmConfig) -> Arc<Self> {
         let machine_type = start.state.machine.machine_type();
         let supported = start.state.supported.clone();
@@ -191,6 +192,8 @@ impl DynRsm {
         })
     }
 
+    /// Fails all waiting commands, saves a last snapshot if one is useful, and stops the node. Waits at most
+    /// `STOP_WAIT_MAX` for that snapshot.
     pub(crate) async fn stop(&self) {
         self.waiters.close(&stopping());
         // A state that is being rebuilt has no snapshot to take.
@@ -212,6 +215,7 @@ impl DynRsm {
         }
     }
 
+    /// Waits until the node has stopped. The error says why, if it has stopped because of a fault.
     pub(crate) async fn join(&self) -> Result<(), FatalError> {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
@@ -249,9 +253,12 @@ async fn supervise(
 
 /// What clients and operators ask for, beside commands and queries.
 impl DynRsm {
+    /// Commits an entry that opens a session, and returns the session's name: the random number that the client puts
+    /// into its request ids.
     pub(crate) async fn open_session(&self) -> Result<u64, ReplyErr> {
         // The next numbers of `fastrand` can be computed from earlier ones. A hash of them with a secret cannot.
         let name = hash_of((self.session_secret, fastrand::u64(..)));
+        // The name is also the id of the entry, from which each node takes it.
         let reply = self.submit_action(name, Some(self.session_owner()), Action::OpenSession).await?;
         reply.get().parse().map_err(|_| ReplyErr::NoAnswer {
             message: "the reply is not the name of a session".into(),
@@ -276,14 +283,19 @@ impl DynRsm {
         hash >> 32
     }
 
+    /// Commits a decision that makes the timers that have panicked due again. Fails unless this node leads.
     pub(crate) async fn retry_timers(&self) -> Result<(), ReplyErr> {
         self.leader.decide_on_request(Decision::RetryTimers).await
     }
 
+    /// Commits a decision that sets the date of commands to this node's system time, even if they have seen a later
+    /// one. Fails unless this node leads.
     pub(crate) async fn reset_date(&self) -> Result<(), ReplyErr> {
         self.leader.decide_on_request(Decision::ResetDate { wall: system_ms().unwrap_or(0) }).await
     }
 
+    /// Keeps the cluster from raising its versions, or allows that again. This changes only what this node offers when
+    /// the leader polls it.
     pub(crate) fn hold_version(&self, holds: bool) {
         self.reporter.holds_version.store(holds, Ordering::Relaxed);
     }
@@ -296,10 +308,12 @@ impl DynRsm {
 
 /// What the rest of the node reads.
 impl DynRsm {
+    /// The functions of the state machine that need no state.
     pub(crate) fn machine_type(&self) -> &'static MachineType {
         self.machine_type
     }
 
+    /// The Raft node whose log the state machine applies.
     pub(crate) fn raft(&self) -> &Arc<RaftHandle> {
         &self.raft
     }
@@ -309,10 +323,13 @@ impl DynRsm {
         &self.handles.effects
     }
 
+    /// The index up to which this node has applied the log.
     pub(crate) fn applied_index(&self) -> Index {
         self.status.applied.get()
     }
 
+    /// The log time that a command would get now, from the clock that leaders write into entries. `None` unless this
+    /// node leads.
     pub(crate) fn log_time(&self) -> Option<Duration> {
         let status = self.raft.status();
         if status.role != RaftRole::Leader {
@@ -333,10 +350,12 @@ impl DynRsm {
         Duration::from_millis(self.handles.calendar.ahead_ms(self.handles.clock.applied_ms()))
     }
 
+    /// The result of the last consistency check. `None` before the first.
     pub(crate) fn state_check(&self) -> Option<StateCheck> {
         self.status.summary().checks.last_result
     }
 
+    /// The versions in the log beside those that this binary can run, and the number of timers of each method.
     pub(crate) fn versions(&self) -> VersionsReply {
         VersionsReply {
             versions: self.reporter.supported.beside(&self.status.versions()),
@@ -346,6 +365,7 @@ impl DynRsm {
         }
     }
 
+    /// The size of the state and its limits, as last measured.
     pub(crate) fn space(&self) -> SpaceReply {
         self.budget.allowance().status.clone()
     }
@@ -355,11 +375,14 @@ impl DynRsm {
         self.status.rsm_version().runs_timers() && self.status.versions().get(service) >= version
     }
 
+    /// The number of commands that wait here for their replies.
     pub(crate) fn waiting(&self) -> usize {
         self.waiters.len()
     }
 }
 
+/// The error for an answer of the state machine that cannot be decoded. `submitted` says whether the call was a
+/// command, which has then taken effect.
 pub(crate) fn undecodable(error: &serde_json::Error, submitted: bool) -> ReplyErr {
     ReplyErr::NoAnswer {
         message: format!("the state machine's answer cannot be read: {error}"),

@@ -65,7 +65,8 @@ pub(super) struct Applier {
     /// `None` on a node without a data directory, and after its last write.
     marker: Option<MarkerWriter>,
     recovery: Recovery,
-    /// The last entry of the stream that was read.
+    /// The last committed entry that Raft has delivered. It is ahead of the state while a command that has panicked
+    /// blocks the applier, and behind it after a start that has replayed the log.
     seen: Index,
     /// The term in which this node leads, as far as waiting callers know.
     leader_term: Option<Term>,
@@ -88,6 +89,7 @@ struct Turn {
 }
 
 impl Applier {
+    /// Creates the task, and publishes the status of the state that it starts from.
     pub(super) fn new(raft: Arc<RaftHandle>, start: Start, waiters: Waiters, config: RsmConfig) -> Self {
         let Start { mut state, initial, marker, failure, .. } = start;
         let last_index = raft.status().last_index;
@@ -95,8 +97,10 @@ impl Applier {
         state.cluster = Some(raft.cluster().into());
 
         let status = Arc::new(ApplyStatus::new(last_index));
+        // A replay that has failed may have left the state half changed, so no query may read it.
         status.set_rebuilding(failure.is_some());
         status.applied.set(state.position.index);
+        // A snapshot holds only commands that a quorum has run or aborted.
         status.note_settled(state.restored.index);
         let applier = Self {
             snapshotter: Snapshotter::new(raft.clone(), config, &state),
@@ -115,7 +119,11 @@ impl Applier {
         applier
     }
 
-    /// Applies entries until the node stops, and then cleans up.
+    /// Applies entries until the node stops. Then it fails all waiting commands, closes the tables, and waits for Raft
+    /// to end.
+    ///
+    /// # Errors
+    /// The fault that has ended the node. If it is one of the applier, this stops Raft too.
     pub(super) async fn run(
         mut self,
         stream: ApplyStream,
@@ -148,6 +156,8 @@ impl Applier {
         self.raft.join().await
     }
 
+    /// The main loop: handles committed entries, changes of the leader, snapshots and requests to stop. Returns `Ok`
+    /// once Raft has closed the stream, and an error if the node must exit.
     async fn apply_all(
         &mut self,
         mut stream: ApplyStream,
@@ -204,6 +214,8 @@ impl Applier {
         [marker_due, check_deadline].into_iter().flatten().min()
     }
 
+    /// Begins a shutdown, or ends the applier if the rows of its tables are damaged.
+    ///
     /// # Errors
     /// If the node must exit for its damaged rows.
     fn on_stop_request(&mut self, request: StopRequest) -> Result<(), FatalError> {
@@ -219,9 +231,12 @@ impl Applier {
         Ok(())
     }
 
+    /// Handles committed entries that begin at the index `first`. While a command that has panicked blocks the applier,
+    /// it only reads the decisions in them. A rebuild later reads these entries from the log, and applies them.
     async fn on_entries(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
         let needs_rebuild = self.look_ahead(first, entries)?;
         self.snapshotter.count_entries(first, entries);
+        // This comes before the rebuild, which applies the log up to `seen`, and so includes these entries.
         self.seen = first + entries.len() as u64 - 1;
         if needs_rebuild {
             self.rebuild().await?;
@@ -232,7 +247,8 @@ impl Applier {
         Ok(())
     }
 
-    /// The leader has sent a snapshot in place of entries.
+    /// Restores the snapshot at `index`, which the leader has sent in place of entries, unless the state is that far
+    /// already.
     async fn on_snapshot(&mut self, index: Index) -> Result<(), FatalError> {
         self.seen = index;
         if index > self.status.applied.get() {
@@ -261,6 +277,7 @@ impl Applier {
         let already_applied = next_index.checked_sub(first).expect("the state has all entries before these");
         let mut done = entries.len().min(usize::try_from(already_applied).unwrap_or(usize::MAX));
         loop {
+            // Too many changed rows are in memory. A flush that is under way frees them.
             if self.handles.tables.stops_applying() {
                 self.snapshotter.wait_for_flush().await?;
             }
@@ -274,10 +291,14 @@ impl Applier {
         }
     }
 
-    /// Applies the first of these entries under one lock, publishes the result, and answers their callers. Returns how
-    /// many it has applied.
+    /// Applies as many of these entries as fit into one turn, under one lock. Then it publishes the result, and answers
+    /// their callers. Returns how many it has applied. If a command panics, this blocks the applier until the log has a
+    /// decision about it.
+    ///
+    /// # Errors
+    /// If the node must exit, as at an entry that it does not understand.
     fn take_turn(&mut self, first: Index, entries: &[raft::Entry]) -> Result<usize, FatalError> {
-        // During a rebuild, this is ahead of the state.
+        // The applied index that other tasks know. During a rebuild, it is ahead of the state.
         let published = self.status.applied.get();
         let mut state = self.state.lock();
         let turn = Self::apply_entries(&mut state, first, entries, published);
@@ -286,6 +307,7 @@ impl Applier {
         } else if state.position.index >= published {
             self.status.set_rebuilding(false);
         }
+        // A decision ends its turn, so only the last entry can be one. It may have begun or ended a consistency check.
         if entries[..turn.entry_count].last().is_some_and(is_decision) {
             self.snapshotter.note_decision(&state);
             let problem = state.digests.problem().map(|(_, text)| text.to_owned());
@@ -308,8 +330,11 @@ impl Applier {
         Ok(turn.entry_count)
     }
 
-    /// Applies entries until the turn has taken long enough. It also ends after a decision, since a snapshot can only
-    /// be frozen right at the entry that begins a check. Callers have their replies up to the index `answered`.
+    /// Applies entries until one fails, or the turn has taken enough time or bytes. The turn also ends after a
+    /// decision, since a snapshot can only be frozen right at the entry that begins a check.
+    ///
+    /// Outcomes up to the index `answered` are dropped: a rebuild applies those entries again, and their callers have
+    /// their replies.
     fn apply_entries(state: &mut AppliedState, first: Index, entries: &[raft::Entry], answered: Index) -> Turn {
         let deadline = state.handles.tables.are_stored().then(|| Instant::now() + TURN_TIME);
         let prepared: Vec<_> = entries.iter().map(PreparedEntry::new).collect();
@@ -341,7 +366,8 @@ impl Applier {
         turn
     }
 
-    /// Tells the other tasks about the state, unless a rebuild has taken that back behind what they know.
+    /// Copies what other tasks need to know of the state into the shared status. Does nothing while a rebuild is still
+    /// behind the applied index that they know.
     fn publish(&self, state: &AppliedState) {
         if state.position.index < self.status.applied.get() {
             return;
@@ -369,7 +395,8 @@ impl Applier {
         !self.status.is_rebuilding() && state.position.index >= self.recovery.last_abort_entry
     }
 
-    /// Writes the applied marker and takes a snapshot, as far as they are due.
+    /// Writes the applied marker and begins a snapshot, as far as they are due. If a snapshot needs a consistency check
+    /// first, this wakes the leader's task that begins one.
     fn persist_progress(&mut self) {
         let state = self.state.lock();
         if !self.may_persist(&state) {
@@ -395,6 +422,8 @@ impl Applier {
         summary.snapshots = snapshots;
     }
 
+    /// Decides about the last snapshot, unless an earlier request has done so. `waiting` is dropped once the node may
+    /// stop.
     fn begin_shutdown(&mut self, waiting: oneshot::Sender<()>) {
         match &mut self.shutdown {
             Some(shutdown) => shutdown.waiting.push(waiting),
@@ -428,7 +457,7 @@ fn is_decision(entry: &raft::Entry) -> bool {
     matches!(&entry.payload, Payload::Command(command) if Decision::is_in(command))
 }
 
-/// Never returns if there is no time.
+/// Sleeps until `time`. Never returns if that is `None`.
 async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,

@@ -95,6 +95,8 @@ impl LeaderTasks {
         }
     }
 
+    /// Reads the log to its end, and then runs the leader's tasks for this term. Never returns: `run` drops it when the
+    /// term ends.
     async fn lead(&self, term: Term) {
         // A decision may rely on all that is before it, so the leader first reads the whole log.
         while self.begin_cluster().await.is_err() || !self.status.seen.reach(self.raft.status().last_index).await {
@@ -109,7 +111,11 @@ impl LeaderTasks {
         );
     }
 
-    /// Writes a decision that an operator has asked for.
+    /// Writes a decision that an operator has asked for, and waits until it is committed.
+    ///
+    /// # Errors
+    /// If this node does not lead, or the cluster's version of `rsm` is too old. If the term changes meanwhile, the
+    /// decision may or may not have taken effect.
     pub(super) async fn decide_on_request(&self, decision: Decision) -> Result<(), ReplyErr> {
         let term = self.raft.status().term;
         self.begin_cluster().await?;
@@ -125,8 +131,9 @@ impl LeaderTasks {
         Ok(())
     }
 
-    /// Makes a command wait while this new leader does not know yet whether entries have callers, or has timers whose
-    /// dates may have passed during an outage.
+    /// Makes a command wait until this new leader is ready: it has read the entries of earlier terms, which may raise a
+    /// version, and has begun the timers whose dates have passed during an outage. Returns at once on a follower, and
+    /// fails at the time limit of the call.
     pub(super) async fn wait_until_ready(&self) -> Result<(), ReplyErr> {
         let status = self.raft.status();
         if status.role != RaftRole::Leader {
@@ -149,10 +156,11 @@ impl LeaderTasks {
         ReportPoll::begin(&self.raft, &self.reporter)
     }
 
-    /// Writes a decision to the log, and waits until this node has read the entry at its index.
+    /// Writes a decision to the log, waits until the applier has read the committed entry at its index, and returns
+    /// that index. There is no time limit. If the term has changed meanwhile, that entry may be another one.
     ///
-    /// It waits for `seen` and not for `applied`, because a command that has panicked blocks the latter until this very
-    /// leader decides about it.
+    /// It waits for `seen` (read) and not for `applied`, because a command that has panicked blocks the latter until
+    /// this very leader decides about it.
     async fn decide(&self, term: Term, decision: Decision) -> Result<Index, ReplyErr> {
         let entry = decision.encode(term, self.handles.clock.stamp(term));
         let (index, _) = self.raft.propose(vec![entry]).await.map_err(refused)?;

@@ -49,6 +49,7 @@ impl NodeConfig {
     pub fn check_with_data(&self) -> Result<(), OpenError> {
         self.check()?;
         let disk = RealDisk::view(&self.data);
+        // A restore or a recovery that has not finished leaves the directory half written.
         Unfinished::refuse(&disk)?;
         identity::read(&disk, self)?;
         Ok(())
@@ -56,10 +57,16 @@ impl NodeConfig {
 }
 
 impl DynRsm {
+    /// Opens the data directory, checks that this binary can continue from it, and starts Raft, the state machine and
+    /// their background tasks. `machine` must be in its initial state.
+    ///
+    /// This blocks while it replays the log. If the directory is damaged and the other nodes can do without it, this
+    /// removes its data, and the node fetches theirs.
     pub(crate) fn open(config: &NodeConfig, machine: Box<dyn DynMachine>) -> Result<Arc<Self>, OpenError> {
         config.check()?;
         let io_error = |error| OpenError::Io { path: config.data.clone(), error };
         let disk = platform::node_disk(&config.data).map_err(io_error)?;
+        // Through these, the scrub and the space monitor talk to the log.
         let signals = Arc::new(Signals::default());
 
         let memory = memory_limit();
@@ -77,6 +84,7 @@ impl DynRsm {
             opened => opened?,
         };
         log_recovery(config.id, &log.restored);
+        // `settle` decides the identity of the node, now that its log is known, and saves it.
         let identity_file = Arc::new(identity::settle(disk.clone(), &config, found, &log.restored)?);
         let NodeIdentity { static_members, skipped, .. } = identity_file.get();
         let (incarnation, _) = identity_file.ids();
@@ -117,6 +125,7 @@ impl DynRsm {
     }
 }
 
+/// The settings of Raft for this node, with limits that fit the size of the log's segments and of its snapshots.
 fn raft_config(
     config: &NodeConfig,
     membership: Membership,
@@ -145,6 +154,7 @@ fn open_directory(
     config: &NodeConfig,
     signals: &Arc<Signals>,
 ) -> Result<OpenDirectory, OpenError> {
+    // A restore or a recovery that has not finished leaves the directory half written.
     Unfinished::refuse(&**disk)?;
     let found = identity::read(&**disk, config)?;
     let owner = Identity { cluster: config.cluster.clone(), node: config.id };
@@ -164,8 +174,13 @@ fn open_directory(
     Ok(OpenDirectory { identity: found, log, rows })
 }
 
-/// Checks that this binary can continue from a data directory, before the node serves or votes. `state` is the initial
-/// state. If the log is replayed for that, the node starts from the result.
+/// Checks that this binary can continue from a data directory, before the node serves or votes, and returns what the
+/// applier starts with. `state` is the initial state. If the log is replayed for the check, the node starts from the
+/// result.
+///
+/// # Errors
+/// If this binary does not fit the data. Other failures of the replay go into `Start::failure`: the node then opens,
+/// and exits at once.
 fn resume(
     config: &NodeConfig,
     disk: Arc<dyn Disk>,
@@ -182,6 +197,7 @@ fn resume(
         start.accept_replies_up_to(log.restored.last_index());
     }
 
+    // The marker says how far the last run has applied the log, with which binary, and with which replies.
     let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
     let binary = binary_id((start.state.machine.machine_type().name)());
     let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == binary);
@@ -202,6 +218,7 @@ fn resume(
     Ok(start)
 }
 
+/// Whether the snapshots and the log together have at most `ALWAYS_VERIFIED_BYTES`.
 fn is_quick_to_replay(disk: &dyn Disk, log: &Restored) -> bool {
     let mut bytes = log.entries.iter().map(Entry::command_bytes).sum::<usize>() as u64;
     for name in disk.list().unwrap_or_default() {

@@ -220,6 +220,8 @@ impl AppliedState {
         Ok(outcome)
     }
 
+    /// Skips an entry that an operator has listed, and notes that in the digests. If the entry would have run a timer,
+    /// that timer is dropped.
     fn skip_on_request(&mut self, index: Index, command: &Command) {
         tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
         self.digest_skipped(index);
@@ -227,12 +229,15 @@ impl AppliedState {
         if self.versions.rsm().drops_skipped_timers()
             && let Ok(Some(Entry { at, wall, action: Action::Timer, .. })) = Entry::read(command, true)
         {
+            // The entry's date and time still count, because they decide which timer is due. Nothing uses the context.
             self.enter_entry(index, Stamp { at, wall, by: None }, 0);
             let now_ms = self.handles.clock.advance(at);
             self.handles.effects.take_due(now_ms);
         }
     }
 
+    /// Applies an entry that is not a decision. `run` has its parts if they were recognized without a parser. Returns
+    /// `None` if the text is not an entry of any format, and so is skipped.
     fn apply_command(
         &mut self,
         index: Index,
@@ -255,10 +260,11 @@ impl AppliedState {
         }
     }
 
-    /// The fast path, which reads the JSON of a command only once. Returns `None` if the entry needs the parser.
+    /// Applies a command whose entry was split without a parser, so that its JSON is read only once. Returns `None` if
+    /// the split was wrong, and the entry needs the parser.
     ///
-    /// Recognizing takes the whole end of the entry for the command. If further members follow the command, that text
-    /// is not JSON, and the state machine cannot have run it.
+    /// The split takes the whole end of the entry for the command. If further JSON members follow the command, that
+    /// text is not valid JSON, and the state machine cannot have run it.
     fn apply_recognized(&mut self, index: Index, run: RunEntry<'_>) -> Result<Option<EntryOutcome>, Halt> {
         let RunEntry { id, stamp, ticket: request_id, key, command } = run;
         let cx = self.enter_entry(index, stamp, id);
@@ -271,6 +277,7 @@ impl AppliedState {
         Ok(Some(EntryOutcome { id, outcome: outcome? }))
     }
 
+    /// Advances the log time to that of a parsed entry, carries out its action, and returns the outcome for its caller.
     fn apply_parsed(&mut self, index: Index, entry: Entry<'_>) -> Result<EntryOutcome, Halt> {
         let Entry { id, owner, at, wall, by, action } = entry;
         let mut cx = self.enter_entry(index, Stamp { at, wall, by: by.as_deref() }, id);
@@ -327,6 +334,7 @@ impl AppliedState {
         }
     }
 
+    /// Adds text to the CRC-32 that the first release uses as its digest, as long as a member may run that release.
     fn digest_in_first_format(&mut self, text: &str) {
         if self.versions.needs_first_formats() {
             let mut crc = crc32fast::Hasher::new_with_initial(self.digests.first_format_crc);

@@ -21,8 +21,8 @@ use crate::services::rsm::StateCheck;
 /// older.
 pub(super) struct ApplyStatus {
     pub(super) applied: Watermark,
-    /// The last entry whose decision is known. It is ahead of `applied` while a command that has panicked waits for
-    /// one.
+    /// The last committed entry that the applier has read, whether or not it could apply it. It is ahead of `applied`
+    /// while a command that has panicked waits for a decision.
     pub(super) seen: Watermark,
     /// The last entry of the log when the node started.
     pub(super) last_index_at_start: Index,

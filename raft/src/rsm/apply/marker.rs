@@ -112,6 +112,7 @@ impl AppliedMarker {
             return true;
         }
         let offset = self.index.checked_sub(log.first_in_memory());
+        // Older entries are evicted from memory, and only their terms are still known there.
         let term = match offset.and_then(|offset| log.entries.get(offset as usize)) {
             Some(entry) => Some(entry.term),
             None => log.evicted.span_from(self.index).map(|span| span.term),
@@ -119,6 +120,7 @@ impl AppliedMarker {
         term == Some(self.term)
     }
 
+    /// Overwrites the start of the file with this marker, or creates the file. Does not sync it.
     fn write(&self, disk: &dyn Disk) -> io::Result<()> {
         let marker = serde_json::value::to_raw_value(self)?;
         let crc32 = crc32fast::hash(marker.get().as_bytes());
@@ -153,7 +155,8 @@ pub(in crate::rsm) struct MarkerWriter {
 }
 
 impl MarkerWriter {
-    /// `found` is the marker that the data directory has.
+    /// Spawns the task that writes the file. `binary` is the `binary_id` of this process, and `found` is the marker
+    /// that the data directory has.
     pub(in crate::rsm) fn start(
         disk: Arc<dyn Disk>,
         incarnation: Incarnation,
@@ -179,7 +182,7 @@ impl MarkerWriter {
         self.is_postponed.then_some(self.next_write_at)
     }
 
-    /// Writes the marker of a state, unless it is too early for that.
+    /// Writes the marker of a state, unless the rate limit forbids that now. `due_at` then says when to call again.
     pub(super) fn write_if_due(&mut self, state: &AppliedState, leader_term: Option<Term>) {
         let now = Instant::now();
         self.is_postponed = now < self.next_write_at;
@@ -188,6 +191,7 @@ impl MarkerWriter {
         }
         let has_written = self.write(state, leader_term);
         if has_written {
+            // A token bucket: each write uses up one interval, and a quiet time saves up at most `BURST` of them.
             self.next_write_at = self.next_write_at.max(start_of_burst(now)) + INTERVAL;
         }
     }
@@ -197,7 +201,8 @@ impl MarkerWriter {
         self.is_postponed = false;
     }
 
-    /// Hands the marker of a state to the task that writes it. Returns false if the file stays as it is.
+    /// Hands the marker of a state to the task that writes it. `leader_term` is `Some` while this node leads. Returns
+    /// false if the file stays as it is: the state is no newer, or the marker of the previous binary must stay.
     pub(super) fn write(&mut self, state: &AppliedState, leader_term: Option<Term>) -> bool {
         if state.position.index <= self.written_index {
             return false;

@@ -74,6 +74,7 @@ pub(super) enum InitialSnapshot {
 }
 
 impl InitialSnapshot {
+    /// Takes a snapshot of the initial state, without reading it yet.
     pub(super) fn freeze(state: &AppliedState) -> Self {
         match catch_unwind(AssertUnwindSafe(|| state.snapshot())) {
             Ok(snapshot) => Self::Unread(Box::new(snapshot)),
@@ -81,7 +82,7 @@ impl InitialSnapshot {
         }
     }
 
-    /// Keeps the bytes, since there may be another rebuild.
+    /// Reads the snapshot, and keeps the bytes, since there may be another rebuild. Fails if it is gone.
     fn bytes(&mut self) -> io::Result<Bytes> {
         if let Self::Unread(snapshot) = self {
             let mut bytes = Vec::new();
@@ -106,10 +107,11 @@ enum Reapplied {
 
 /// Reading ahead.
 impl Applier {
-    /// Reads the decisions in the next entries of the stream. Returns whether the state must be rebuilt.
+    /// Reads the decisions in the next entries of the stream, before any of these is applied. Notes which commands are
+    /// aborted, and up to where a quorum has run or aborted all of them. Returns whether the state must be rebuilt.
     ///
     /// # Errors
-    /// If a command has ended otherwise here than on a quorum.
+    /// If a command has panicked here and a quorum has run it, or the other way round.
     pub(super) fn look_ahead(&mut self, first: Index, entries: &[raft::Entry]) -> Result<bool, FatalError> {
         self.learn_history_end();
         let mut needs_rebuild = self.forget_replaced_entries(first, entries);
@@ -131,7 +133,8 @@ impl Applier {
         Ok(needs_rebuild)
     }
 
-    /// What the cluster has committed while this node was away is history too, like its own log.
+    /// Extends `history_end`, the last entry that is older than this process, to what the cluster has committed while
+    /// this node was away. Does nothing once a leader's commit index was known, or this node has led.
     fn learn_history_end(&mut self) {
         if self.recovery.knows_history_end {
             return;
@@ -142,8 +145,10 @@ impl Applier {
         lookahead.history_end = lookahead.history_end.max(committed);
     }
 
-    /// A start replays what the node had applied, before it hears a leader. If the cluster has lost those entries and
-    /// written others, they must leave the state. Returns whether that is so.
+    /// Returns whether the state holds entries that the cluster has lost and replaced by others, and so must be
+    /// rebuilt. That can happen because a start replays what the node had applied, before it hears from a leader.
+    ///
+    /// If so, this also keeps queries away from the state, and lowers the applied index to `first - 1`.
     fn forget_replaced_entries(&mut self, first: Index, entries: &[raft::Entry]) -> bool {
         let applied = self.status.applied.get();
         if applied < first {
@@ -166,7 +171,10 @@ impl Applier {
     }
 
     /// Notes that the entry at `entry_index` aborts the command at `index`, which has panicked on these nodes. Returns
-    /// whether the state may contain some of that command's effect.
+    /// whether the state may contain some of that command's effect, and so must be rebuilt.
+    ///
+    /// # Errors
+    /// If this node has run the command without a panic, and the abort was written after this node started.
     fn learn_abort(&mut self, entry_index: Index, index: Index, nodes: Vec<NodeId>) -> Result<bool, FatalError> {
         let mut state = self.state.lock();
         self.recovery.last_abort_entry = entry_index;
@@ -213,7 +221,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Builds the state up to the last entry that this node has seen or applied, or up to a command that panics.
+    /// Restores the newest snapshot, and applies the log up to the last entry that Raft has delivered or this node has
+    /// applied. It also returns `Ok` if a command panics or the node stops on the way. The applier is blocked then.
     pub(super) async fn rebuild(&mut self) -> Result<(), FatalError> {
         let panicked_at = self.status.summary().checks.panicked.take();
         self.raft.problems().set(self.raft.id(), MachineProblem::Panic, None);
@@ -239,6 +248,7 @@ impl Applier {
                 }
             }
         }
+        // The next panic would apply this long log again, unless a snapshot replaces it.
         if panicked_at.is_some() && self.snapshotter.replay_is_slow() {
             let rebuilt = self.state.lock().position.index;
             self.handles.snapshot_requests.request(SnapshotReason::Panic, rebuilt);
@@ -260,7 +270,8 @@ impl Applier {
         Ok(Reapplied::Done)
     }
 
-    /// Restores the newest snapshot, or the initial state. Returns its index, or `None` if a newer one has replaced it.
+    /// Restores the newest snapshot, or else the initial state. Returns its index, or `None` if a newer snapshot has
+    /// replaced the file during the read. The state may be half replaced then, and the caller must try again.
     async fn restore(&mut self) -> Result<Option<Index>, FatalError> {
         // A restore compares the base with its snapshot, so no flush may be changing it.
         self.snapshotter.wait_for_flush().await?;
@@ -273,6 +284,7 @@ impl Applier {
                 self.recovery.initial = InitialSnapshot::Gone;
                 let file = self.raft.read_snapshot(meta);
                 superseded = Some(file.superseded());
+                // The two wrappers only count bytes: for the progress of the load, and for the size of the snapshot.
                 Box::new(self.raft.loading.follow(index, self.snapshotter.measure(file)))
             }
             None => Box::new(io::Cursor::new(self.recovery.initial.bytes().map_err(failed)?)),
@@ -291,6 +303,7 @@ impl Applier {
         Ok(Some(index))
     }
 
+    /// Tells the snapshotter and the other tasks that the state is now that of the snapshot at `index`.
     fn note_restored(&mut self, index: Index) {
         let mut state = self.state.lock();
         state.lookahead.aborted.retain(|aborted| *aborted >= index);

@@ -119,6 +119,7 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
 }
 
 /// Checks that this binary can run the pending timers: those of the state if it was replayed, or else of the snapshot.
+/// The error is a message for the operator.
 pub(in crate::rsm) fn check_timers(state: &AppliedState, opened: &Opened) -> Result<(), String> {
     let check_timer = state.machine.machine_type().check_timer;
     let snapshot = opened.restored.snapshot.as_ref();
@@ -152,6 +153,7 @@ pub(in crate::rsm) fn verify_replay(
         Err(ReplayError::Unreadable(error)) => return Err(Unfit::Fails(error)),
         Err(ReplayError::Halted(halt)) => return Err(unfit_for(halt)),
     }
+    // Whether the node has started with `--accept-changed-replies`.
     let are_accepted = state.lookahead.accepted_replies_end > 0;
     // If the snapshot holds some of the marker's replies, the replay has not repeated them.
     let is_comparable = marker.digest_format == DIGEST_FORMAT && marker.first_reply > state.restored.index;
@@ -174,6 +176,7 @@ fn unfit_for(halt: Halt) -> Unfit {
     }
 }
 
+/// The refusal to start a binary whose replies differ from the recorded ones. `calls` names the methods or entries.
 fn changed_replies(calls: &str) -> Unfit {
     Unfit::Refused(format!(
         "this binary gives other replies than those that were recorded for {calls}. Nothing was changed: start the \
@@ -193,7 +196,7 @@ pub(in crate::rsm) fn new_row_store(snapshots: &Arc<dyn Snapshots>, memory: Opti
     RowStore::new(Backend::new(snapshots.disk(), table_cache_bytes(memory)))
 }
 
-/// Opens the base that the newest snapshot needs, if it needs one.
+/// Opens the base (the files that hold the rows of tables) that the newest snapshot needs, if it needs one.
 pub(in crate::rsm) fn open_base(store: &RowStore, snapshots: &Arc<dyn Snapshots>) -> Result<(), StorageError> {
     let Some(meta) = snapshots.newest() else { return Ok(()) };
     let index = meta.last_index;
@@ -218,6 +221,7 @@ pub(crate) fn inspect_state<T>(
     let SnapshotBody { mut plain, mut rows } = header.split(snapshot)?;
     let store = RowStore::new(Backend::Memory);
     store.restore(0, &tables_header, &mut rows)?;
+    // The timers, the events and the idempotency keys precede the state machine's bytes.
     header.effects.skip(&mut plain)?;
     header.skip_keys(&mut plain)?;
     let (result, _tables) = serde_context::restore(&store, &tables_header, || inspect(&mut plain));

@@ -114,7 +114,8 @@ impl Snapshotter {
         self.log.since_state_check += bytes;
     }
 
-    /// Notes that the last applied entry is a decision. Only one that has begun a check matters here.
+    /// Call this right after a decision was applied. If that has begun a consistency check, this restarts the count of
+    /// log bytes since the last check.
     pub(super) fn note_decision(&mut self, state: &AppliedState) {
         if let Some(check) = &state.digests.open_check
             && check.mark == state.position.index
@@ -131,7 +132,7 @@ impl Snapshotter {
         measured(snapshot, self.newest.bytes.clone())
     }
 
-    /// Notes that a snapshot has replaced the state.
+    /// Notes that a snapshot has replaced the state, and drops a frozen state that waits for its check.
     pub(super) fn note_restored(&mut self, state: &AppliedState) {
         let index = state.restored.index;
         self.newest.extras = state.restored.extras.clone();
@@ -216,7 +217,8 @@ impl Snapshotter {
 
 /// Asking the policy, and acting.
 impl Snapshotter {
-    /// Freezes or saves the state, as far as that is due and allowed.
+    /// Freezes the state or begins to save it, as far as that is due and allowed. Returns what the other tasks must
+    /// know, such as that a snapshot waits for a consistency check or for another leader.
     pub(super) fn step(&mut self, state: &AppliedState) -> SnapshotSummary {
         self.resolve_unconfirmed(state);
         let limit = self.log_limit(state);
@@ -263,6 +265,7 @@ impl Snapshotter {
         }
     }
 
+    /// Why a snapshot is due now. `None` if none is, or if one is under way.
     fn reason(&self, state: &AppliedState, log_limit: Option<usize>) -> Option<SnapshotReason> {
         let tables = &state.handles.tables;
         let is_refused = self.raft.contacts().has_refused_snapshot(self.newest.index);
@@ -323,8 +326,11 @@ impl Snapshotter {
         }
     }
 
+    /// Takes a view of the state that later commands do not change, with all that `save` needs. Writes nothing yet.
     fn freeze(&self, state: &AppliedState, reason: SnapshotReason) -> FrozenState {
         let (checkpoint, flush) = state.checkpoint();
+        // A member may still run the first release, which reads only JSON. `WithoutCbor` fails a snapshot that has
+        // CBOR.
         let bytes: Box<dyn Read + Send> =
             if state.versions.needs_first_formats() { Box::new(WithoutCbor(checkpoint)) } else { Box::new(checkpoint) };
         FrozenState {
@@ -339,7 +345,8 @@ impl Snapshotter {
         }
     }
 
-    /// Makes a frozen state the newest snapshot, and starts the task that writes it.
+    /// Makes a frozen state the newest snapshot, and spawns the task that writes its file and then flushes its rows. If
+    /// that fails, the task reports a problem of the node. `finished` waits for it.
     fn save(&mut self, frozen: FrozenState) {
         let FrozenState { index, reason, log_bytes, obsolete_up_to, extras, bytes, verify, flush } = frozen;
         self.log.since_snapshot = self.log.since_snapshot.saturating_sub(log_bytes);
@@ -390,7 +397,9 @@ impl Snapshotter {
     }
 }
 
-/// Moves the changed rows of the saved checkpoint at this index into the base. The error is the text of a problem.
+/// Moves the changed rows of the saved checkpoint at this index into the base, the files of the storage engine. After a
+/// failure it tries again for as long as the applier waits for this flush, which may be without end. Otherwise it
+/// returns the error, as the text of a problem.
 async fn flush_rows(raft: &RaftHandle, flush: Option<Flush>, index: Index) -> Result<(), String> {
     let Some(mut flush) = flush else { return Ok(()) };
     // A snapshot from the leader has come first. The base must not get older rows than that one needs.

@@ -60,7 +60,8 @@ impl Transfers {
         transfer
     }
 
-    /// Reads a piece with the transfer in a slot, or with a new one. A transfer that fails leaves the slot.
+    /// Reads up to `bytes_max` bytes at `offset`, and returns them and whether they end the snapshot. It continues the
+    /// transfer in the slot if it can, and begins a new one otherwise. A transfer that fails leaves the slot.
     fn read_piece(
         &self,
         slot: &mut Option<Transfer>,
@@ -127,7 +128,8 @@ impl Transfer {
 }
 
 impl SnapshotSender for Transfers {
-    /// `Ok(None)` tells the caller that this snapshot cannot be sent any more.
+    /// Reads a piece of the full snapshot for the follower `to`, and says whether it is the last. `Ok(None)` tells the
+    /// caller that this snapshot cannot be sent any more.
     fn read(&self, to: NodeId, meta: &SnapshotMeta, offset: u64, bytes_max: usize) -> Piece {
         // Without a base, the file holds all rows.
         if !self.store.has_files() && !self.followers.lock().contains_key(&to) {

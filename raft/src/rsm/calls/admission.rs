@@ -24,7 +24,8 @@ const LARGE_CALL_BYTES: usize = 4 << 10;
 
 // The waits are boxed because they are rare, and every command's future would otherwise have room for them.
 impl DynRsm {
-    /// Waits while too many changed rows are in memory.
+    /// At a leader, waits while too many changed rows are in memory. Fails with `Exhausted` after `SPACE_WAIT_MAX`, or
+    /// shortly before the caller's deadline.
     pub(super) async fn wait_out_write_stall(&self) -> Result<(), ReplyErr> {
         let tables = &self.handles.tables;
         if !tables.stalls_writes() || !self.raft.is_leader() {
@@ -35,7 +36,8 @@ impl DynRsm {
     }
 
     /// Waits until the log has room for commands of this length even if its disk fills up. They count against that room
-    /// until the permit is dropped. Small commands need none.
+    /// until the permit is dropped. Returns `None` if they need no permit: they are small, or this node does not lead
+    /// or has no such limit. Fails with `Exhausted` at the time limit of the call.
     pub(super) async fn reserve_log_space(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, ReplyErr> {
         if bytes < LARGE_CALL_BYTES || !self.raft.is_leader() {
             return Ok(None);
@@ -44,7 +46,14 @@ impl DynRsm {
         wait.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))
     }
 
-    /// Takes commands from the budget, or refuses them. Returns `None` for commands that pass without a budget.
+    /// Takes the size of these commands from the budget, the bytes that the quota and the disks still allow. Waits up
+    /// to `SPACE_WAIT_MAX` for room. The commands count as in flight until the result is dropped.
+    ///
+    /// Returns `None` for commands that pass without a budget: this node does not lead, they all free space, or they
+    /// are all retries whose replies are kept.
+    ///
+    /// # Errors
+    /// `Exhausted`, if they do not fit or too many timers are pending.
     pub(super) async fn admit(&self, commands: &[Submission<'_>]) -> Result<Option<Admitted<'_>>, ReplyErr> {
         let bytes =
             commands.iter().map(|submission| submission.command.get().len() as u64 + COMMAND_OVERHEAD_BYTES).sum();

@@ -9,7 +9,8 @@ use crate::rsm::{DynRsm, entry_id};
 use crate::services::rsm::ReplyErr;
 
 impl DynRsm {
-    /// Refuses a command that some voter may not know. Applying it would stop that voter.
+    /// Refuses a command whose method `name` some voter may not know. Applying it would stop that voter. In a new
+    /// cluster, this first commits the entry that lists the known commands.
     pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
         let commands = &self.handles.commands;
         let mut is_known = commands.has(name);

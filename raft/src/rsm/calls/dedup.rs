@@ -11,6 +11,7 @@ use crate::services::replicated::key_header;
 use crate::services::rsm::ReplyErr;
 
 impl DynRsm {
+    /// How much the idempotency keys take, as the applier has last published it.
     pub(crate) fn key_usage(&self) -> KeyUsage {
         self.status.summary().state.keys
     }
@@ -22,7 +23,8 @@ impl DynRsm {
         key_bytes_max(self.budget.allowance().status.quota_bytes, *MEMORY)
     }
 
-    /// Refuses a command with a key if some member cannot keep keys, or if a new one has no room.
+    /// Refuses a command with an idempotency key if some member cannot keep keys yet, or if the keys have used up their
+    /// space. This does not look at the key: after `Exhausted`, `submit` still answers a known one with `replay_or`.
     pub(super) async fn admit_key(&self, command: &str) -> Result<(), ReplyErr> {
         if !self.status.rsm_version().keeps_idempotency_keys() {
             // A new leader may not have applied the entry that has raised the version.
@@ -35,7 +37,8 @@ impl DynRsm {
         self.key_usage().check_room(self.key_bytes_max(), frees_space)
     }
 
-    /// Answers a known key from the state, without an entry. A new key gets the refusal.
+    /// Answers a known idempotency key with its stored outcome, without writing an entry. For a new key, it returns
+    /// `refusal` as the error.
     pub(super) async fn replay_or(&self, key: LoggedKey, refusal: ReplyErr) -> Result<Box<RawValue>, ReplyErr> {
         self.confirm_read().await?;
         let now_ms = self.stamp_ms();

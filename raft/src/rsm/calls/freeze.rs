@@ -30,6 +30,8 @@ impl fmt::Debug for Frozen {
 }
 
 impl DynRsm {
+    /// Waits until this node has applied the log up to `index`, and freezes its state at that index or a later one. A
+    /// leader may hand over first. Fails if that is not done by `until`.
     pub(crate) async fn freeze(&self, index: Index, until: Instant) -> Result<Frozen, ReplyErr> {
         match timeout_at(until, self.freeze_once_applied(index)).await {
             Ok(frozen) => frozen,
@@ -37,7 +39,7 @@ impl DynRsm {
         }
     }
 
-    /// Freezes the state at this index or a later one.
+    /// Like `freeze`, without a time limit.
     async fn freeze_once_applied(&self, index: Index) -> Result<Frozen, ReplyErr> {
         let stopping = || not_submitted("the node is stopping");
         if !self.status.applied.reach(index).await {

@@ -55,7 +55,8 @@ impl DynRsm {
     }
 }
 
-/// Adds a query with the deadline `end` to the newest group of this thread, or else begins a group and its task.
+/// Adds a query with the deadline `end` to the newest group of this thread, or else begins a group and its task. Either
+/// way, `query` later receives the result of the group's confirmation.
 fn join_group(rsm: &Arc<DynRsm>, query: WaitingQuery, end: Instant) {
     let runtime = Handle::current();
     if let Some(group) = NEWEST_GROUP.with_borrow(Weak::upgrade)

@@ -30,6 +30,8 @@ const REBUILD_PAUSE: Duration = Duration::from_millis(10);
 
 /// Answering queries.
 impl DynRsm {
+    /// Answers a query in JSON from a state that has every command acknowledged before this call. Fails unless this
+    /// node leads.
     pub(crate) async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
         self.confirm_read().await?;
         self.answer_raw(query.get()).await
@@ -40,11 +42,12 @@ impl DynRsm {
     pub(crate) async fn query_batch(&self, queries: &[Box<RawValue>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
         self.raft.metrics().batched_queries.inc_by(queries.len() as u64);
         self.confirm_read().await?;
-        // Other tasks get their turn now, and not between the answers. Answers that waited there would not count in any
-        // limit of the server.
+        // Each query takes a unit of tokio's cooperative budget, so this task yields now if it must, and not between
+        // the answers. Answers that it held while other tasks ran would not count in any limit of the server.
         for _ in queries {
             tokio::task::coop::consume_budget().await;
         }
+        // This is only a hint, by which the state machine may load the data of all queries into the CPU's cache.
         self.try_peek(|_, machine| machine.prefetch(&mut queries.iter().map(|query| query.get())));
 
         let began = Instant::now();
@@ -52,6 +55,7 @@ impl DynRsm {
         let mut bytes = 0;
         for query in queries.iter().map(|query| query.get()) {
             let is_batch_over = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME;
+            // `expects` says whether the last answer to this query was large.
             let outcome = if is_batch_over || self.large.expects(&query) {
                 BatchOutcome::Omitted
             } else {
@@ -63,6 +67,7 @@ impl DynRsm {
         Ok(outcomes)
     }
 
+    /// Answers a query in JSON from this node's state as it is. The caller must have confirmed the read.
     async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
         let answer = match self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await? {
             Ok(Ok(answer)) => answer,
@@ -123,6 +128,7 @@ impl DynRsm {
 
 /// Reaching the state.
 impl DynRsm {
+    /// Calls `read` on a state that has every command acknowledged before this call. Fails unless this node leads.
     pub(crate) async fn read_at<T>(
         &self,
         read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T,
@@ -152,11 +158,13 @@ impl DynRsm {
         self.state.lock_for_query(|| !self.status.is_rebuilding())
     }
 
+    /// Calls `read` on this node's state, which may be behind. `None` while that is half changed or being rebuilt.
     pub(crate) fn try_peek<T>(&self, read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> Option<T> {
         let state = self.state_if_consistent()?;
         Some(read(&state.query_context(), &*state.machine))
     }
 
+    /// Like `try_peek`, but blocks the thread during a restore, and may see a state that a panic has half changed.
     pub(crate) fn peek_at<T>(&self, read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> T {
         let state = self.state.lock();
         read(&state.query_context(), &*state.machine)
@@ -173,11 +181,13 @@ impl DynRsm {
         }
     }
 
-    /// Waits until this node has applied everything that was committed before this call.
+    /// Confirms with a quorum that this node leads, and waits until it has applied everything that was committed before
+    /// this call. Fails if it does not lead, or at the time limit of the call.
     pub(crate) async fn confirm_read(&self) -> Result<(), ReplyErr> {
         self.confirm_read_by(deadline(0)).await
     }
 
+    /// Like `confirm_read`, with this deadline.
     pub(super) async fn confirm_read_by(&self, deadline: Instant) -> Result<(), ReplyErr> {
         let confirmation = async {
             if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.is_leader() {
@@ -200,11 +210,13 @@ impl DynRsm {
         }
     }
 
-    /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and can take part.
+    /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and has no problem that
+    /// keeps it from taking part in its cluster.
     pub(crate) async fn catches_up(&self, index: Index) -> bool {
         self.catches_up_within(CATCH_UP_TIME, index).await
     }
 
+    /// Like `catches_up`, and waits for up to `time`.
     pub(crate) async fn catches_up_within(&self, time: Duration, index: Index) -> bool {
         let has_caught_up = timeout(time, self.status.applied.reach(index)).await == Ok(true);
         has_caught_up && self.raft.problems().own().is_none()

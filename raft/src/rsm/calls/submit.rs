@@ -39,6 +39,8 @@ struct Proposal {
 }
 
 impl DynRsm {
+    /// Submits a command in JSON in the name of the current caller, and waits for its reply. With a request id, the
+    /// command takes effect only once.
     pub(crate) async fn submit_raw(
         &self,
         command: &RawValue,
@@ -49,6 +51,8 @@ impl DynRsm {
             .await
     }
 
+    /// Submits one command, and waits until it is applied. Returns its reply in JSON. The error says whether the
+    /// command may still take effect.
     pub(crate) async fn submit(&self, submission: Submission<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let key = submission.key;
         match (self.submit_all(&mut [submission]).await, key) {
@@ -58,6 +62,7 @@ impl DynRsm {
         }
     }
 
+    /// Submits a client's batch of commands, which share a session and each have a serial number. See `submit_all`.
     pub(crate) async fn submit_batch(&self, batch: SubmitBatchArgs) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let SubmitBatchArgs { session, answered_below, commands } = batch;
         self.raft.metrics().batched_commands.inc_by(commands.len() as u64);
@@ -70,7 +75,10 @@ impl DynRsm {
         self.submit_all(&mut submissions).await
     }
 
-    /// Submits commands as consecutive entries. If one of them is refused, none is submitted.
+    /// Submits commands as consecutive entries, waits until they are applied, and returns their outcomes in order. If
+    /// one of them is refused, none is submitted.
+    ///
+    /// This changes the submissions: it fills in their methods, and replaces the names of sessions by their ids.
     pub(crate) async fn submit_all(&self, submissions: &mut [Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
         if submissions.is_empty() {
             return Ok(Vec::new());
@@ -82,6 +90,7 @@ impl DynRsm {
         self.wait_out_write_stall().await?;
         let bytes = submissions.iter().map(|submission| submission.command.get().len()).sum();
         let unwritten = self.reserve_log_space(bytes).await?;
+        // The commands count against the space budget until this is dropped, at the end of the call.
         let _in_flight = self.admit(submissions).await?;
         self.propose(self.encode(submissions, unwritten)).await
     }
@@ -127,7 +136,8 @@ impl DynRsm {
         Ok(())
     }
 
-    /// Makes an entry of each command, with the log time, and with the date and the caller if all members read those.
+    /// Makes an entry of each command, with a random id and the log time. Once all members can read them, an entry also
+    /// has its caller, and the system time if the date that commands see needs a correction.
     fn encode(&self, submissions: &[Submission<'_>], unwritten: Option<OwnedSemaphorePermit>) -> Proposal {
         let at = self.stamp_ms();
         let has_stamps = self.status.rsm_version().stamps_callers_and_dates();
@@ -142,7 +152,8 @@ impl DynRsm {
         Proposal { ids, entries: RunEntry::encode(&entries), unwritten }
     }
 
-    /// Submits an action that is not a command of the state machine. `owner` is the client that opens a session.
+    /// Submits an action that is not a command of the state machine, and waits for its reply. `id` is the random id of
+    /// the entry. `owner` is the client that opens a session.
     pub(in crate::rsm) async fn submit_action(
         &self,
         id: u64,
@@ -153,7 +164,12 @@ impl DynRsm {
         only_outcome(self.propose(Proposal { ids: vec![id], entries: vec![entry], unwritten: None }).await?)
     }
 
-    /// Waits until the log of a new cluster has its versions, and a new leader knows what it needs of its log.
+    /// Waits until this node may write commands. A new leader may first have to apply the entries of earlier terms, and
+    /// to run the timers whose dates have passed. A new cluster first needs the entry with its versions, which this
+    /// writes if necessary.
+    ///
+    /// # Errors
+    /// If that takes too long, or if the cluster is new and this node does not lead.
     pub(super) async fn wait_until_begun(&self) -> Result<(), ReplyErr> {
         let is_replaying = self.status.applied.get() < self.status.last_index_at_start;
         // An entry that this node has yet to apply may raise the version, and commands then need their callers.
@@ -188,7 +204,7 @@ impl DynRsm {
         self.handles.clock.stamp(self.raft.status().term)
     }
 
-    /// Proposes entries, and counts those that fail in the metrics.
+    /// Proposes entries, waits for their outcomes, and counts those that fail in the metrics.
     async fn propose(&self, proposal: Proposal) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let count = proposal.ids.len();
         let outcomes = self.propose_and_wait(proposal).await;
@@ -204,6 +220,8 @@ impl DynRsm {
         outcomes
     }
 
+    /// Hands entries to Raft, and waits until they are applied. Returns their outcomes in order. After a timeout, the
+    /// entries may still be committed.
     async fn propose_and_wait(&self, proposal: Proposal) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let Proposal { ids, entries, unwritten } = proposal;
         let deadline = deadline(entries.iter().map(Command::bytes).sum());
@@ -217,7 +235,8 @@ impl DynRsm {
 
         let waiters = self.waiters.clone();
         let unwritten = unwritten.map(|permit| (permit, self.raft.watch()));
-        // This runs before anyone can see that this node has stopped leading in that term.
+        // Raft calls this before anyone can see that this node has stopped leading in that term. So the waiter has its
+        // term by the time that the applier ends the waits of that term.
         let on_proposed = move |result| match result {
             ProposalResult::Accepted { first, term } => {
                 waiters.entry_has_term(first_id, term);

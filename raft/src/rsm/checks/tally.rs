@@ -16,7 +16,8 @@ pub(in crate::rsm) struct Tally {
     pub(in crate::rsm) awaited: Vec<NodeId>,
 }
 
-/// Decides about the first command that has panicked on some node, once a quorum has either panicked or run it.
+/// Decides about the first command that has panicked on some node: `Abort` if it has panicked on a quorum, and `Ran` if
+/// a quorum has applied it. `None` while the reports show neither.
 ///
 /// Commands up to `settled` are decided already. A node reports their panics again when it replays the log.
 pub(in crate::rsm) fn decide_panic(reports: &Reports, membership: &Membership, settled: Index) -> Option<Decision> {
@@ -77,7 +78,8 @@ pub(in crate::rsm) fn is_lost(reports: &Reports, membership: &Membership, check:
     !membership.has_quorum(may_report)
 }
 
-/// Finds the sum that a quorum has, for each field. `None` if these nodes are not a quorum.
+/// Compares the digests of nodes, each of which has a hash (a sum) for each field. They are `Agreed` if one quorum has
+/// the same sums in all fields, and `Disputed` otherwise. `None` if these nodes are too few to be a quorum.
 ///
 /// A field that only a minority has, as during an upgrade, is left out unless those nodes differ in it.
 fn compare(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option<Comparison> {

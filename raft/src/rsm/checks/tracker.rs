@@ -100,6 +100,7 @@ impl DigestTracker {
         self.open_check = None;
     }
 
+    /// Whether a quorum has confirmed this node's replies so far, and if not, what they wait for.
     pub(in crate::rsm) fn check_state(&self) -> CheckState {
         let has_new_replies = self.since_check.is_some();
         if !has_new_replies && self.before_check.sums.is_empty() {
@@ -120,14 +121,16 @@ impl DigestTracker {
         if let Some(digest) = &self.since_check {
             digest.add_sums_to(&mut replies.sums);
             digest.add_calls_to(&mut replies.calls);
-            // Only fields that both nodes have are compared. A node that has skipped a command has this field and lacks
-            // that of the method, so one that has run the command needs this field for the difference to show.
+            // Only sums that both nodes have are compared. A node that has skipped a command has a sum under
+            // `MACHINERY`, and none for the method. So a node that has run it needs that sum too, or no difference
+            // would show.
             replies.sums.entry(MACHINERY.to_owned()).or_default();
         }
         replies
     }
 
-    /// Keeps the digests for the check that begins at this index. `state` is that of the state, if it is compared.
+    /// Keeps the digests that this node reports for the check that begins at the index `check`. `state` is the digest
+    /// of the state, if the check compares states too.
     pub(in crate::rsm) fn begin_check(&mut self, check: Index, state: Option<Digest>) {
         self.before_check = self.unconfirmed();
         self.since_check = None;
@@ -142,7 +145,11 @@ impl DigestTracker {
         }));
     }
 
-    /// Compares this node with the result of a check. Returns whether that has confirmed replies of services.
+    /// Compares this node's digests with the result of a check, and records what that finds. Returns whether the check
+    /// has confirmed replies of services, and not only Traitwire's own steps.
+    ///
+    /// # Errors
+    /// If a quorum has other replies, unless `on_mismatch` accepts that. A different state is only recorded.
     pub(in crate::rsm) fn end_check(&mut self, result: CheckResult, on_mismatch: OnMismatch) -> Result<bool, Mismatch> {
         let CheckResult { check, digest_format, replies, state } = result;
         // A snapshot is taken where a check begins. A node that has restored it meets the result without digests.
@@ -232,7 +239,7 @@ fn describe_dispute(check: Index, field: &str) -> String {
     )
 }
 
-/// `None` if the state of this node is that of a quorum.
+/// How the state of this node differs, with a message for the operator. `None` if it is that of a quorum.
 fn describe_state_difference(check: Index, comparison: Comparison, own: &Sums) -> Option<(Agreement, String)> {
     const CAUSE: &str = "A command depends on its node, or stores something else than before without a new `version`";
     match comparison {

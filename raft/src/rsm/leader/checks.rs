@@ -36,6 +36,7 @@ impl LeaderTasks {
         let elected_at = Instant::now();
         let mut history = CheckHistory { open: None, last_check_at: Instant::now(), last_state_check_at: None };
         loop {
+            // A snapshot may be waiting for another leader, because its freeze would block this one for too long.
             if elected_at.elapsed() >= TENURE_MIN {
                 let needs_successor = std::mem::take(&mut self.status.summary().snapshots.needs.successor);
                 if needs_successor {
@@ -60,7 +61,8 @@ impl LeaderTasks {
         }
     }
 
-    /// What to write next. Returns `None` after a short wait if there is nothing.
+    /// The next decision to write: the fate of a command that has panicked, the result of the open check, or the start
+    /// of a check that is due. If there is none yet, it waits for a while and returns `None`.
     async fn next_decision(&self, history: &mut CheckHistory) -> Option<Decision> {
         let summary = self.status.summary().clone();
         if history.open.is_some() || summary.checks.panicked.is_some() {
@@ -81,8 +83,11 @@ impl LeaderTasks {
         None
     }
 
-    /// Polls the members until their reports decide a panic or the open check. Gives the check up if no quorum can
-    /// report for it any more. Returns `None` then, and also after a while, so that the next poll includes new members.
+    /// Polls the members until their reports decide a panic or the open check, and returns that decision. If no quorum
+    /// can report for the check any more, this gives it up by clearing `open_check`.
+    ///
+    /// Returns `None` once nothing is left to decide, and also after a while, so that the next poll includes new
+    /// members.
     async fn collect_reports(&self, open_check: &mut Option<Index>) -> Option<Decision> {
         let mut poll = self.poll();
         let began = Instant::now();
@@ -104,6 +109,7 @@ impl LeaderTasks {
             }
             if let Some(check) = *open_check {
                 if let Some(Tally { result, awaited }) = tally_check(&reports, &membership, check) {
+                    // `awaited` is empty unless the result is a dispute, which voters that are behind may still end.
                     let is_final = awaited.iter().all(|node| poll.has_failed(*node));
                     if is_final || disputed_since.get_or_insert_with(Instant::now).elapsed() >= DISPUTE_WAIT {
                         return Some(Decision::EndCheck(result));

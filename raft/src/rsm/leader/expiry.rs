@@ -18,9 +18,10 @@ const SHORT_REPLY_LIFETIME: Duration = Duration::from_secs(5);
 const FREE_KEYS_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LeaderTasks {
-    /// Drops the replies that no client has asked for again. They may hold data that was deleted since.
+    /// Drops the replies that sessions keep for retries, once no client asks for them. They may hold data that was
+    /// deleted since. Never returns.
     ///
-    /// Each round expires the sessions that have been idle since the round before.
+    /// Each round drops the replies of the sessions that have been idle since the round before.
     pub(super) async fn expire_replies(&self, term: Term) {
         let mut last_round_index = self.status.applied.get();
         let mut last_round_at = Instant::now();
@@ -40,8 +41,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Frees expired keys. One entry frees only a few milliseconds' worth, so the next follows at once if more are
-    /// left.
+    /// Writes entries that free expired idempotency keys. One entry frees only as many as take a few milliseconds, so
+    /// the next follows at once if more are left. Never returns.
     pub(super) async fn free_keys(&self, term: Term) {
         loop {
             let first_expiry_ms = self.status.summary().state.keys.frees_at_ms;

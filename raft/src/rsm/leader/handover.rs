@@ -49,7 +49,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Hands over if freezing the state would cost this node its leadership anyway.
+    /// Hands over if freezing the state would block this leader for so long that the others might elect a new one. Does
+    /// nothing otherwise. If no voter takes over, this node keeps leading, and may freeze its state all the same.
     pub(in crate::rsm) async fn hand_over_for_freeze(&self) {
         let freeze_time = &self.handles.freeze_time;
         if !freeze_time.needs_successor(&self.raft) {

@@ -40,6 +40,7 @@ pub(super) struct ReportPoll<'a> {
 }
 
 impl<'a> ReportPoll<'a> {
+    /// Spawns a task for each other member, which keeps asking it for its report until the poll is dropped.
     pub(super) fn begin(raft: &Arc<RaftHandle>, reporter: &'a Reporter) -> Self {
         let mut others = BTreeSet::from_iter(raft.membership().borrow().membership.nodes());
         others.remove(&raft.id());
@@ -61,7 +62,8 @@ impl<'a> ReportPoll<'a> {
         }
     }
 
-    /// Waits until a call has ended. Never returns if this node is alone.
+    /// Waits until the next call to any member has ended, and records its report or its failure. Never returns if this
+    /// node is alone.
     pub(super) async fn next(&mut self) {
         let Some((node, answer)) = self.answers.recv().await else { return std::future::pending().await };
         self.awaited.remove(&node);

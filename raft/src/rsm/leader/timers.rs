@@ -29,14 +29,16 @@ const FIRST_BATCHES_MAX: u64 = 32;
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 impl LeaderTasks {
-    /// Never returns while the node runs.
+    /// Writes the entries that run timers as these become due. It also sets `ready_term`, for which the commands at a
+    /// new leader wait. Never returns while the node runs.
     pub(super) async fn run_timers(&self, term: Term) {
         let effects = &self.handles.effects;
         let clock = &self.handles.clock;
         let mut next_due = effects.next_due_ms();
         let mut batch_count = 0;
         loop {
-            // Dates pass while there is no leader. Commands wait for those timers, but not without end.
+            // Timers for a date become overdue while there is no leader, since dates pass and log time does not.
+            // Commands wait until those have run, but for at most `FIRST_BATCHES_MAX` batches.
             if !effects.has_dates() || batch_count >= FIRST_BATCHES_MAX {
                 self.ready_term.set(term);
             }
@@ -46,7 +48,8 @@ impl LeaderTasks {
             let recorded_ms = clock.applied_ms();
             let now_ms = clock.stamp(term);
             let wait_ms = next_entry_ms(recorded_ms, due_ms).saturating_sub(now_ms);
-            // If the calendar is off, a date may have passed unnoticed. An entry corrects it.
+            // The calendar maps log time to dates. If it is off from the system time, a date may have passed unnoticed.
+            // An entry corrects it.
             let is_calendar_off = effects.has_dates() && self.handles.calendar.correction(now_ms).is_some();
             if wait_ms > 0 && !is_calendar_off {
                 self.ready_term.set(term);
@@ -62,7 +65,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Writes an entry for each due timer, or one that only records the time. Returns whether they were applied.
+    /// Writes an entry for each due timer, up to `BATCH_MAX`, or else one that only records the time. Waits until they
+    /// are applied. Returns false if they could not be written, or the node has stopped.
     async fn write_timers(&self, now_ms: u64) -> bool {
         if !self.status.rsm_version().runs_timers() {
             return false;

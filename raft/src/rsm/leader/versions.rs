@@ -21,10 +21,11 @@ const BEGIN_WAIT: Duration = Duration::from_millis(300);
 const RAISE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LeaderTasks {
-    /// Makes sure that the log has the versions of a new cluster. Commands must wait for that.
+    /// Writes the first decision of a new cluster, which sets its versions, and waits for it. Commands must not enter
+    /// the log before that. Returns at once if the cluster has begun already.
     ///
     /// # Errors
-    /// If this node does not lead.
+    /// If it has not, and this node does not lead or stops.
     pub(in crate::rsm) async fn begin_cluster(&self) -> Result<(), ReplyErr> {
         if self.status.has_begun() {
             return Ok(());
@@ -81,6 +82,8 @@ impl LeaderTasks {
         versions
     }
 
+    /// The decision that begins a cluster with these versions: `Bootstrap` with the initial state if they allow that
+    /// and the state can be saved, and `Begin` otherwise.
     fn first_decision(&self, versions: BTreeMap<String, u32>) -> Decision {
         if !Versions::from(versions.clone()).rsm().logs_initial_state() {
             return Decision::Begin(versions);
@@ -111,7 +114,8 @@ impl LeaderTasks {
         }
     }
 
-    /// A name whose next version every member offers, and that version. A member without it would exit at the entry.
+    /// Polls the members, and returns a service, a table or `rsm` whose next version all of them offer, with that
+    /// version. A member without it would exit at the entry. `None` if no version can rise now.
     async fn next_version(&self) -> Option<(&str, u32)> {
         let supported = &self.reporter.supported;
         let versions = self.status.versions();

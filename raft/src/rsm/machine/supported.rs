@@ -38,6 +38,7 @@ pub(crate) struct Fields {
 }
 
 impl SupportedVersions {
+    /// Takes the name of each service and the versions that it can run. `with_fields` adds the tables.
     pub(crate) fn new(services: Vec<(&'static str, RangeInclusive<u32>)>) -> Self {
         let mut ranges = vec![(MACHINERY, RSM_VERSIONS)];
         for service in services {
@@ -135,7 +136,8 @@ impl SupportedVersions {
         Ok(())
     }
 
-    /// Checks that a version in the log is not too new for this binary.
+    /// Checks that a version in the log is not too new for this binary, and that a table in the log has not become
+    /// another type of field. The error is a message for the operator.
     pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
         if self.fields.others.contains(name) && !self.fields.tables.contains(name) {
             return Err(format!(

@@ -38,10 +38,12 @@ struct PeerAnswer {
     has_committed: bool,
 }
 
-/// Empties the data directory, and returns the URLs of the members. Any error but damage is returned as it is.
+/// Removes the damaged data of this node, once a leader of the other nodes has committed an entry without it. Returns
+/// the URLs of the members, from which the node then fetches the data. It looks for that leader for up to 10 s.
 ///
 /// # Errors
-/// `damage`, if the other nodes cannot make up for it. The directory is unchanged then.
+/// `damage` itself, if it is another kind of error or the other nodes cannot make up for it. The directory is unchanged
+/// then. Also any error in locking or rewriting the directory.
 #[cfg_attr(not(feature = "bugs"), expect(unreachable_pub, reason = "simulators call it"))]
 pub async fn rejoin_from_peers(
     disk: &Arc<dyn Disk>,
@@ -84,7 +86,8 @@ pub async fn rejoin_from_peers(
         skipped: identity.map(|old| old.skipped).unwrap_or_default(),
         ..NodeIdentity::new(config.id, config.cluster.clone())
     };
-    // This comes first, so that no part of the old log is ever taken for all that the old incarnation has promised.
+    // The new identity is written first. After a crash during the removal, the node must not vote under its old one
+    // with only a part of the log that it has acknowledged.
     IdentityFile::create(disk.clone(), new_identity)?;
     remove_data(&**disk)?;
     // If this fails, restoring the leader's snapshot removes them.
@@ -93,7 +96,8 @@ pub async fn rejoin_from_peers(
     Ok(urls)
 }
 
-/// Runs a future on a new thread. The caller may be on a thread of a runtime, which cannot start another one.
+/// Runs a future on a new thread with a runtime of its own, and blocks until it is done. The caller may be on a thread
+/// of a runtime, which cannot start another one.
 pub(in crate::rsm) fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> io::Result<T> {
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -108,7 +112,8 @@ pub(in crate::rsm) fn block_on<T: Send>(work: impl Future<Output = T> + Send) ->
     })
 }
 
-/// Asks the others until a leader has committed an entry. Returns its cluster and the URLs of the members.
+/// Asks the others until a leader has committed an entry. Returns its cluster and the URLs of the members. Never
+/// returns otherwise, so the caller sets a time limit.
 async fn find_leader(config: &NodeConfig, cluster_id: Option<ClusterId>, mut urls: Urls) -> (ClusterId, Urls) {
     loop {
         let others = urls.iter().filter(|(id, _)| **id != config.id);

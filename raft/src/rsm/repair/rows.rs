@@ -23,6 +23,7 @@ pub(super) async fn watch(rsm: &DynRsm) {
     tokio::join!(watch_contents(rsm), watch_names(rsm));
 }
 
+/// Reads all files of the tables slowly, in rounds, to verify them. The row store notes any damage. Never returns.
 async fn watch_contents(rsm: &DynRsm) {
     let mut pause = PAUSE_FIRST;
     loop {
@@ -37,6 +38,8 @@ async fn watch_contents(rsm: &DynRsm) {
     }
 }
 
+/// Keeps checking that no file of the tables is missing, and acts on any damage that the row store has noted. Never
+/// returns.
 async fn watch_names(rsm: &DynRsm) {
     loop {
         sleep(INTERVAL).await;
@@ -46,6 +49,8 @@ async fn watch_names(rsm: &DynRsm) {
     }
 }
 
+/// A verifier for each file of the tables. If a file is missing, the row store notes that as damage, and the list is
+/// empty.
 async fn list_files(rsm: &DynRsm) -> Vec<FileVerifier> {
     let store = rsm.handles.tables.store.clone();
     if !store.has_files() {
@@ -54,8 +59,8 @@ async fn list_files(rsm: &DynRsm) -> Vec<FileVerifier> {
     rsm.raft.with_disk(move || store.file_verifiers()).await.unwrap_or_default()
 }
 
-/// Reports damaged rows, hands over, and has the node exit if the others have a quorum that has applied as much as it
-/// has.
+/// Reports damaged rows as a problem of the node, or clears that problem if there are none. With damage, a leader hands
+/// over, and the node exits if a quorum of the others has applied as much as it has.
 async fn act_on_damage(rsm: &DynRsm) {
     let raft = &rsm.raft;
     let store = &rsm.handles.tables.store;

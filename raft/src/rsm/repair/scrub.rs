@@ -44,7 +44,7 @@ impl Scrub {
         tokio::join!(self.watch_contents(), self.watch_names(), super::rows::watch(&self.rsm));
     }
 
-    /// Reads all files in rounds. Damage that anybody finds interrupts a round, and is repaired first.
+    /// Reads all files in rounds. Damage that any task finds interrupts a round, and is repaired first. Never returns.
     async fn watch_contents(&self) {
         let mut pause = PAUSE_FIRST;
         loop {
@@ -63,6 +63,7 @@ impl Scrub {
         }
     }
 
+    /// Keeps checking that no file is missing, and reports one that is as damage. Never returns.
     async fn watch_names(&self) {
         loop {
             sleep(LIST_INTERVAL).await;
@@ -104,7 +105,8 @@ impl Scrub {
         Err(missing(path))
     }
 
-    /// Reads all files, with this pause after each megabyte.
+    /// Reads the snapshot and the log to verify their checksums, with this pause after each megabyte. Returns the first
+    /// damage or other error. A damaged identity file is written again instead.
     async fn verify_files(&self, megabyte_pause: Duration) -> Result<(), StorageError> {
         let identity = self.identity.clone();
         let begin = move |disk: &dyn Disk| {
@@ -126,8 +128,8 @@ impl Scrub {
         self.verify_names().await
     }
 
-    /// Reads the entries that are committed now. A busy log is compacted faster than that, and what is left of it is
-    /// new.
+    /// Reads the entries that are committed and on the disk now, to verify their checksums. It skips those that a
+    /// snapshot replaces meanwhile, which in a busy log may be most of them.
     async fn verify_log(&self, segment_pause: Duration) -> Result<(), StorageError> {
         let status = self.rsm.raft.status();
         let last = status.commit_index.min(status.durable_index);
@@ -157,7 +159,8 @@ impl Scrub {
         self.rsm.raft.inspect(find).await?
     }
 
-    /// Runs work that blocks. While the runtime shuts down, it finds nothing.
+    /// Runs work that blocks on another thread. Returns `Ok(None)` if it does not finish, as while the runtime shuts
+    /// down.
     async fn on_disk_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Disk) -> Result<Option<T>, StorageError> + Send + 'static,
@@ -169,7 +172,8 @@ impl Scrub {
 
 /// Repairing it.
 impl Scrub {
-    /// Replaces the files until they pass a check.
+    /// Replaces the snapshot and the log until they pass a check, and then clears the node's problem. Does not return
+    /// before that.
     async fn repair(&self) {
         let raft = &self.rsm.raft;
         // The only voter stops accepting writes with the next measurement.
@@ -186,13 +190,15 @@ impl Scrub {
         tracing::info!(id = raft.id(), "the damage is repaired: a new snapshot has replaced the old one and the log");
     }
 
-    /// Moves the log to another segment, and waits for a snapshot that contains all entries of the earlier ones.
+    /// Moves the log to a new segment (file), and waits for a snapshot that contains all entries of the earlier ones.
+    /// There is no time limit: it keeps requesting that snapshot.
     async fn replace_files(&self) {
         let rsm = &self.rsm;
         let requests = &rsm.handles.snapshot_requests;
         let mut status = rsm.raft.watch();
         self.signals.distrust_segments();
         loop {
+            // A snapshot may have been requested already, at an index that is late enough to replace the old segments.
             let requested_index = requests.lock().files_replaced_up_to();
             let is_requested = self.signals.are_replaced_by(requested_index);
             let has_failed = rsm.raft.problems().has(MachineProblem::Snapshot);

@@ -132,9 +132,10 @@ pub(in crate::rsm) struct ShutdownInputs<'a> {
     pub(in crate::rsm) is_saving: bool,
 }
 
-/// Whether a node takes a snapshot before it stops.
+/// Whether a node that stops takes another snapshot first, only finishes the one that it is saving, or needs none.
 pub(in crate::rsm) fn last_snapshot(inputs: &ShutdownInputs<'_>) -> LastSnapshot {
-    // A state that is ahead of `seen` cannot be saved yet, so its requests would only delay the stop.
+    // After a start, the replayed state may have entries that Raft has not delivered as committed yet. It cannot be
+    // saved until then, so its requests would only delay the stop.
     let can_be_saved = inputs.applied <= inputs.seen;
     let is_requested = can_be_saved && inputs.requests.open(inputs.newest_snapshot, inputs.applied).next().is_some();
     let is_useful = is_requested || inputs.replay_is_slow || inputs.has_stale_timers;

@@ -81,7 +81,8 @@ impl Tables {
         self.dirty_rows.lock().note_command(meter.dirty_bytes, meter.freed_bytes);
     }
 
-    /// Notes a freeze of the state. If that is for a checkpoint, the caller goes on with the returned flush.
+    /// Notes a freeze of the state: takes over the totals of its rows, and counts it toward the next checkpoint. If the
+    /// freeze is itself for a checkpoint, the caller goes on with the returned flush. Others drop it.
     pub(in crate::rsm) fn note_freeze(self: &Arc<Self>, rows: FrozenRows) -> Flush {
         *self.totals.lock() = rows.totals();
         let mut dirty_rows = self.dirty_rows.lock();

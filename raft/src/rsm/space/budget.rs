@@ -103,11 +103,13 @@ impl Budget {
         Some(Admitted { budget: self, bytes })
     }
 
-    /// Admits these bytes. Waits until the deadline, as long as a measurement or a snapshot may make room for them.
+    /// Admits these bytes, after asking the monitor for a new measurement. Waits as long as another measurement or a
+    /// snapshot may make room for them. Fails with `Exhausted` once neither can, or at the deadline.
     pub(in crate::rsm) async fn admit(&self, bytes: u64, deadline: Instant) -> Result<Admitted<'_>, ReplyErr> {
         // The first measurement may have begun before this call, and so may not know of this command.
         let mut is_first_measurement = true;
         loop {
+            // This comes before the request, so that the result of that measurement cannot be missed.
             let published = self.published.notified();
             self.waiting_bytes.fetch_max(bytes, Ordering::Relaxed);
             self.request_measurement();
@@ -146,7 +148,8 @@ impl Budget {
 
 /// What the monitor calls.
 impl Budget {
-    /// From now on, commands need a grant, and so wait for the first measurement.
+    /// Turns the limits on: from now on, commands need a grant, and so wait for the first measurement. Large commands
+    /// on their way to the disk may take `unwritten_bytes_max` together.
     pub(super) fn enforce(&self, unwritten_bytes_max: u32) {
         self.admitted_max.store(0, Ordering::Relaxed);
         self.unwritten.get_or_init(|| UnwrittenLimit {

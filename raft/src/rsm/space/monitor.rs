@@ -64,7 +64,7 @@ impl SpaceMonitor {
         }
     }
 
-    /// Never returns.
+    /// Measures the node and publishes a new budget, at intervals and whenever a command asks for it. Never returns.
     pub(in crate::rsm) async fn run(mut self) {
         loop {
             let start = self.rsm.budget.begin_measurement();
@@ -74,7 +74,8 @@ impl SpaceMonitor {
             self.rsm.budget.publish(start, allowance);
 
             let room = measurement.own.room.unwrap_or(u64::MAX);
-            // The reserve takes a segment, and must not itself use up the room.
+            // The reserve is a file of one segment, which the log takes if others fill the disk. Creating it must not
+            // itself use up the room.
             if measurement.usage.lacks_reserve && room >= 2 * measurement.segment_bytes {
                 let disk = self.disk.clone();
                 // This fails only while the runtime shuts down.
@@ -87,6 +88,8 @@ impl SpaceMonitor {
         }
     }
 
+    /// Gathers the inputs of the policy: the size of the state, the use of the disk, the limits of this node and of the
+    /// others, and the commands that wait for room.
     async fn measure(&mut self) -> SpaceMeasurement {
         let others = self.limits_of_others().await;
         // This is read before the disk. A snapshot that ends in between is then counted twice, and not missed.
@@ -99,9 +102,10 @@ impl SpaceMonitor {
         };
 
         let is_state_readable = self.update_estimate();
-        let checkpoint_bytes = self.rsm.handles.tables.plain_bytes();
-        let size = self.state_size(checkpoint_bytes, &usage, unsaved_log_bytes);
-        let quota = match checkpoint_bytes {
+        // The size of the state without its rows, in the last checkpoint. `None` without stored tables.
+        let saved_plain_bytes = self.rsm.handles.tables.plain_bytes();
+        let size = self.state_size(saved_plain_bytes, &usage, unsaved_log_bytes);
+        let quota = match saved_plain_bytes {
             Some(_) => self.quota.with_tables(size.plain),
             None => self.quota_without_tables(is_state_readable.then_some(size.total), &usage),
         };
@@ -149,7 +153,8 @@ impl SpaceMonitor {
         StateSize::new(plain, tables.row_bytes(), summary.state.reply_bytes, effects.event_bytes())
     }
 
-    /// The quota of a node that has no stored tables so far. `size` is `None` while its state is being rebuilt.
+    /// The quota of a node that has no stored tables so far, or `None` for no limit. `size` is `None` while its state
+    /// is being rebuilt.
     fn quota_without_tables(&mut self, size: Option<SizeRange>, usage: &Usage) -> Option<u64> {
         // A node that has yet to load its state, from its snapshot or from the leader, cannot tell how much of it is in
         // tables. If it reported the default quota, that might stop a cluster with many rows.
@@ -160,7 +165,8 @@ impl SpaceMonitor {
         self.quota.in_memory(size, resident_bytes())
     }
 
-    /// What a leader must respect: the lowest quota of the others, and the room that enough of them have for a quorum.
+    /// Polls the other members for what a leader must respect: their lowest quota, and the room on the disk that enough
+    /// of them have for a quorum. A follower polls nobody, and gets no limits.
     async fn limits_of_others(&mut self) -> SpaceLimits {
         let raft = &self.rsm.raft;
         if !raft.is_leader() {
@@ -187,7 +193,8 @@ impl SpaceMonitor {
         SpaceLimits { quota: quotas.min(), room: quorum_room(rooms, membership.voters.len()) }
     }
 
-    /// Asks the policy, requests a snapshot if that helps, and reports a node that is full.
+    /// Asks the policy, requests a snapshot if that helps, and reports a node that is full. Returns what commands may
+    /// take until the next measurement.
     fn act_on(&mut self, measurement: &SpaceMeasurement) -> Allowance {
         let SpaceMeasurement { size, usage, own, .. } = *measurement;
         let grant = grant(measurement);
@@ -219,7 +226,8 @@ impl SpaceMonitor {
         }
     }
 
-    /// Returns whether a snapshot is pending afterwards.
+    /// Requests a snapshot if that would raise the budget. Returns whether commands should wait for a snapshot, which
+    /// may also be one that was requested earlier.
     fn request_snapshot_if_useful(&mut self, grant: &Grant, plain_bytes: u64) -> bool {
         let saved = self.rsm.raft.status().snapshot_index;
         let applied = self.rsm.applied_index();
@@ -239,7 +247,8 @@ impl SpaceMonitor {
         early.is_pending
     }
 
-    /// Takes the budget away from the only voter of a cluster while its files are damaged.
+    /// Takes the budget away from the only voter of a cluster while its files are damaged. It could not start again
+    /// from them, and would lose the commands that it accepts.
     fn protect_lone_voter(&self, allowance: &mut Allowance) {
         let raft = &self.rsm.raft;
         let obstacle = if raft.problems().has(MachineProblem::Rows) {

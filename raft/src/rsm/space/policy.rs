@@ -151,6 +151,10 @@ pub(super) struct Grant {
     pub(super) is_filled_by_replies: bool,
 }
 
+/// Computes how many bytes of commands fit, what keeps larger ones out, and how much a snapshot would help.
+///
+/// With a quota of 300 MiB, a state of 100 MiB and ample disk, the budget is 200 MiB. Of that, 50 MiB are granted until
+/// the next measurement.
 pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
     let SpaceMeasurement { size, usage, segment_bytes, own, others, waiting_bytes, demand } = *measurement;
     let quota = lowest(own.quota, others.quota);
@@ -255,9 +259,11 @@ pub(super) struct EarlySnapshot {
     pub(super) is_pending: bool,
 }
 
+/// Decides whether to request a snapshot before it is due, to make room, and whether commands should wait for one.
 pub(super) fn early_snapshot(inputs: &EarlySnapshotInputs) -> EarlySnapshot {
     let pause = EARLY_PAUSE_MIN + Duration::from_secs(inputs.plain_bytes / EARLY_BYTES_PER_S);
     let has_paused = inputs.last_request.is_none_or(|last| last.age >= pause);
+    // After the pause, any gain is worth a snapshot. Before, only a large one is.
     let gain_min = if has_paused { 0 } else { inputs.plain_bytes / GAIN_PART_MIN };
     let is_useful = inputs.has_new_entries && inputs.gain > gain_min;
 

@@ -85,7 +85,8 @@ impl Quota {
         }
     }
 
-    /// The quota of a state without tables. `size` is `None` while the state is being restored.
+    /// The quota of a state without tables, or `None` for no limit. `size` is `None` while the state is being restored.
+    /// The default quota adapts to `resident_bytes`, the memory that the process holds, with each call.
     pub(super) fn in_memory(&mut self, size: Option<SizeRange>, resident_bytes: u64) -> Option<u64> {
         match (self, size) {
             (Self::Unlimited, _) => None,
@@ -107,13 +108,15 @@ impl DefaultQuota {
         Self { memory, ceiling, allowed: u64::MAX, resident_at_lowering: 0 }
     }
 
-    /// Lets the state grow only until the process holds half of its memory. Installing a snapshot needs the other half.
+    /// Updates the quota for the memory that the process holds, and returns it. The state may grow only until the
+    /// process holds half of its memory, because installing a snapshot needs the other half.
     fn follow_memory(&mut self, size: SizeRange, resident_bytes: u64) -> u64 {
         let half = self.memory / 2;
         if resident_bytes <= half {
             self.allowed = size.most + (half - resident_bytes);
             self.resident_at_lowering = 0;
         } else if resident_bytes > self.resident_at_lowering + self.memory / GROWTH_PART {
+            // The process holds more than half, and is still growing. So the state must stop at its present size.
             self.allowed = self.allowed.min(size.least);
             self.resident_at_lowering = resident_bytes;
         } else {

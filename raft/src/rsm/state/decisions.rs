@@ -35,6 +35,7 @@ impl AppliedState {
             Decision::Bootstrap { versions, state } => self.bootstrap(index, versions, state)?,
             Decision::Raise { service, to } => self.raise(index, &service, to)?,
             Decision::BeginCheck { with_state } => {
+                // Hashing holds up commands, and no leader asks for the digest of a check that is only replayed.
                 let is_state_hashed = with_state && !self.lookahead.is_replayed(index);
                 let state = if is_state_hashed { Some(self.hash_state()) } else { None };
                 self.digests.begin_check(index, state);
@@ -53,6 +54,7 @@ impl AppliedState {
         Ok(())
     }
 
+    /// Sets the versions of a new cluster. Fails if this binary cannot run them.
     fn begin(&mut self, index: Index, versions: BTreeMap<String, u32>) -> Result<(), Halt> {
         self.versions = versions.into();
         self.position.is_used = true;
@@ -133,10 +135,13 @@ impl AppliedState {
         digest
     }
 
+    /// Applies the result of a consistency check, in the entry at `index`. Fails if this node has other replies than a
+    /// quorum, unless an operator has accepted that.
     fn end_check(&mut self, index: Index, result: CheckResult) -> Result<(), Halt> {
         let on_mismatch =
             if index <= self.lookahead.accepted_replies_end { OnMismatch::Accept } else { OnMismatch::Fail };
         let has_confirmed_replies = self.digests.end_check(result, on_mismatch)?;
+        // Only a result that was written after this process started counts for its binary.
         if has_confirmed_replies && index > self.lookahead.history_end {
             self.digests.is_binary_confirmed = true;
         }
@@ -155,7 +160,8 @@ impl AppliedState {
         Ok(Some(InitialState { parts: self.parts.layout(), bytes: SnapshotBytes(bytes.into()) }))
     }
 
-    /// Takes over the state with which the cluster began.
+    /// Replaces this binary's initial state by the one with which the cluster began. The error is a message for the
+    /// operator.
     fn adopt(&mut self, state: &InitialState) -> Result<(), String> {
         // An equal state stays as it is, so that it keeps its fields that are not saved.
         if self.initial_state().is_ok_and(|own| own.as_ref() == Some(state)) {
@@ -181,6 +187,8 @@ impl AppliedState {
         let commands = &self.handles.commands;
         let are_first = !commands.are_named();
         commands.add(names);
+        // Snapshots of older versions do not list their services, so the first known commands tell which ones are in
+        // use.
         if are_first && !self.versions.rsm().names_state_parts() {
             self.parts.note_first_commands(commands.get().as_ref());
         }

@@ -77,7 +77,8 @@ impl MachineType {
         }
     }
 
-    /// Checks that a snapshot is fit for a purpose, and changes nothing. Returns what its header says about tables.
+    /// Checks that a snapshot is fit for a purpose, and changes nothing. Returns what its header says about tables, or
+    /// `None` if it has none.
     pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<Option<TablesHeader>> {
         let mut snapshot = io::BufReader::new(snapshot);
         let header = SnapshotHeader::read(&mut snapshot)?;

@@ -84,6 +84,7 @@ pub(in crate::rsm) struct SnapshotBody<'a> {
 
 impl SnapshotHeader {
     /// A header of the lowest format that holds all this, so that the previous release can read it during an upgrade.
+    /// The other fields are empty, for the caller to fill in.
     pub(super) fn new(
         versions: Versions,
         first_format_crc: u32,

@@ -47,7 +47,8 @@ impl Panics {
         self.0.is_empty()
     }
 
-    /// Notes that a command has panicked, and returns the message for its caller.
+    /// Counts a panic against the command's method and its source, which may get them refused. Returns the message for
+    /// its caller.
     pub(in crate::rsm) fn note_panic(&mut self, command: &str, source: Option<&str>, now_ms: u64) -> String {
         let method = self.method_of(command);
         let message = format!("`{}` has panicked, and the command has no effect", Excerpt(&method));

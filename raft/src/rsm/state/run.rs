@@ -27,6 +27,9 @@ impl AppliedState {
     ///
     /// If it does not run, a word for the reason enters the digest in place of its reply. Those words are stored in the
     /// results of checks, so they never change.
+    ///
+    /// The outcome is the new reply, the stored one, or an error for the caller. `Err` means that the node cannot go on
+    /// to the next entry.
     pub(super) fn run_once(
         &mut self,
         cx: &ApplyContext,
@@ -63,6 +66,8 @@ impl AppliedState {
         }
     }
 
+    /// Runs a command and keeps its reply in its session. If the session has the reply already or refuses the request
+    /// id, it returns that instead. A command without a request id always runs.
     fn run_in_session(
         &mut self,
         cx: &ApplyContext,
@@ -93,13 +98,14 @@ impl AppliedState {
         Ok(self.answer_without_running(cx, reason, outcome))
     }
 
-    /// Adds the reason to the digest, so that a node that does run the command differs.
+    /// Adds the reason to the digest, so that a node that does run the command differs. Returns `outcome` unchanged.
     fn answer_without_running(&mut self, cx: &ApplyContext, reason: &str, outcome: CommandOutcome) -> CommandOutcome {
         self.digest_own_step(cx.revision(), &reason);
         outcome
     }
 
-    /// Runs the first timer, if that is due and its method is not refused for its panics.
+    /// Removes the first timer and runs it, if it is due. If its method is refused for its panics, the timer is
+    /// postponed until that ends. If the log aborts it, it is kept as failed, from version 4 of `rsm` on.
     pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<(), Halt> {
         let index = cx.revision();
         let now_ms = cx.time_ms();
@@ -142,7 +148,14 @@ impl AppliedState {
         Some(cx.caller().unwrap_or(command))
     }
 
-    /// Calls the state machine, and returns its reply. That begins with [`NOT_RUN`] if a panic keeps it from running.
+    /// Calls the state machine, adds the reply to the digests, carries out the timers and events that the command has
+    /// recorded, and returns the reply.
+    ///
+    /// If the log aborts the command, or its method is refused for earlier panics, it does not run. The reply is then
+    /// [`NOT_RUN`] and a message.
+    ///
+    /// # Errors
+    /// If the command panics, is not understood, or cannot read a row, or if this binary lacks the rules of the log.
     fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, Halt> {
         let index = cx.revision();
         self.mark_as_used(index)?;
@@ -153,7 +166,8 @@ impl AppliedState {
         self.dedup.recent.note(command, cx.time_ms());
         let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
 
-        // A member that still has maps would run a command of any size, so this node must too.
+        // The limit is on how much one command may change in tables. A member whose older binary has maps in their
+        // place has no such limit, so this node must not have one either.
         let limit = if self.supported.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
         let (returned, meter) = meter::run(limit, || {
             if self.versions.rsm().checks_consistency() {
@@ -193,6 +207,7 @@ impl AppliedState {
     }
 
     /// The message for the caller, if the command's method is refused for its panics, or the log aborts this command.
+    /// An abort is also counted as a panic here. `None` if the command may run.
     fn reason_not_to_run(&mut self, cx: &ApplyContext, command: &str) -> Option<String> {
         if self.panics.is_empty() && self.lookahead.aborted.is_empty() {
             return None;

@@ -319,7 +319,8 @@ impl Sessions {
         }
     }
 
-    /// Drops the replies of the sessions that were last used up to an index. A copy of such a command is refused.
+    /// Drops the replies of the sessions that were last used up to an index. Those count as acknowledged, so a retry of
+    /// such a command is refused, and does not run again.
     pub(in crate::rsm) fn expire_replies(&mut self, index: Index) {
         for session in self.by_id.values_mut().filter(|session| session.last_used <= index) {
             if let Some(newest) = session.replies.iter().map(|kept| kept.number).max() {

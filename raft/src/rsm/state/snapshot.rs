@@ -71,7 +71,9 @@ impl AppliedState {
         }
     }
 
-    /// `read_rows` chooses the rows that go into the snapshot.
+    /// Takes a view of the state that later commands do not change. Returns a reader of its snapshot, and the flush
+    /// that moves its changed rows into the base (the files of the storage engine). `read_rows` chooses the rows that
+    /// go into the snapshot.
     fn freeze(&self, read_rows: fn(&FrozenRows) -> (TablesHeader, Reader)) -> (impl Read + Send + use<>, Flush) {
         let tables = &self.handles.tables;
         let saves_events = self.versions.rsm().saves_events() && (self.machine.machine_type().emits_events)();
@@ -85,6 +87,7 @@ impl AppliedState {
         };
         let stores_new_tables = self.supported.stores_tables(&self.versions);
         let began = Instant::now();
+        // Within this call, a stored table serializes as a reference, and its rows are frozen separately.
         let (machine, frozen_rows) =
             serde_context::freeze(&tables.store, stores_new_tables, || self.parts.save(&*self.machine, encode));
         self.handles.freeze_time.note_freeze(began.elapsed());
@@ -93,12 +96,14 @@ impl AppliedState {
         if key_bytes > 0 {
             header.key_bytes = Some(key_bytes);
         }
+        // `measured` notes the size of the keys and the machine once they have been read.
         let plain = effects.chain(measured(keys.chain(machine), tables.measured_plain_bytes.clone()));
         let has_tables = frozen_rows.totals().is_some();
         let rows = has_tables.then(|| read_rows(&frozen_rows));
         (header.into_snapshot(Box::new(plain), rows), tables.note_freeze(frozen_rows))
     }
 
+    /// The header of a snapshot of the present state. `freeze` adds what it says about idempotency keys and tables.
     fn header(&self, effects: effects::EffectsHeader) -> SnapshotHeader {
         let calendar = self.handles.calendar.setting();
         let mut header = SnapshotHeader::new(self.versions.clone(), self.digests.first_format_crc, calendar, effects);
@@ -139,6 +144,8 @@ impl AppliedState {
         self.restore_keys_and_machine(&header, &mut measured(plain, tables.measured_plain_bytes.clone()))?;
 
         tables.note_restored(header.tables.as_ref().map(TablesHeader::totals));
+        // Rows that are only in memory make a checkpoint due, which writes them to the base. A snapshot from before an
+        // upgrade to tables has such rows too, as maps.
         let has_tables_as_maps = header.tables.is_none() && self.supported.has_tables();
         if !base_has_rows || (has_tables_as_maps && self.supported.stores_tables(&header.versions)) {
             tables.note_rows_not_in_base();
@@ -154,6 +161,8 @@ impl AppliedState {
         Ok(())
     }
 
+    /// Restores the idempotency keys and the state machine from `plain`, whose timers and events must have been read.
+    /// The time that this takes also serves as a guess of how long a freeze will take.
     fn restore_keys_and_machine(&mut self, header: &SnapshotHeader, plain: &mut dyn Read) -> io::Result<()> {
         self.dedup.keys = IdempotencyCache::read(plain, header.key_bytes.unwrap_or(0), header.time_ms)?;
         let began = Instant::now();
@@ -170,6 +179,8 @@ impl AppliedState {
         Ok(())
     }
 
+    /// Restores what the header itself holds, such as the clocks, the sessions and the versions. Forgets the digests of
+    /// earlier replies.
     fn restore_from_header(&mut self, header: SnapshotHeader) {
         self.digests.reset();
         self.digests.first_format_crc = header.first_format_crc();

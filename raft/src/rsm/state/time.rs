@@ -20,7 +20,8 @@ pub(super) struct StateTime {
 }
 
 impl AppliedState {
-    /// The context of a query of the current call.
+    /// The context for a query: the revision, the time and the versions of the state, and the caller of the current
+    /// RPC.
     pub(in crate::rsm) fn query_context(&self) -> ApplyContext {
         // A new cluster is about to get the versions of its binary.
         let versions = if self.position.is_used { self.versions.clone() } else { self.supported.newest() };
@@ -33,9 +34,11 @@ impl AppliedState {
         cx.for_current_call(self.cluster.clone())
     }
 
-    /// Corrects the calendar as an entry says, and returns the context of its command. `seed` is for `cx.random()`.
+    /// Returns the context for the command of an entry. If the entry carries the leader's system time, this first
+    /// corrects the calendar, which maps log time to dates. `seed` is for `cx.random()`.
     ///
-    /// The caller advances the clock, since the fast path may find that the entry is another one than it seemed.
+    /// This does not advance the log clock. The caller does, since `apply_recognized` may still find that it has split
+    /// the entry wrongly.
     pub(super) fn enter_entry(&mut self, index: Index, stamp: Stamp<'_>, seed: u64) -> ApplyContext {
         let before_ms = self.handles.clock.applied_ms();
         if let Some(date_ms) = stamp.wall {
@@ -55,6 +58,7 @@ impl AppliedState {
         self.handles.effects.set_date_offset(self.handles.calendar.setting().offset_ms);
     }
 
+    /// The context for a command at this index and log time. Also records its command time as the latest.
     pub(super) fn command_context(&mut self, index: Index, log_time_ms: u64, seed: u64) -> ApplyContext {
         // A command runs by the versions in the log, because a new binary also applies old entries.
         let versions =
@@ -77,6 +81,7 @@ impl AppliedState {
         if held_ms < log_time_ms && self.versions.rsm().holds_command_time() { Some(held_ms) } else { None }
     }
 
+    /// A context with these versions, and with the date at this log time. Its time is not held back at a timer yet.
     fn new_context(&self, versions: Versions, index: Index, log_time_ms: u64, seed: u64) -> ApplyContext {
         // A state machine that is written by hand has one service, and never says which one it is running.
         let version = self.supported.services().next().map_or(1, |service| versions.get(service));

@@ -17,6 +17,8 @@ pub(in crate::rsm) struct Reporter {
 }
 
 impl Reporter {
+    /// This node's report. It offers the newest versions of its binary, or only those in the log while an operator
+    /// holds the version, so that the leader raises none.
     pub(in crate::rsm) fn report(&self) -> NodeReport {
         // This is read before the summary, so that a command that has panicked is never taken for applied.
         let applied = self.status.applied.get();
