@@ -132,6 +132,7 @@ impl Catalogue {
         // Readers look for the services that people call. The sort is stable.
         let mut services = services.to_vec();
         services.sort_by_key(|service| service.is_internal);
+        // How deeply nested the smallest value of each type is. Examples of recursive types need that to stay finite.
         let heights = heights(&definitions);
         let client_streams = services.iter().flat_map(|service| service.extensions().client_streams());
         let client_streams = client_streams.copied().collect();
@@ -275,6 +276,8 @@ impl Messages {
 
 /// The types that the messages of `services` need, by the names of their documents, and the messages of each method.
 fn types_and_messages(services: &[&'static ServiceDescriptor]) -> (JsonDefinitions, BTreeMap<&'static str, Messages>) {
+    // A root is one message of one method. `derive` finds the named types in each root (their occurrences), and `Types`
+    // finds out which occurrences are the same type.
     let roots = Root::all(services);
     let derived = derive(&roots);
     let types = Types::new(&derived.occurrences);
@@ -282,6 +285,7 @@ fn types_and_messages(services: &[&'static ServiceDescriptor]) -> (JsonDefinitio
     // So far, references in messages lead to the indexes of occurrences, and those in types to the numbers of types.
     let name_of_occurrence = |occurrence: usize| names[types.numbers[occurrence]].clone();
     let name_of_type = |number: usize| names[number].clone();
+    // All schemas as they are read or as they are written, with references by name.
     let named_schemas = |contract: usize| {
         let messages = derived.messages.iter().map(|forms| retargeted(forms[contract].clone(), &name_of_occurrence));
         let mut definitions = JsonDefinitions::new();

@@ -157,7 +157,8 @@ impl<'a> Checker<'a> {
         violations
     }
 
-    /// What `schema` alone says of `value`.
+    /// Checks `value` against one of the schemas that apply to it. Fields that this schema does not name may be known
+    /// to another, so `whole` judges those. At the limits of steps and depth, it sets `is_exhausted` and finds nothing.
     fn part(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Outcome<'a> {
         self.steps += 1;
         if self.steps > STEPS_MAX || self.depth >= DEPTH_MAX {
@@ -241,6 +242,7 @@ impl<'a> Checker<'a> {
             others.is_some() || rest.is_some_and(|schema| !schema.is_false) || !rules.pattern_properties.is_empty();
     }
 
+    /// Checks each item of a list against the schema for its position, and adds the violations to `outcome`.
     fn array(&mut self, schema: &'a Schema, array: &[Value], path: &str, outcome: &mut Outcome<'a>) {
         let rules = &schema.array;
         for (index, value) in array.iter().enumerate() {

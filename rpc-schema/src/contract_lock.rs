@@ -88,6 +88,7 @@ impl ContractLock {
             field_numbers: FieldNumbers::default(),
             contract: contract.clone(),
         };
+        // This records the release, the deprecated methods and the field numbers.
         lock.replace(contract, release);
         lock
     }
@@ -187,7 +188,8 @@ impl ContractLock {
             (method.name.clone(), since.unwrap_or_else(|| release.to_owned()))
         });
         self.deprecated = deprecated.collect();
-        // An earlier version may have written the lock without numbers.
+        // An earlier version may have written the lock without Protobuf field numbers. The old contract is numbered
+        // first, so that its fields keep the numbers that they had.
         record_numbers(&mut self.field_numbers, &self.contract);
         record_numbers(&mut self.field_numbers, &contract);
         self.format = contract.format.max(CONTRACT_LOCK_FORMAT);

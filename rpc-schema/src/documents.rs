@@ -75,7 +75,7 @@ impl Catalogue {
     }
 }
 
-/// How a method sends its stream.
+/// How a method sends its stream, as documents show it: the heartbeat interval, and any fields for resuming.
 fn stream(stream: StreamDescriptor) -> Value {
     let resume = stream.resume.map(|resume| json!({ "argument": resume.argument, "item": resume.item }));
     without_nulls(json!({ "heartbeat_ms": stream.heartbeat_ms, "resume": resume }))

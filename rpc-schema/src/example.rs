@@ -159,6 +159,7 @@ impl<'a> Examples<'a> {
         height(schema, self.heights).is_some()
     }
 
+    /// An example of `schema`: the value that it proposes itself, or else one made from its rules.
     fn value(&mut self, schema: &Schema) -> Value {
         if let Some(value) = proposed(schema) {
             return value.clone();
@@ -171,11 +172,13 @@ impl<'a> Examples<'a> {
                 self.make(&merged)
             }
         };
+        // Leaves the definitions that `only_part` and `merged` have entered.
         self.path.truncate(depth);
         value
     }
 
-    /// The one schema that says everything about the values of `schema`, if there is one.
+    /// The schema that `schema` merely forwards to: its reference, its only `allOf` part, or the chosen alternative.
+    /// `None` if it has rules of its own, or several of these. A reference is added to `path`.
     fn only_part<'s>(&mut self, schema: &'s Schema) -> Option<&'s Schema>
     where
         'a: 's,
@@ -238,6 +241,7 @@ impl<'a> Examples<'a> {
         }
     }
 
+    /// An example of an object. A field for errors, such as `err`, is null unless its schema proposes a value.
     fn object(&mut self, schema: &Schema) -> Value {
         let mut object = Map::new();
         for (name, property) in &schema.object.properties {

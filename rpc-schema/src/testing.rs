@@ -100,6 +100,7 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
         panic!("{report}{refusal}\nto `{bless}`");
     }
     assert!(!has_changed, "the contract has compatible changes that {path} lacks: run `{bless}`");
+    // The files of numbers pin the Protobuf field numbers of gRPC services. `schema bless` writes them too.
     let stale = catalogue.stale_numbers().unwrap_or_else(|error| panic!("{error}"));
     let stale: Vec<_> = stale.into_iter().map(|(path, _)| path).collect();
     assert!(stale.is_empty(), "these files of numbers are out of date:{}\nrun `{bless}`", list(&stale));

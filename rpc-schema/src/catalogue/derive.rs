@@ -111,8 +111,10 @@ pub(super) fn derive(roots: &[Root]) -> Derived {
 }
 
 impl Derived {
-    /// Adds a message under one contract, and returns its schema. The occurrences of this message begin at `first`.
+    /// Derives the message `root` under one contract (`READ` or `WRITE`), records its named types in `occurrences`, and
+    /// returns its schema. `index` is that of the message, and `first` that of its first occurrence.
     fn add(&mut self, index: usize, root: &Root, contract: usize, first: usize) -> Value {
+        // `run` calls schemars, and `real_names` undoes the numbers that it adds to duplicate names.
         let (schema, definitions) = run(root, &CONTRACTS[contract], &[]);
         let real_names = real_names(root, &CONTRACTS[contract], &definitions);
         // The index of each occurrence, by the name that the generator of this message has given the type.
@@ -146,7 +148,8 @@ impl Derived {
     }
 }
 
-/// The schema of a message and its definitions, with the names in `reserved` already taken.
+/// Runs schemars on a message with a new generator, and returns its schema and its definitions. The names in `reserved`
+/// count as taken, so a type with such a name gets a number.
 fn run(root: &Root, contract: &Contract, reserved: &[&String]) -> (Value, Map<String, Value>) {
     let mut settings = SchemaSettings::draft2020_12();
     settings.contract = contract.clone();

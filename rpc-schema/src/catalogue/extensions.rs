@@ -79,6 +79,8 @@ impl State {
 }
 
 impl StateSchema {
+    /// Derives the schema for reading or for writing, as `contract` says, without documentation and with sorted
+    /// keywords.
     fn new(schema: SchemaOf, contract: Contract) -> Self {
         let mut settings = SchemaSettings::draft2020_12();
         settings.contract = contract;
@@ -111,7 +113,8 @@ impl Catalogue {
         recorded
     }
 
-    /// `None` if the service uses no extension. It has no entry then, so that its contract can keep format 1.
+    /// The versions, state, timers and error codes of a service, for its contract. `None` if it is at version 1 and has
+    /// neither a state nor timers. It has no entry then, so that its contract can keep format 1.
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {
         let extensions = service.extensions();
         if extensions.version() == 1 && extensions.state().is_none() && extensions.timers().is_empty() {
@@ -139,6 +142,7 @@ impl Catalogue {
         let mut codes = BTreeMap::new();
         let Some(error) = method.error else { return codes };
         let Some(message) = &self.messages(method).error else { return codes };
+        // There is one example for each variant. The error type turns it into a response, which shows the code.
         let examples = self.examples(&message.document);
         let tag = tag(&examples);
         let declared_codes = (error.codes)();

@@ -38,7 +38,8 @@ impl FieldNumbers {
     }
 
     /// The numbers of a message with these fields. Known fields keep their numbers, and new ones get the next free
-    /// numbers. A removed field that comes back is a new one, because its type may have changed.
+    /// numbers. A removed field that comes back is a new one, because its type may have changed. The numbers of removed
+    /// fields are reserved. The result is not stored: `record` does that.
     pub(crate) fn for_message(&self, message: &str, fields: &[&str]) -> MessageNumbers {
         let mut numbers = self.messages.get(message).cloned().unwrap_or_default();
         let (fields_left, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =

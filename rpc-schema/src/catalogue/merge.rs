@@ -28,7 +28,9 @@ impl Schemas {
     }
 }
 
-/// The types that `roots` need, by the names of their documents, and the messages of each method.
+/// The types that `roots` need, by the names of their documents, and the messages of each method. A root is one message
+/// of one method. A type that is both read and written, in different forms, gets two documents: `Name` and
+/// `Name.written`.
 pub(super) fn merge(
     roots: &[Root],
     read: Schemas,

@@ -28,7 +28,8 @@ enum Qualifier {
 const QUALIFIERS: &[Qualifier] =
     &[Qualifier::Service, Qualifier::Prefix, Qualifier::TypeArguments, Qualifier::Method, Qualifier::Role];
 
-/// The name of each type, by its number.
+/// A unique name for each of `types`, by its number. `roots` are the messages of all methods, and `occurrences` the
+/// uses of named types in them.
 pub(super) fn type_names(roots: &[Root], occurrences: &[Occurrence], types: &Types) -> Vec<String> {
     let mut places = vec![Vec::new(); types.forms.len()];
     for (occurrence, number) in occurrences.iter().zip(&types.numbers) {
@@ -154,7 +155,8 @@ impl Namer<'_> {
         }
     }
 
-    /// A name that no other type has: `wish`, if necessary with other letters and a number.
+    /// Marks a name as taken and returns it: `wish`, with `_` for each character that a URL or file name cannot have,
+    /// and with a number from 2 on if another type has it.
     fn claim(&mut self, wish: &str) -> String {
         let wish: String = wish.chars().map(|letter| if is_usable(letter) { letter } else { '_' }).collect();
         let wish = if wish.is_empty() { "_".to_owned() } else { wish };

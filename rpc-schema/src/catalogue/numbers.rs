@@ -9,6 +9,8 @@
 //!         "Receipt": { "fields": { "cents": "1 uint64" } }
 //! } } } }
 //! ```
+//!
+//! That file is called a *file of numbers*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -33,7 +33,7 @@ pub(super) fn marked(services: &[&'static ServiceDescriptor]) -> Vec<MarkedTool>
     tools
 }
 
-/// Fails if two tools have one name, or if a method has the path of the tools.
+/// Fails if two tools have one name, or if a method is called `mcp` and so has the path `/mcp` of the tools.
 pub(super) fn check(tools: &[MarkedTool], services: &[&'static ServiceDescriptor]) -> Result<(), SchemaError> {
     let clash = |what: String| Err(SchemaError::Document(format!("{what}: set another `name` or `prefix`")));
     let mut places = BTreeMap::new();
@@ -44,6 +44,7 @@ pub(super) fn check(tools: &[MarkedTool], services: &[&'static ServiceDescriptor
         }
         places.insert(name, place);
     }
+    // Without tools that are offered by default, a method may have that path.
     if tools.iter().all(|tool| tool.is_opt_in) {
         return Ok(());
     }

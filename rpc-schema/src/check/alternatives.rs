@@ -33,7 +33,8 @@ impl<'a> Checker<'a> {
         merged
     }
 
-    /// The outcome if no schema matches.
+    /// The outcome if no alternative matches: the errors of the one that was probably meant, or else one error that
+    /// lists them all. `outcomes` has the outcome of each of `schemas`.
     fn refused(&self, schemas: &'a [Schema], outcomes: Vec<Outcome<'a>>, value: &Value, path: &str) -> Outcome<'a> {
         let mut outcome = match self.meant(schemas, value) {
             Some(index) => outcomes.into_iter().nth(index).unwrap_or_default(),
@@ -129,7 +130,7 @@ fn tags(schema: &Schema) -> impl Iterator<Item = (&str, &Value)> + Clone {
     })
 }
 
-/// The field of an object that has only this one, if the field may have several values.
+/// The name of an object's only field, as in the variant `{"Circle": 1}`. `None` if the field is optional or a tag.
 fn only_field(schema: &Schema) -> Option<&str> {
     let [name] = &schema.object.required[..] else { return None };
     if schema.object.properties.len() == 1 && tags(schema).next().is_none() { Some(name) } else { None }

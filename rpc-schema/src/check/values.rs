@@ -95,6 +95,8 @@ fn bounds_text(range: Range) -> String {
     if ends.is_empty() { String::new() } else { format!(" of {}", ends.join(" and ")) }
 }
 
+/// What is wrong with `number`, if it is out of bounds or not a multiple of `multipleOf`. The latter is only checked
+/// for integers.
 fn number_refusal(schema: &Schema, number: &Number) -> Option<String> {
     let is_integer = schema.types.contains(&Type::Integer);
     let exact = Exact::new(number);
@@ -111,6 +113,7 @@ fn number_refusal(schema: &Schema, number: &Number) -> Option<String> {
     }
 }
 
+/// What is wrong with the encoding or the length of `text`, if anything. Patterns are not checked.
 fn string_refusal(rules: &StringValidation, text: &str) -> Option<String> {
     match rules.content_encoding.as_deref() {
         Some("base64") if !is_base64(text) => return Some("must be base64 with padding".to_owned()),

@@ -228,7 +228,7 @@ impl Setting {
         }
     }
 
-    /// An option without a value, or with any expression as its value, as in `default = 10`.
+    /// The value as an expression, as in `default = 10`, or `None` if the option has no value. A list becomes an array.
     fn expression(self) -> Option<Expr> {
         let Self { form, mut values, .. } = self;
         match form {
@@ -299,7 +299,8 @@ fn type_or_expression(input: ParseStream<'_>) -> syn::Result<Expr> {
     Ok(Expr::Verbatim(input.parse::<Type>()?.into_token_stream()))
 }
 
-/// The settings in `tokens`. An option that is already in `seen` is reported and left out.
+/// Parses the comma-separated options in `tokens`. `seen` has the names of the options that earlier attributes of the
+/// same item have set, and gains the new ones. An option that is set twice is reported and left out.
 fn settings(tokens: TokenStream, seen: &mut BTreeSet<String>, diagnostics: &mut Diagnostics) -> Vec<Setting> {
     let parser = |input: ParseStream<'_>| input.parse_terminated(Setting::parse, Token![,]);
     let parsed = diagnostics.ok_or_push(parser.parse2(tokens)).unwrap_or_default();

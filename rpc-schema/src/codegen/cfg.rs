@@ -32,7 +32,7 @@ fn conditions(cfgs: &[Attribute]) -> Vec<String> {
     found
 }
 
-/// `all(a, b)` is `a` and `b`.
+/// Adds `condition` to `found` as text. `all(a, b)` is added as `a` and `b`.
 fn flatten(condition: &Meta, found: &mut Vec<String>) {
     if let Meta::List(list) = condition
         && list.path.is_ident("all")

@@ -70,6 +70,7 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     text
 }
 
+/// Calls `fact` with the key and the value of each property of `method` that the fingerprint covers.
 fn method_facts(method: &Method, fact: &mut impl FnMut(&str, &dyn std::fmt::Display)) {
     fact("method", method.ident());
     fact("name", &method.wire_name.text);
@@ -116,6 +117,7 @@ pub(super) fn tokens_text(tokens: impl ToTokens) -> String {
     words(tokens.to_token_stream()).join(" ")
 }
 
+/// The text of each token, with the delimiters of groups as words of their own.
 fn words(tokens: TokenStream) -> Vec<String> {
     let of_token = |token: TokenTree| {
         let TokenTree::Group(group) = &token else { return vec![token.to_string()] };

@@ -73,6 +73,8 @@ pub(super) fn parse(attribute: TokenStream, item: TokenStream, diagnostics: &mut
     }
 }
 
+/// Checks `#[service]` on an `impl`, where it only stands for `async_trait`. Reports options of a trait, an explicit
+/// `#[async_trait]`, and borrowed parameters.
 fn parse_implementation(attribute: TokenStream, mut item: ItemImpl, diagnostics: &mut Diagnostics) -> Parsed {
     let attributes = ServiceAttributes::parse(attribute.clone(), diagnostics);
     if attributes.describe_a_trait() {
@@ -89,6 +91,8 @@ fn parse_implementation(attribute: TokenStream, mut item: ItemImpl, diagnostics:
     Parsed::Implementation(Box::new(item), attributes.runtime)
 }
 
+/// Builds the model of a trait, and reports its errors. A trait with a `#[cfg]` goes back to the compiler first, and
+/// one that no stub could implement is returned without a model.
 fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Diagnostics) -> Parsed {
     let cfgs = cfgs(&item.attrs);
     if !cfgs.is_empty() {
@@ -111,6 +115,8 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     extensions.has_timers = style == Style::Replicated && item.items.iter().any(is_timer);
     let context = (extensions.has_timers || extensions.events.is_some()).then(|| names::context(&item.ident));
     let owner = Owner { name: &item.ident, prefix: &attributes.prefix, style, context: context.as_ref() };
+    // This also runs for a trait of an invalid shape: it removes the `#[rpc]` attributes, which the compiler would
+    // report as unknown.
     let Members { methods, mut broken, live, mut upgrade } =
         parse_members(&mut item.items, owner, &mut extensions, diagnostics);
     if !has_valid_shape {
@@ -141,6 +147,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         broken,
     };
     validate(&mut service, diagnostics);
+    // Events and live queries become further methods, whose indexes follow those of the trait's members.
     followed::add_streams(&mut service, extensions.events.as_ref(), &live, first_free_index, diagnostics);
     extensions.upgrade = upgrade.found;
     extensions.context = context;
@@ -240,7 +247,8 @@ fn check_attributes(attributes: &mut Vec<Attribute>, diagnostics: &mut Diagnosti
     });
 }
 
-/// Whether a stub can implement the trait, and clients can hold it as `dyn`.
+/// Reports all that keeps a stub from implementing the trait, or clients from holding it as `dyn`. Returns true if
+/// there is nothing.
 fn check_shape(item: &ItemTrait, diagnostics: &mut Diagnostics) -> bool {
     let before = diagnostics.count();
     if let Some(unsafety) = &item.unsafety {

@@ -40,6 +40,8 @@ enum Shown<'a> {
     Inner(&'a Field),
 }
 
+/// One case for each variant of an enum, or one for a struct. Those without a usable `#[rpc(..)]` are reported and left
+/// out.
 fn cases<'a>(item: &'a DeriveInput, diagnostics: &mut Diagnostics) -> Vec<Case<'a>> {
     let mut cases = Vec::new();
     match &item.data {
@@ -71,7 +73,8 @@ fn text(ident: &Ident, attributes: &[Attribute]) -> TokenStream {
     docs_expression(attributes, &if docs.is_empty() { words(ident) } else { docs })
 }
 
-/// Reads the `#[rpc(..)]` of a variant or a struct.
+/// What callers see of a variant or a struct, by its `#[rpc(..)]`. `None`, with an error reported, unless that has
+/// either a valid `code` or a valid `transparent`.
 fn shown<'a>(
     ident: &Ident,
     attributes: &[Attribute],
@@ -99,6 +102,7 @@ fn shown<'a>(
             );
             diagnostics.report(ident, message);
         }
+        // An invalid option has been reported, and may be the missing code.
         (None, None) => {}
     }
     None
@@ -118,6 +122,7 @@ fn parse_code(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<Code> {
     found
 }
 
+/// The implementation of `ServiceError`, and `From<RpcError>` for a transparent case.
 fn expand(item: &DeriveInput, cases: &[Case<'_>]) -> TokenStream {
     let runtime = runtime(&item.attrs);
     let ident = &item.ident;
@@ -157,6 +162,7 @@ fn runtime(attributes: &[Attribute]) -> Path {
     ErrorAttributes::parse(attributes, &mut Diagnostics::default()).runtime.unwrap_or_else(|| parse_quote!(::traitwire))
 }
 
+/// The match arm of `to_rpc_error` for one case.
 fn arm(runtime: &Path, case: &Case<'_>) -> TokenStream {
     let Case { path, text, .. } = case;
     match &case.shown {

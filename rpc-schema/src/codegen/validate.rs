@@ -19,7 +19,9 @@ enum Outcome {
     Duplicate,
 }
 
-/// Checks the methods of `service` against each other and against the reserved names.
+/// Checks the methods of `service` against each other and against the reserved names. A method that clashes with
+/// another, with itself or with a method of the stub moves to `service.broken`, and one with a duplicate Rust name is
+/// dropped.
 pub(super) fn validate(service: &mut Service, diagnostics: &mut Diagnostics) {
     for name in service.methods.iter().flat_map(Method::wire_names) {
         if service.reserved.iter().any(|reserved| reserved.text == name.text) {
@@ -58,7 +60,8 @@ pub(super) fn validate(service: &mut Service, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// Checks a method against those before it. True if one of them has the same name.
+/// Reports clashes of a method with the `earlier` ones, in names, wire names and generated items. Returns whether one
+/// of them has the same Rust name.
 fn check_against(earlier: &[Method], method: &Method, diagnostics: &mut Diagnostics) -> bool {
     let ident = method.ident();
     for other in earlier.iter().filter(|other| !are_exclusive(&other.cfgs, &method.cfgs)) {

@@ -130,6 +130,8 @@ impl Contract {
         check_format(document, "contract")?;
         let invalid = |error| SchemaError::Document(format!("it is not a valid contract: {error}"));
         let contract = Self::deserialize(document).map_err(invalid)?;
+        // Some entries of `types` are not schemas. They are parsed here only to check them, so that later readers need
+        // not.
         for service in &contract.services {
             contract.extensions(service).map_err(invalid)?;
             contract.protocols(service).map_err(invalid)?;
@@ -254,6 +256,7 @@ fn service_contract(
     }
 }
 
+/// The contract of one method, with `convert` applied to the schemas of its messages.
 fn method_contract(
     catalogue: &Catalogue,
     service: &ServiceDescriptor,

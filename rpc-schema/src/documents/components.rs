@@ -18,7 +18,8 @@ use crate::Catalogue;
 use crate::references::{has_reference, is_data, subschemas_mut, with_references};
 
 impl Catalogue {
-    /// All named types as components. `convert` is built on [`component`].
+    /// All named types, for `components/schemas` of a document, and further schemas for the fields of enum variants.
+    /// `convert` translates one schema into the dialect of the document, by way of [`component`].
     pub(super) fn component_schemas(&self, convert: fn(&Value) -> Value) -> Map<String, Value> {
         let mut schemas = self.types().iter().map(|(name, schema)| (name.clone(), convert(schema))).collect();
         prepare_variants(&mut schemas);
@@ -60,7 +61,8 @@ fn nothing() -> Value {
     json!({ "not": {} })
 }
 
-/// Undoes the conversion of `false` where every generator allows it, and drops `true` there.
+/// For `additionalProperties` and `unevaluatedProperties`, turns `{"not": {}}` back into `false`, which every generator
+/// accepts there, and drops `{}`, which is the default.
 fn restore_booleans(keywords: &mut Map<String, Value>) {
     for keyword in ["additionalProperties", "unevaluatedProperties"] {
         let Some(schema) = keywords.get_mut(keyword) else { continue };

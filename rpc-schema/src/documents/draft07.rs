@@ -39,6 +39,7 @@ fn convert_items(keywords: &mut Map<String, Value>) {
     }
 }
 
+/// Merges `dependentSchemas` and `dependentRequired` into the one keyword `dependencies`.
 fn convert_dependencies(keywords: &mut Map<String, Value>) {
     // One key can have both: then its schema requires the keys, too.
     let mut dependencies = match keywords.shift_remove("dependentSchemas") {
@@ -60,7 +61,8 @@ fn convert_dependencies(keywords: &mut Map<String, Value>) {
 }
 
 /// Turns `unevaluatedProperties` into `additionalProperties`. That keyword does not see the fields of branches, so they
-/// are also listed in `properties`, with schemas that allow anything.
+/// are also listed in `properties`, with schemas that allow anything. If the fields of the branches cannot all be
+/// listed, the keyword is dropped.
 fn convert_unevaluated(keywords: &mut Map<String, Value>) {
     let Some(rest) = keywords.shift_remove("unevaluatedProperties") else { return };
     let mut names = Vec::new();
@@ -77,7 +79,8 @@ fn convert_unevaluated(keywords: &mut Map<String, Value>) {
     }
 }
 
-/// Collects the keys that the branches of a schema name. False if a branch allows keys that are not listed.
+/// Adds to `names` the fields of all branches of a schema (`allOf`, `anyOf`, `oneOf`, `if`, `then`, `else`), at any
+/// depth. Returns whether the list is complete, which a `$ref` or a branch with `patternProperties` prevents.
 fn branch_properties(keywords: &Map<String, Value>, names: &mut Vec<String>) -> bool {
     let lists = ["allOf", "anyOf", "oneOf"].iter().filter_map(|keyword| keywords.get(*keyword)?.as_array()).flatten();
     let single = ["if", "then", "else"].iter().filter_map(|keyword| keywords.get(*keyword));

@@ -52,13 +52,14 @@ pub(crate) fn example_error(code: &str, message: &str, is_read_only: bool) -> Va
 
 impl Catalogue {
     /// What callers receive if `method` fails with an error of its own: an example for each code that the type of the
-    /// error chooses.
+    /// error chooses. Empty if the method has no error type of its own.
     pub(crate) fn own_errors(&self, method: &MethodDescriptor) -> Vec<Value> {
         let Some(error) = method.error else { return Vec::new() };
         let Some(message) = &self.messages(method).error else { return Vec::new() };
         let codes = error_codes(method);
         let mut examples = BTreeMap::new();
         for value in self.examples(&message.document) {
+            // The error type itself turns the example value into the response that a server would send.
             let Some(response) = (error.response)(method, &value) else { continue };
             let Some(code) = response["code"].as_str().map(str::to_owned) else { continue };
             let is_shown = match &codes {
@@ -77,7 +78,8 @@ impl Catalogue {
         examples.into_values().collect()
     }
 
-    /// An error of the method's own if its type cannot be asked.
+    /// A made-up `failed_precondition` response with an example of the type `document` in its details. It is the
+    /// fallback if the error type produces no response to show.
     fn example_own_error(&self, method: &MethodDescriptor, document: &str) -> Value {
         let code = Code::FailedPrecondition.as_str();
         let mut whole = example_error(code, "the method has returned an error of its own", method.is_read_only());

@@ -3,6 +3,9 @@
 //! A [`Table`] says for one service what each part of its JSON is in Protobuf. The transcoder, the `.proto` files and
 //! the descriptors for reflection all follow it. `kinds.rs` chooses the types, `build.rs` collects them, `numbering.rs`
 //! numbers their fields, `package.rs` joins the services of a package, and `text.rs` writes its file.
+//!
+//! A *file of numbers* is the JSON file that the option `numbers` of a service names. It pins the Protobuf number of
+//! each field, so that the numbers survive changes of the Rust types. The macro embeds its text at compile time.
 
 mod build;
 mod kinds;
@@ -39,33 +42,39 @@ impl Catalogue {
         Ok(files)
     }
 
-    /// The files of numbers that differ from what the services need, each with its new text. A file is looked for from
-    /// the current directory and from those above it.
+    /// The files of numbers (which pin Protobuf field numbers) that are out of date: the path of each, and the text
+    /// that it should have. This writes nothing. It judges the text that was embedded at compile time, not the one on
+    /// disk. The path is found through the source file of the service, from the current directory or one above it.
     ///
     /// # Errors
-    /// Like [`Catalogue::grpc_files`], and if a file is not there.
+    /// Fails if a service has no valid table, or if a file that is out of date cannot be found.
     #[doc(hidden)]
     pub fn stale_numbers(&self) -> Result<Vec<(PathBuf, String)>, SchemaError> {
         let mut files: BTreeMap<PathBuf, NumbersFile> = BTreeMap::new();
         for service in self.services() {
             let Some((name, text)) = service.extensions().grpc().and_then(|options| options.numbers) else { continue };
+            // Building the table parses the file too. It comes first, so that the error for an invalid file also names
+            // the service.
             let table = Table::new(service)?;
-            let compiled = NumbersFile::parse(name, text)?;
+            let embedded = NumbersFile::parse(name, text)?;
+            // Only a service without the option `grpc` has no table, and those were skipped above.
             let Some(table) = table else { continue };
-            let path = table.path();
+            let grpc_name = table.path();
             let numbers = table.numbers();
-            if compiled.services.get(&path) != Some(&numbers) {
+            if embedded.services.get(&grpc_name) != Some(&numbers) {
                 let file = beside(service.file, name).map_err(|error| {
                     let place = service.file;
                     SchemaError::Document(format!("cannot find {name} beside {place}: {error}; go to its repository"))
                 })?;
-                files.entry(file).or_insert(compiled).services.insert(path, numbers);
+                // Services can share a file, so each replaces only its own entry.
+                files.entry(file).or_insert(embedded).services.insert(grpc_name, numbers);
             }
         }
         Ok(files.into_iter().map(|(path, file)| (path, file.to_text())).collect())
     }
 
-    /// What a contract records about the protocols of the services, by its keys.
+    /// The entries of a contract that record streams from clients and gRPC field numbers, under keys such as
+    /// `seats.Seats.protocols`. A service with neither has no entry.
     pub(crate) fn recorded_protocols(&self) -> BTreeMap<String, serde_json::Value> {
         let mut recorded = BTreeMap::new();
         for service in self.services() {

@@ -75,6 +75,7 @@ impl Catalogue {
         )
     }
 
+    /// The header of the page: title, description, counts, and any MCP address and token field.
     fn html_intro(&self) -> String {
         let methods: usize = self.services().iter().map(|service| service.methods.len()).sum();
         let description = self.description().map(|text| format!("<div class=\"prose\">{}</div>\n", prose(text)));
@@ -98,6 +99,7 @@ impl Catalogue {
         )
     }
 
+    /// The table of contents. Internal services are folded.
     fn html_contents(&self) -> String {
         let link = |class: &str, anchor: &str, name: &str| {
             format!("<li><a class=\"{class}\" href=\"#{0}\">{1}</a></li>", escape(anchor), escape(name))
@@ -132,6 +134,7 @@ impl Catalogue {
         )
     }
 
+    /// The section of a service with all its methods, which are folded if it is internal.
     fn html_service(&self, service: &'static ServiceDescriptor) -> String {
         let name = escape(&self.service_name(service));
         // Servers and the schema commands report an invalid table.
@@ -165,6 +168,8 @@ impl Catalogue {
             .map(|reason| format!("<p class=\"warning\"><strong>Deprecated:</strong> {}</p>", inline(reason)));
         let codes = code_note(method).map(|note| prose(&note)).unwrap_or_default();
         let error = messages.error.as_ref().map(|error| self.html_message("Error of its own", error, &codes));
+        // These `data-` attributes tell the script of the page whether the reply is a stream, whether the method takes
+        // an idempotency key, and which field of a successful reply can report a refusal.
         let stream = if method.is_stream() { " data-stream" } else { "" };
         let keyed = if takes_key(service, method) { " data-keyed" } else { "" };
         let refusal = error_field(&self.definitions()[&messages.reply.document], self.definitions())
@@ -211,6 +216,7 @@ impl Catalogue {
         )
     }
 
+    /// The article of the named type `name`, with links to the methods and types that use it.
     fn html_type(&self, name: &str, users: &Users<'_>) -> String {
         let outline = Outline::new(&self.definitions()[name], self.definitions());
         let anchor = escape(&type_anchor(name));

@@ -33,6 +33,7 @@ impl Catalogue {
         })
     }
 
+    /// The entry of a method in the index: its options, and links to the schemas of its messages.
     fn index_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor) -> Value {
         let messages = self.messages(method);
         let fields = self.fields(&messages.arguments).map(|fields| fields.names());

@@ -33,7 +33,8 @@ struct KeyNames {
     lifetime: &'static str,
 }
 
-/// `carrier` is what the protocol calls a header.
+/// The paragraph that explains idempotency keys, or `None` if no method of the service takes one. `carrier` is what the
+/// protocol calls a header.
 fn note(service: &ServiceDescriptor, carrier: &str, names: KeyNames) -> Option<String> {
     if !service.methods.iter().any(|method| takes_key(service, method)) {
         return None;

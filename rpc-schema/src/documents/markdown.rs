@@ -52,6 +52,7 @@ impl Catalogue {
         page.text
     }
 
+    /// Writes the section of a service, with a subsection for each method.
     fn markdown_service(&self, service: &ServiceDescriptor, page: &mut Page) {
         page.line(&format!("\n## {}", self.service_name(service)));
         if service.is_internal {
@@ -90,6 +91,7 @@ impl Catalogue {
         }
     }
 
+    /// Writes a message under `title`: a link to its type if that has a name, its fields, and an example.
     fn markdown_message(&self, title: &str, message: &Message, page: &mut Page) {
         let outline = self.message_outline(message);
         let is_named = self.types().contains_key(&message.document);
@@ -113,6 +115,7 @@ impl Page {
         writeln!(self.text, "{line}").expect("a string can be written to");
     }
 
+    /// Writes the parts that `outline` has: the type in words, a table of fields, and a list of alternatives.
     fn outline(&mut self, outline: &Outline<'_>) {
         if let Some(whole) = &outline.whole {
             self.line(&format!("\nType: {}", linked(whole)));

@@ -105,9 +105,10 @@ impl Catalogue {
         }))
     }
 
+    /// The `POST` operation of a method.
     fn openapi_operation(&self, service: &ServiceDescriptor, method: &MethodDescriptor, version: Version) -> Value {
         let messages = self.messages(method);
-        // An empty body stands for `{}`.
+        // An empty body stands for `{}`, so a body is required unless `{}` is valid arguments.
         let empty = check_definition(&messages.arguments.document, self.definitions(), &json!({}));
         let is_required = !empty.is_ok_and(|violations| violations.is_empty());
         let fields = self.fields(&messages.arguments);
@@ -164,6 +165,7 @@ impl Catalogue {
         tags
     }
 
+    /// The responses of a method by HTTP status: 200, and those of all errors.
     fn openapi_responses(&self, method: &MethodDescriptor, version: Version) -> Value {
         let reply = &self.messages(method).reply;
         let reply = if method.is_stream() {
@@ -226,18 +228,21 @@ impl Catalogue {
         self.definitions()[&message.document].resolved(self.definitions()).types == [Type::Null]
     }
 
+    /// The `content` of a request or response that is one JSON message: its schema and an example.
     fn openapi_content(&self, message: &Message) -> Value {
         let mut content = json!({ "schema": { "$ref": format!("{SCHEMAS}{}", message.document) } });
         if self.is_null(message) {
             content["schema"] = json!({ "description": "No arguments: `null`." });
         }
         let example = self.example(&message.document);
+        // Tools would follow a key `$ref` in an example as a reference.
         if !has_reference(&example) {
             content["example"] = example;
         }
         json!({ "application/json": content })
     }
 
+    /// The object `components/schemas`: the named types, the messages whose types have no name, and the errors.
     fn openapi_schemas(&self) -> Value {
         let mut schemas = self.component_schemas(adapted);
         for message in self.methods().flat_map(|(_, method)| self.messages(method).iter()) {

@@ -89,6 +89,8 @@ impl Catalogue {
         }))
     }
 
+    /// The JSON-RPC parameters for the arguments `message`: one for each field, or the whole message as the only one if
+    /// it has no named fields.
     fn openrpc_parameters(&self, message: &Message) -> OpenrpcParameters {
         let Some(fields) = self.fields(message) else {
             let schema = to_draft07(&message.schema);
@@ -138,6 +140,7 @@ struct OpenrpcParameters {
     is_open: bool,
 }
 
+/// An entry of `components/errors`. That of a failed call also describes its `data`.
 fn error(code: i32, message: &str) -> Value {
     let mut error = json!({ "code": code, "message": message });
     if code == CALL_FAILED {

@@ -78,6 +78,7 @@ impl Catalogue {
     }
 }
 
+/// Adds the alternatives of `schema` and of its `allOf` parts. Each listed value is an alternative of its own.
 fn collect_alternatives<'a>(schema: &'a Schema, alternatives: &mut Vec<Alternative<'a>>) {
     for schema in schema.alternatives.iter().flat_map(|alternatives| &alternatives.schemas) {
         let docs = &schema.description;

@@ -73,7 +73,8 @@ impl Catalogue {
     }
 }
 
-/// Records the numbers of all fields of `contract`.
+/// Brings `numbers` up to date with the Protobuf messages of `contract`: new fields get numbers, and those of removed
+/// fields become reserved.
 pub(crate) fn record_numbers(numbers: &mut FieldNumbers, contract: &Contract) {
     for package in packages(contract) {
         for message in &package.messages {
@@ -128,6 +129,7 @@ fn packages(contract: &Contract) -> Vec<Package<'_>> {
 }
 
 impl<'a> Package<'a> {
+    /// Names the service and its methods, and collects all messages that they need. `name` is that of the package.
     fn new(name: String, service: &'a ServiceContract, definitions: &Definitions) -> Self {
         let mut names = Names::default();
         let service_name = names.claim(&names::service(service), "");
@@ -160,6 +162,7 @@ impl<'a> Package<'a> {
         format!("{}/{}.proto", self.name.replace('.', "/"), names::snake(&self.service.name))
     }
 
+    /// The text of the package's `.proto` file.
     fn text(&self, numbers: &FieldNumbers, docs: &Docs<'_>) -> String {
         let mut text = Text::head(&self.name);
         let imports: Vec<_> = IMPORTS.into_iter().filter(|(_, types)| self.uses(types)).collect();
@@ -187,6 +190,7 @@ impl<'a> Package<'a> {
         used.any(|(_, name)| types.contains(&name.trim_end_matches('>')))
     }
 
+    /// Writes the `service` block, with its comment and its methods.
     fn service_text(&self, docs: &Docs<'_>, text: &mut Text) {
         text.line("");
         let service = (self.service.name.as_str(), self.service.prefix.as_str());

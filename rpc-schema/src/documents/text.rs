@@ -73,6 +73,7 @@ impl Catalogue {
         users
     }
 
+    /// Writes a message under `title`: its fields or alternatives, and an example.
     fn message(&self, title: &str, message: &Message, text: &mut Text) {
         text.blank();
         let is_named = self.types().contains_key(&message.document);
@@ -97,7 +98,7 @@ impl Catalogue {
         }
     }
 
-    /// The types that `documents` refer to, except those that are shown already.
+    /// Writes the section "Types": all that the type documents `documents` refer to, at any depth, except themselves.
     fn referenced_types(&self, documents: &[&str], text: &mut Text) {
         let mut names = reachable(documents.iter().filter_map(|name| self.json_schema(name)), self.types());
         names.retain(|name| !documents.contains(name));
@@ -116,7 +117,7 @@ impl Catalogue {
         }
     }
 
-    /// What the type document `name` is for, and its fields or alternatives.
+    /// Writes the documentation of the type document `name`, and its fields or alternatives.
     fn outline(&self, name: &str, text: &mut Text) {
         let schema = self.definitions()[name].resolved(self.definitions());
         let outline = Outline::new(schema, self.definitions());

@@ -75,6 +75,7 @@ impl Catalogue {
         Some(json!({ "name": info["title"], "version": info["version"] }))
     }
 
+    /// Describes a method as a tool, with the schemas of its input and output.
     fn tool(&self, MarkedTool { name, service, method, .. }: &MarkedTool) -> Tool {
         let messages = self.messages(method);
         let (mut input, wraps_arguments) = self.object_schema(&messages.arguments, Tool::VALUE);
@@ -111,7 +112,8 @@ impl Catalogue {
         }
     }
 
-    /// The schema of a message as a plain object, and whether the message had to become its `field` for that.
+    /// The self-contained schema of a message as an object, which tools require, and whether the message was wrapped
+    /// for that. A message that is not a plain object, such as a number, is wrapped as the only field `field`.
     fn object_schema(&self, message: &Message, field: &str) -> (Value, bool) {
         let mut inliner = Inliner { types: self.types(), left: INLINED_MAX };
         let mut schema = inliner.adapt(self.json_schema(&message.document).unwrap_or(&message.schema).clone());
@@ -150,7 +152,8 @@ struct Inliner<'a> {
 }
 
 impl Inliner<'_> {
-    /// A schema that allows the same values, and refers only to recursive types.
+    /// Rewrites `schema` for model APIs: inlines references where it can, drops extensions and uncommon formats, and
+    /// turns a list of types into `anyOf`.
     fn adapt(&mut self, mut schema: Value) -> Value {
         for part in subschemas_mut(&mut schema) {
             *part = self.adapt(part.take());
@@ -214,7 +217,8 @@ fn is_annotation(keyword: &str) -> bool {
     ANNOTATIONS.contains(&keyword)
 }
 
-/// Turns a list of types into alternatives.
+/// Turns a list of types, such as `["string", "null"]`, into an `anyOf` with one type in each alternative. Rules such
+/// as `minLength` move into the alternatives other than `null`, and annotations stay outside.
 fn with_single_types(keywords: Map<String, Value>) -> Value {
     let Some(Value::Array(types)) = keywords.get("type").cloned() else { return Value::Object(keywords) };
     let (mut annotations, rules): (Map<_, _>, Map<_, _>) =

@@ -102,6 +102,7 @@ impl Catalogue {
         )
     }
 
+    /// The method `name` of a service's class, with its comment. `types` has the TypeScript name of each type document.
     fn typescript_method(
         &self,
         service: &ServiceDescriptor,
@@ -116,6 +117,7 @@ impl Catalogue {
         if !docs.is_empty() {
             docs.push(String::new());
         }
+        // Badges are the properties of a method in a few words each, such as `read only`.
         let is_shown = |badge: &String| !badge.starts_with("compat ") && !badge.starts_with("deprecated: ");
         // The first badge is the name of the service.
         let badges: Vec<String> = badge_list(service, method).into_iter().skip(1).filter(is_shown).collect();

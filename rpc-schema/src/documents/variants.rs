@@ -37,7 +37,8 @@ struct Variants {
 }
 
 impl Variants {
-    /// Prepares the variants in a schema of the component `name`.
+    /// Makes the three changes that the top of this file lists, in `schema` and all schemas inside it. Titles begin
+    /// with `name`, that of the component.
     fn prepare(&mut self, schema: &mut Value, name: &str) {
         for keyword in ["oneOf", "anyOf"] {
             let Some(variants) = schema.get_mut(keyword).and_then(Value::as_array_mut) else { continue };

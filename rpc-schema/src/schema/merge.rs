@@ -174,6 +174,7 @@ fn merge_schemas(own: &mut Option<Box<Schema>>, other: Option<Box<Schema>>) {
     };
 }
 
+/// Adds the fields of `other` to `own`. A field that both have must satisfy both schemas.
 fn merge_named(own: &mut Vec<(String, Schema)>, other: Vec<(String, Schema)>) {
     for (name, schema) in other {
         match own.iter_mut().find(|(known, _)| *known == name) {

@@ -35,6 +35,7 @@ impl Schema {
         let edge = |bound: &Option<Number>, is_excluded| {
             bound.as_ref().map(|bound| Edge { value: Exact::new(bound), is_excluded })
         };
+        // For integers, an end is rounded into the range: up (1) at the lower end, and down (-1) at the upper one.
         let whole = |edge: Edge, inwards| if is_integer { edge.whole(inwards) } else { edge };
         let bounds = &self.number;
         let (least, most) = self.format.as_deref().map(format_range).unwrap_or_default();

@@ -69,6 +69,7 @@ pub(crate) enum More {
 /// `schema` without indirection: what it refers to, its `allOf` and alternatives without a choice are merged into it.
 pub(crate) fn flatten(schema: &Schema, definitions: &Definitions) -> Schema {
     let mut flat = Schema::default();
+    // A queue of the schemas to merge. Each is added once, so cycles of references end.
     let mut parts = vec![schema];
     let mut next = 0;
     while let Some(part) = parts.get(next).copied() {
@@ -227,6 +228,7 @@ pub(crate) fn fixed_count(array: &ArrayValidation) -> Option<u64> {
 }
 
 impl Object {
+    /// The fields of `flat`, a schema whose references are merged in, and what it does with other keys.
     fn new(flat: &Schema) -> Self {
         let object = &flat.object;
         let others = [&object.additional_properties, &object.unevaluated_properties];

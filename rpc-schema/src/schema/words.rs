@@ -51,6 +51,8 @@ impl<'a> Words<'a> {
         }
     }
 
+    /// Writes the type of `schema`: its listed values, else its alternatives, else the name that it refers to or its
+    /// own types.
     fn schema(&mut self, schema: &'a Schema) {
         if !schema.values.is_empty() {
             return self.join(&schema.values, " | ", |words, value| words.text(&value.to_string()));
@@ -90,6 +92,7 @@ impl<'a> Words<'a> {
         }
     }
 
+    /// Writes `{ key: string, ttl?: integer }`, `map of T`, or just `object`.
     fn object(&mut self, object: &'a ObjectValidation) {
         let others = object.others();
         if object.properties.is_empty() {

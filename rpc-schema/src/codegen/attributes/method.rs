@@ -116,6 +116,7 @@ impl MethodAttributes {
         }
     }
 
+    /// Stores one option. An unknown option or an invalid value is reported.
     fn set(&mut self, setting: Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.to_string();
         if METHOD_OPTIONS.contains(&name.as_str()) {
@@ -175,7 +176,8 @@ impl MethodAttributes {
     }
 }
 
-/// If the method has the option `upgrade`, returns its name and those of the other options.
+/// If the method has the option `upgrade`, returns the token `upgrade` and the names of the other options, for errors
+/// to point at.
 pub(crate) fn upgrade_options(attributes: &[Attribute], diagnostics: &mut Diagnostics) -> Option<(Ident, Vec<Ident>)> {
     // The errors are held back: those of any other method are reported by `MethodAttributes::parse`.
     let mut errors = Diagnostics::default();

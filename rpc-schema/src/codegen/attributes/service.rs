@@ -100,6 +100,7 @@ impl ServiceAttributes {
     }
 }
 
+/// The value of the option `prefix`. Reports it and returns `None` unless wire names can begin with it.
 fn prefix(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<String> {
     let prefix = text.value();
     // With the prefix `rpc`, every name would be a reserved one.

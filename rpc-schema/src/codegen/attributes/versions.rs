@@ -72,6 +72,7 @@ impl VersionAttributes {
     }
 }
 
+/// The value of `version` or `oldest`. Reports it and returns `None` unless it is a number from 1 on.
 fn version(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<u32> {
     let number = setting.number(diagnostics)?;
     if number == 0 {

@@ -85,6 +85,7 @@ fn type_parameter(index: usize) -> Ident {
     format_ident!("T{index}")
 }
 
+/// The declaration of the field for `parameter`, of the type `ty`, with its attributes for serde and schemars.
 fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenStream) -> TokenStream {
     let visibility = &service.visibility;
     let ident = &parameter.ident;

@@ -28,6 +28,7 @@ pub(super) fn contract(service: &Service) -> TokenStream {
     }
 }
 
+/// A method as the trait declares it: it returns a boxed future, and keeps any default body.
 fn trait_method(service: &Service, method: &Method) -> TokenStream {
     let attributes = &method.item.attrs;
     match &method.item.default {
@@ -36,6 +37,7 @@ fn trait_method(service: &Service, method: &Method) -> TokenStream {
             quote! { #(#attributes)* #signature; }
         }
         Some(body) => {
+            // The future of a default body holds `&self`, so it is only `Send` if `Self` is `Sync`.
             let sync = (!has_sync(service)).then(|| quote! { ::core::marker::Sync + });
             let signature = signature(service, method, &sync.into_token_stream());
             let body = default_body(method, body);
@@ -103,7 +105,8 @@ pub(super) fn output(method: &Method) -> TokenStream {
     }
 }
 
-/// An implementation of the trait for `ident`. The bodies of methods with errors are never executed.
+/// An implementation of the trait for the type `ident`, in which `body` makes the body of each method. Methods with
+/// compile errors get `unreachable!()`, which is never executed.
 pub(super) fn implementation(service: &Service, ident: &Ident, body: impl Fn(&Method) -> TokenStream) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
     let methods = service.methods.iter().map(|method| {
@@ -134,7 +137,8 @@ pub(super) fn implementation(service: &Service, ident: &Ident, body: impl Fn(&Me
     }
 }
 
-/// An implementation of the trait for `Arc<T>`, so that implementations can be shared.
+/// An implementation of the trait for `Arc<T>`, so that implementations can be shared. It is left out if a method has a
+/// compile error.
 pub(super) fn for_arc(service: &Service) -> TokenStream {
     if !service.broken.is_empty() {
         return TokenStream::new();

@@ -59,7 +59,8 @@ fn constants(service: &Service, is_wanted: impl Fn(&Method) -> bool) -> TokenStr
     quote! { &[#(#methods),*] }
 }
 
-/// The function that returns what the descriptor has no fields for.
+/// Generates the function `extensions`, which returns what the descriptor has no fields for: versions, state, timers,
+/// streams from clients, the lifetime of idempotency keys, tools and gRPC options.
 fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let Extensions { version, oldest, state, .. } = extensions;
     let timers = constants(service, |method| extensions.is_timer(method));
@@ -128,7 +129,9 @@ fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, Toke
     Some((needs_feature.unwrap_or_default(), options))
 }
 
-/// The function that returns the schema of a method's arguments, and offers the extensions of the service.
+/// The expression for the descriptor's field `arguments`: a function that returns their schema. If the service has
+/// extensions (options that the descriptor has no fields for), it also hands those to a generator that asks for them.
+/// See `extensions.rs`.
 fn arguments(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let types = turbofish(service, method);
@@ -211,7 +214,8 @@ fn resume(service: &Service, method: &Method, fields: &ResumeFields) -> TokenStr
     quote! { #runtime::codegen::Resume { argument: #argument, item: #item } }
 }
 
-/// Describes the method's own error. Its type decides what generated code can ask it for.
+/// The `ErrorDescriptor` of the method's own error. The probe lets the compiler choose between each pair of traits,
+/// `Has..` and `No..`, by what the error type implements.
 fn error(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let probe = error_probe(service, method);
@@ -233,6 +237,7 @@ fn error(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
+/// The expression for the descriptor's field `parameters`: one whole message, or the wire names of the fields.
 fn parameters(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     if method.parameters.arguments.is_none() {

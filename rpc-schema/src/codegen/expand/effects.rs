@@ -11,7 +11,8 @@ use crate::codegen::model::{Extensions, Method, Parameter, Service};
 use crate::codegen::names;
 use crate::codegen::parse::takes_typed_context;
 
-/// The context and the type with the timers, if the service has effects.
+/// Generates the typed context, such as `JobsContext`, through which commands emit events and set timers. A service
+/// with neither gets at most a hint, if one of its methods takes such a context all the same.
 pub(super) fn context(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
     let Some(context) = &extensions.context else { return missing_context(service) };
     let visibility = &service.visibility;
@@ -188,7 +189,8 @@ fn missing_context(service: &Service) -> Option<TokenStream> {
     })
 }
 
-/// The functions `is_timer` and `check_timer`, which check a timer's name and arguments, if there are timers.
+/// Generates the functions `is_timer` and `check_timer`, which check a timer's name and arguments. `None` if the
+/// service has no timers.
 pub(super) fn is_timer(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
     let timers = service.methods.iter().filter(|method| extensions.is_timer(method));
     let runtime = &service.runtime;

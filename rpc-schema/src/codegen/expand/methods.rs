@@ -75,7 +75,8 @@ pub(super) fn whole_message(method: &Method) -> Option<String> {
     method.parameters.list.first().map(Parameter::wire_name)
 }
 
-/// How the method's stream continues after a broken connection.
+/// Generates the function `position`, which says how a stream continues after a broken connection: `of` reads the
+/// position from an item, and `set` puts it into the arguments of the next call.
 fn position(service: &Service, stream: &Stream) -> TokenStream {
     let runtime = &service.runtime;
     let position = match &stream.resume {
@@ -116,8 +117,8 @@ pub(super) fn error_probe(service: &Service, method: &Method) -> TokenStream {
     quote! { (&#runtime::codegen::Probe::<<#methods as #runtime::codegen::Method<#index>>::Error>::new()) }
 }
 
-/// The answer of a method with an error type of its own, which may choose the code of the error on the wire. `answer`
-/// finds that choice in the variable `status`.
+/// Wraps the expression `answer` in a block that defines the variable `status` for it. Through `status`, the method's
+/// own error type can choose the code of the error on the wire.
 pub(super) fn with_status(service: &Service, method: &Method, answer: &TokenStream) -> TokenStream {
     let runtime = &service.runtime;
     let probe = error_probe(service, method);
@@ -137,7 +138,7 @@ pub(super) fn parameters(method: &Method) -> TokenStream {
     quote! { #(#parameters),* }
 }
 
-/// The expression that makes the arguments from those parameters.
+/// The expression that makes a method's arguments from its parameters. Borrowed ones are copied with `to_owned`.
 pub(super) fn message(method: &Method) -> TokenStream {
     let values = method.parameters.list.iter().map(|parameter| {
         let ident = &parameter.ident;

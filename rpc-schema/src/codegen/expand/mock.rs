@@ -64,6 +64,7 @@ pub(super) fn mock(service: &Service) -> TokenStream {
     }
 }
 
+/// The field of the mock that holds the closure for `method`, once one is set.
 fn field(method: &Method) -> TokenStream {
     let cfgs = &method.cfgs;
     let ident = method.ident();
@@ -76,6 +77,7 @@ fn field(method: &Method) -> TokenStream {
     }
 }
 
+/// The method of the mock that sets the closure for `method`, such as `on_get`.
 fn setter(service: &Service, method: &Method) -> TokenStream {
     let visibility = &service.visibility;
     let cfgs = &method.cfgs;
@@ -97,6 +99,7 @@ fn setter(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
+/// The body of `method` in the mock: it calls the closure, or fails if none is set.
 fn body(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let ident = method.ident();

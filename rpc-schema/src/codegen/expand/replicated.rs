@@ -49,7 +49,8 @@ fn offered<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<I
     service.methods.iter().filter(|method| !extensions.is_timer(method))
 }
 
-/// The dispatch of calls by name, for requests and for entries of the log.
+/// Generates the type `KvCalls` for a trait `Kv`. It dispatches by wire name: `check` validates arguments, `run`
+/// applies a command, and `answer` runs a query.
 fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { ident, runtime, visibility, .. } = service;
     let Names { service: name, calls, descriptor, .. } = &service.names;
@@ -161,7 +162,8 @@ fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter:
     }
 }
 
-/// The names of the parameters that are whole messages, if there are any.
+/// Generates the function `parameter`. Given the wire name of a method whose only parameter is the whole message, it
+/// returns the name of that parameter. `None` if there is no such method.
 fn parameter(service: &Service) -> Option<TokenStream> {
     let arm = |method: &Method| {
         let cfgs = &method.cfgs;
@@ -334,6 +336,7 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     }
 }
 
+/// The `async` method of the client that calls `method`.
 fn stub_method(service: &Service, method: &Method) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let Method { reply, constant, .. } = method;

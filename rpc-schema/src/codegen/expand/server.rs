@@ -15,6 +15,7 @@ pub(super) fn server(service: &Service) -> TokenStream {
     quote! { #adapter #respond #implementation }
 }
 
+/// The struct that wraps an implementation, such as `KvServer`, with its constructors and `Clone`.
 fn adapter(service: &Service) -> TokenStream {
     let visibility = &service.visibility;
     let name = &service.names.service;
@@ -121,6 +122,7 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
+/// The implementation of the runtime's trait `Server` for the adapter, written as `async_trait` would expand it.
 fn implementation(service: &Service) -> TokenStream {
     let Service { ident, runtime, .. } = service;
     let server = &service.names.server;

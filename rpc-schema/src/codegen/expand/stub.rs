@@ -92,6 +92,8 @@ pub(super) fn declaration(
     }
 }
 
+/// The body of `method` in the stub: a call of the runtime function for its combination of a stream from the caller, a
+/// stream of replies and a typed error.
 fn body(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let constant = &method.constant;

@@ -22,7 +22,8 @@ pub(super) fn render(services: &[IndexedService], others: &[String]) -> String {
     source
 }
 
-/// The list that has the services of other crates too, and the beginning of the list of this crate's own.
+/// The source of `SERVICES` for an index that includes the indexes `others`. It ends with `const OWN`, which the caller
+/// completes with the type and the list of this crate's services.
 fn joined(others: &[String]) -> String {
     let lists: String = others.iter().map(|path| format!(", ::{path}::SERVICES")).collect();
     let lengths: String = others.iter().map(|path| format!(" + ::{path}::SERVICES.len()")).collect();

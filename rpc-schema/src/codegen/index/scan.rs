@@ -48,6 +48,8 @@ struct Module {
 }
 
 impl Scan {
+    /// Reads and scans the source file of `module`. A cycle, or a file that cannot be read or parsed, is added to
+    /// `errors`.
     fn file(&mut self, file: &Path, module: &Module) {
         if self.open.iter().any(|open| open == file) {
             return self.error(file, 1, "the file is a module of itself".to_owned());

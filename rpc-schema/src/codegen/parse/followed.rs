@@ -14,7 +14,8 @@ use crate::codegen::names;
 /// The longest silence of these streams.
 const HEARTBEAT_MS: u64 = 5_000;
 
-/// Adds the streams to a service. `index` is the first number that no method has.
+/// Adds a streaming method for the service's `events`, if it has any, and one for each query in `live`. One whose name
+/// a written method has is reported instead. `index` is the first number that no method has.
 pub(super) fn add_streams(
     service: &mut Service,
     events: Option<&Type>,

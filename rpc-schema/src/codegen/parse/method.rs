@@ -63,6 +63,7 @@ pub(super) fn parse(
     if diagnostics.count() > before {
         return None;
     }
+    // An error in `timer`, `live` or the context leaves the signature usable, so the method stays in the model.
     effects::check(&item.sig, &attributes, owner, is_command, diagnostics);
     let is_valid = diagnostics.count() == before;
     let (reply, error) = output?;
@@ -142,8 +143,9 @@ fn check_tool(method: &Method, option: &Ident, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// Reports parameters of an implementation that are borrowed, which those of the trait never are. Only the methods of
-/// a replicated service may borrow, and they are not `async`.
+/// Reports parameters of an implementation that are borrowed, which those of the trait never are. Only the methods of a
+/// replicated service may borrow, and they are not `async`. After an error, it makes the types owned and replaces the
+/// body, so that the compiler reports nothing more.
 pub(super) fn check_implementation(method: &mut ImplItemFn, diagnostics: &mut Diagnostics) {
     if method.sig.asyncness.is_none() {
         return;
@@ -179,8 +181,9 @@ fn wire_name(method: &Ident, name: Option<&LitStr>, prefix: &str, diagnostics: &
     WireName { text, span }
 }
 
-/// Why the method is deprecated. `#[deprecated]` and `#[rpc(deprecated = "..")]` mean the same, so that callers in Rust
-/// get the compiler's warning and all others find it in the documents.
+/// Why the method is deprecated, if it is. `said` is the value of `#[rpc(deprecated = "..")]`, for which this adds a
+/// `#[deprecated]` to `attributes`. Either form thus gives Rust callers the compiler's warning, and all others a note
+/// in the documents. Using both is reported.
 fn deprecation(
     attributes: &mut Vec<Attribute>,
     said: Option<&LitStr>,

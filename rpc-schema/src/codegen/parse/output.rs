@@ -6,7 +6,8 @@ use syn::{FnArg, PatType, ReturnType, Signature, Type, parse_quote};
 use super::types::{Role, check_owned, last_segment, segment_types, stream_item, type_text};
 use crate::codegen::diagnostics::Diagnostics;
 
-/// The reply or the items of its stream, and the error if the method has one of its own.
+/// Parses the return type into the type of the reply (or of the items of its stream) and the method's own error type,
+/// if any. Reports it and returns `None` unless it is `RpcResult<T>` or `Result<T, E>`.
 pub(super) fn output(signature: &Signature, diagnostics: &mut Diagnostics) -> Option<(Type, Option<Type>)> {
     let ReturnType::Type(_, ty) = &signature.output else {
         let end: Span = signature.paren_token.span.close();

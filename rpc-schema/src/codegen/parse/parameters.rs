@@ -8,7 +8,8 @@ use crate::codegen::attributes::ParameterAttributes;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::Parameter;
 
-/// Parses all parameters, and returns whether the method takes the context of the log too.
+/// Parses the parameters after `self`, and removes their attributes. Returns those that make up the message, and
+/// whether the method also takes a context: `&ApplyContext`, or the service's own context type `typed`.
 pub(super) fn parameters(
     signature: &mut Signature,
     has_body: bool,
@@ -128,8 +129,8 @@ fn parameter(
 }
 
 /// Whether the only parameter is the message itself. That is so if its type is one of the service's own, such as a
-/// struct of arguments. A plain value, such as a string, becomes a field, so that further parameters can follow it
-/// one day.
+/// struct of arguments. A plain value, such as a string, becomes a field, so that further parameters can follow it one
+/// day. A doc comment on a whole message is reported.
 pub(super) fn is_message(parameters: &[Parameter], diagnostics: &mut Diagnostics) -> bool {
     let [Parameter { ident, ty, docs, name: None, default: None, schema, .. }] = parameters else { return false };
     let is_message = schema.iter().all(is_computed_doc) && !is_plain_value(ty);

@@ -246,7 +246,8 @@ fn first_type(arguments: &PathArguments) -> Option<&Type> {
     segment_types(arguments).next()
 }
 
-/// A type with the usual spacing.
+/// A type with the usual spacing. `prettyplease` only formats whole files, so the type goes into an alias that is cut
+/// off again.
 pub(super) fn type_text(ty: &impl ToTokens) -> String {
     let alias: TokenStream = quote!(type T = #ty;);
     match syn::parse2(alias.clone()) {

@@ -3,6 +3,10 @@
 //! The new binary replays the calls that the old one has logged, and during an upgrade both apply every new call. So
 //! both must read the same arguments. Nodes also compare the replies of commands, and one that differs stops. They
 //! ignore texts in errors, the widths of integers, and fields that only one of them has.
+//!
+//! In the impacts, `needs_version` means that a change is an error unless the release raises `version`, and
+//! `needs_oldest` that it is one unless the release raises `oldest`. `Breaks::backward` means that the new binary
+//! cannot read old calls, and `forward` that the old one cannot read new calls.
 
 use super::message::{Change, Detail};
 use super::versions::{ClusterImpact, Upgrade};
@@ -36,7 +40,7 @@ impl Upgrade<'_> {
         }
     }
 
-    /// The impact of a change of the arguments. The first arm that matches counts.
+    /// The impact of a change of the arguments, or `None` if it is harmless. The first arm that matches counts.
     fn arguments(&self, change: &Change) -> Option<ClusterImpact> {
         let breaks = change.effect.breaks();
         let needs_new_command = |harm: &str| ClusterImpact::error(format!("{harm}: {NEW_COMMAND}"));
@@ -60,7 +64,7 @@ impl Upgrade<'_> {
         })
     }
 
-    /// The impact of a change of the reply or of the method's own error.
+    /// The impact of a change of the reply or of the method's own error, or `None` if it is harmless.
     fn reply(&self, change: &Change) -> Option<ClusterImpact> {
         const DIFFERS: &str = "a node stops if it answers an entry otherwise than the others";
         if matches!(change.detail, Detail::Range | Detail::Presence) {

@@ -1,4 +1,6 @@
 //! Compares objects: which fields are new, gone or renamed, and whether they must be there.
+//!
+//! A change breaks `backward` if old clients fail with a new server, and `forward` if new clients fail with an old one.
 
 use std::collections::BTreeSet;
 
@@ -60,12 +62,13 @@ fn agree(one: &Value, other: &Value) -> bool {
 }
 
 impl MessageDiff<'_> {
-    /// Compares two objects.
+    /// Compares two objects, and reports each difference below `path`.
     pub(super) fn objects(&mut self, path: &str, old: &Object, new: &Object) {
         let old_names: BTreeSet<&String> = old.properties.keys().collect();
         let new_names: BTreeSet<&String> = new.properties.keys().collect();
         let mut removed: Vec<&String> = old_names.difference(&new_names).copied().collect();
         let mut added: Vec<&String> = new_names.difference(&old_names).copied().collect();
+        // Renames come first, so that a renamed field is not also reported as removed and as added.
         for (before, after) in self.renames(path, (&removed, old), (&added, new)) {
             removed.retain(|name| *name != before);
             added.retain(|name| *name != after);
@@ -141,6 +144,7 @@ impl MessageDiff<'_> {
                 continue;
             }
             for (to, new_field) in after.iter().enumerate() {
+                // Each trial counts against the limit on the work for one message.
                 self.spend(1);
                 if old_field.required != new_field.required || old_field.default != new_field.default {
                     continue;
@@ -150,6 +154,7 @@ impl MessageDiff<'_> {
                 }
             }
         }
+        // A candidate that shares a field with another one is ambiguous, and does not count.
         let mut renames = Vec::new();
         for &(from, to) in &candidates {
             let overlapping = candidates.iter().filter(|(other_from, other_to)| *other_from == from || *other_to == to);
@@ -160,6 +165,8 @@ impl MessageDiff<'_> {
         renames
     }
 
+    /// Reports that the field `before` is now called `after`. If the old name is still an alias, also compares the two
+    /// fields.
     fn renamed(&mut self, path: &str, (before, old): (&str, &Object), (after, new): (&str, &Object)) {
         let field = Field::new(new, after, self.new);
         let is_alias = field.aliases.iter().any(|alias| alias == before);
@@ -178,7 +185,7 @@ impl MessageDiff<'_> {
         }
     }
 
-    /// Compares a field that is on both sides.
+    /// Compares a field that is on both sides: whether it may be absent or null, its default, and then its type.
     fn field(&mut self, path: &str, name: &str, mut old: Field, mut new: Field) {
         // Where anything is allowed, null is nothing special.
         let are_typed = !old.shape.any && !new.shape.any;
@@ -221,7 +228,7 @@ impl MessageDiff<'_> {
         self.once(&old.schema, &new.schema, Nulls::Settled, |diff| diff.shapes(path, &old.shape, &new.shape));
     }
 
-    /// Compares what happens to fields that are not named.
+    /// Compares what happens to keys that an object does not name: they are ignored, refused, or the keys of a map.
     fn unknown_fields(&mut self, path: &str, old: &Object, new: &Object) {
         let nothing = Breaks::default();
         let (rule, breaks, what) = match (&old.more, &new.more) {
@@ -256,7 +263,7 @@ impl MessageDiff<'_> {
         self.report(Change::new(rule, breaks, path, what).with_detail(detail));
     }
 
-    /// Compares what the keys of two maps must match.
+    /// Compares the patterns that the keys of two maps must match. `None` allows any key.
     fn keys(&mut self, path: &str, old: Option<&str>, new: Option<&str>) {
         /// The pattern that schemars derives for keys that are unsigned integers.
         const UNSIGNED: &str = r"^\d+$";

@@ -170,7 +170,8 @@ impl<'a> MessageDiff<'a> {
         });
     }
 
-    /// Runs `compare` unless it has run for this pair of schemas, or the bounds are reached.
+    /// Runs `compare` unless it has begun for this pair of schemas before, which ends the recursion through recursive
+    /// types. At `DEPTH_MAX` or `STEPS_MAX` it sets `gave_up` instead, and nothing more is compared.
     pub(super) fn once(&mut self, old: &Schema, new: &Schema, nulls: Nulls, compare: impl FnOnce(&mut Self)) {
         let pair = Rc::new((old.clone(), new.clone(), nulls));
         if self.gave_up || self.seen.contains(&pair) {
@@ -188,7 +189,8 @@ impl<'a> MessageDiff<'a> {
         self.depth -= 1;
     }
 
-    /// Whether `compare` finds nothing. What it does find is not reported.
+    /// Runs `compare` as a trial, and returns whether it finds no change. What it does find is not reported. False if
+    /// the comparison has given up.
     pub(super) fn finds_nothing(&mut self, compare: impl FnOnce(&mut Self)) -> bool {
         let earlier_changes = std::mem::take(&mut self.changes);
         let earlier_pairs = self.order.len();
@@ -214,9 +216,11 @@ impl<'a> MessageDiff<'a> {
         self.gave_up
     }
 
-    /// Compares what two schemas allow.
+    /// Compares what two schemas allow, and reports the differences: first in the kinds of values (string, list and so
+    /// on), then within each kind that both allow.
     pub(super) fn shapes(&mut self, path: &str, old: &Shape, new: &Shape) {
         self.unsupported(path, old, new);
+        // These keywords mark a reference that leads nowhere, and a value that could not be parsed as a schema.
         let is_unreadable =
             |shape: &Shape| ["$ref", "schema"].iter().any(|keyword| shape.unsupported.contains_key(*keyword));
         if is_unreadable(old) || is_unreadable(new) {
@@ -228,6 +232,7 @@ impl<'a> MessageDiff<'a> {
             (false, true) => return self.typed(path, Rule::TypeWidened, WIDENED, old, new),
             (false, false) => {}
         }
+        // If both are enums with named variants, this also compares them and reports the differences.
         let is_enum = self.variants(path, old, new);
         let old_kinds = old.kinds();
         let new_kinds = new.kinds();

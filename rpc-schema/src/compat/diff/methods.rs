@@ -1,4 +1,7 @@
 //! Compares services and methods: their names, whether calls may be repeated, and their messages.
+//!
+//! The *level* of a service is the compatibility that it promises (`compat`). A *command* is a method of a replicated
+//! service whose calls are in the log. An `Upgrade` judges what a change does to a cluster of such a service.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -52,7 +55,8 @@ struct Subject<'a> {
 }
 
 impl Comparison<'_> {
-    /// Finds what has become of a service of the old contract.
+    /// Reports what has become of a service of the old contract: of its level, reserved names, tools and gRPC form, of
+    /// its versions, state and timers if it is replicated, and of each method.
     fn old_service(&mut self, service: &ServiceContract) {
         let subject = Subject { service: &service.name, level: service.compat, method: None, upgrade: None };
         self.level(subject, service);
@@ -65,6 +69,7 @@ impl Comparison<'_> {
         if let Some(upgrade) = &upgrade {
             self.report_for_cluster(subject, upgrade.changes());
         }
+        // If no cluster can be upgraded at all, that has just been reported, and further effects on one do not matter.
         let upgrade = upgrade.as_ref().filter(|upgrade| upgrade.is_possible());
         if self.is_gone(service) {
             let what = format!("the service `{}` is gone with all its methods", service.name);
@@ -116,7 +121,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// Compares the compatibility level. If the service has another name, that of the services with its methods counts.
+    /// Reports a service that promises less compatibility than it did. If no new service has its name, the lowest level
+    /// among the services that now have its methods counts.
     fn level(&mut self, subject: Subject<'_>, service: &ServiceContract) {
         let strictness = |level: Compat| match level {
             Compat::None => 0,
@@ -138,7 +144,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// Checks the names that the service has reserved.
+    /// Reports each name that the old `service` has reserved, and that is now in use or no longer reserved.
     fn reserved(&mut self, subject: Subject<'_>, service: &ServiceContract) {
         for name in &service.reserved {
             let what = match self.new.method(name) {
@@ -167,7 +173,8 @@ impl Comparison<'_> {
         self.report(subject, change.was(reason));
     }
 
-    /// Finds new names, and names that are used again.
+    /// Reports what a service of the new contract adds: itself or some methods, and names of removed methods that it
+    /// uses again.
     fn new_service(&mut self, service: &ServiceContract) {
         let reaches_old = |method: &MethodContract| method.names().any(|name| self.old.method(name).is_some());
         let is_new = !service.methods.iter().any(reaches_old) && self.old.service(&service.name).is_none();
@@ -194,7 +201,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// Compares what only a command has. `new` belongs to `service`.
+    /// Reports a command that is no longer one, has other error codes, or has moved to another service. `new` belongs
+    /// to `service`. Does nothing unless the subject has an upgrade.
     fn command(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract, service: &ServiceContract) {
         let Some(upgrade) = subject.upgrade else { return };
         if !new.is_logged {
@@ -209,6 +217,7 @@ impl Comparison<'_> {
         self.idempotency(subject, old, new);
         self.call(subject, old, new);
         let path = |role: &str| format!("{}.{role}", old.name);
+        // If old clients send a bare value that the new server takes as its only field, that field is compared.
         let arguments = self.accepted_value(old, new).unwrap_or(&new.arguments).clone();
         self.message(subject, Part::Arguments, &path("arguments"), &old.arguments, &arguments);
         self.message(subject, Part::Reply, &path("reply"), &old.reply, &new.reply);
@@ -224,6 +233,7 @@ impl Comparison<'_> {
         self.report_part(subject, Part::Error, change.was(old).became(new));
     }
 
+    /// Reports a change in whether clients may repeat calls. The order is `None`, `Idempotent`, `ReadOnly`.
     fn idempotency(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
         let (rule, breaks, what) = match new.idempotency.cmp(&old.idempotency) {
             Ordering::Equal => return,
@@ -297,6 +307,7 @@ impl Comparison<'_> {
         resolved(&new.arguments, &self.new.types).get("properties")?.get(name)
     }
 
+    /// Compares the old and the new schema of one message, and reports each change with its consequence.
     fn message(&mut self, subject: Subject<'_>, part: Part, path: &str, old: &Value, new: &Value) {
         let role = if part == Part::Arguments { Role::Request } else { Role::Response };
         for mut change in MessageDiff::compare(role, path, (old, self.old_types), (new, self.new_types)) {
@@ -323,6 +334,7 @@ impl Comparison<'_> {
         }
     }
 
+    /// Adds the finding for a change. An `impact` on a cluster extends its text, and can make it more severe.
     fn push(&mut self, subject: Subject<'_>, mut change: Change, impact: Option<ClusterImpact>) {
         let mut severity = change.effect.severity(subject.level);
         if let Some(impact) = impact {

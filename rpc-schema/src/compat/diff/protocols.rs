@@ -75,7 +75,8 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Compares two messages or enums. Returns `false` unless both are declared.
+    /// Compares two messages or enums by their names, and reports changed numbers, changed types and reused numbers.
+    /// Returns whether both names are declared types, as opposed to scalars, and not whether they are equal.
     fn named(&mut self, path: &str, old_name: &'a str, new_name: &'a str) -> bool {
         let Some(old) = self.before.types.get(old_name) else { return false };
         let Some(new) = self.after.types.get(new_name) else { return false };

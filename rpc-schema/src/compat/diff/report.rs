@@ -104,6 +104,7 @@ impl<'a> Report<'a> {
     }
 }
 
+/// Appends a finding as three lines: severity, rule and path; the message; any old and new state, and what breaks.
 fn finding_text(text: &mut String, finding: &Finding, style: Style) -> std::fmt::Result {
     const RESET: &str = "\u{1b}[0m";
     let colour = match (style, finding.severity) {

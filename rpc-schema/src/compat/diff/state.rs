@@ -2,6 +2,9 @@
 //!
 //! The new binary must read the snapshots of the old one, and lose nothing. Until the version rises, the old binary
 //! must also read those of the new one: it receives them from upgraded nodes, and finds them after a rollback.
+//!
+//! In the impacts, `needs_version` means that a change is an error unless the release raises `version`, and
+//! `needs_oldest` that it is one unless the release raises `oldest`.
 
 use super::message::{Change, Detail, MessageDiff, Role, Types};
 use super::versions::{ClusterImpact, Upgrade};
@@ -55,9 +58,11 @@ impl Upgrade<'_> {
         changes
     }
 
-    /// Compares what both binaries read. What the old one writes is not enough: it may have found an older snapshot.
+    /// The changes that matter when the new binary reads an old snapshot. It compares what both binaries read. What the
+    /// old one writes is not enough: it may have found an older snapshot.
     fn old_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
         let mut changes = Vec::new();
+        // An old snapshot is like a request from an old client: the new binary must accept it.
         for change in compare(Role::Request, path, &old.read, &new.read) {
             if let Some(impact) = self.reading_impact(&change) {
                 changes.push((change, impact));
@@ -100,7 +105,8 @@ impl Upgrade<'_> {
         })
     }
 
-    /// Compares what the old binary reads with what the new one writes.
+    /// The changes that matter when the old binary reads a new snapshot, as an old client reads a new server's
+    /// response. It compares what the old binary reads with what the new one writes.
     fn new_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
         // A type with its own conversions may have two schemas that do not seem to fit each other. Mismatches that the
         // old binary has with itself are not changes.

@@ -47,7 +47,8 @@ impl MessageDiff<'_> {
         self.single_values(path, of, old, new);
     }
 
-    /// Compares the single values of a kind, and single values with all values.
+    /// Compares the listed values (`enum`, `const`) of the kind `of`, and reports those that are new or gone. If only
+    /// one side has a general type, such as any string, that is reported as a change of type instead.
     fn single_values(&mut self, path: &str, of: Type, old: &Shape, new: &Shape) {
         let allows_all = |shape: &Shape| match of {
             Type::Boolean => shape.boolean,
@@ -78,8 +79,8 @@ impl MessageDiff<'_> {
         }
     }
 
-    /// Compares what only one of two unions has, if that is one thing on each side. If it is more, nothing says which
-    /// became which, and the change is reported as undecided with the text `several`.
+    /// Compares two lists of alternatives, ignoring those that both have. If one is left on each side, `compare` gets
+    /// the pair. If the rest cannot be paired like that, the change is reported as undecided with the text `several`.
     fn only_difference<T: PartialEq>(
         &mut self,
         path: &str,
@@ -98,12 +99,16 @@ impl MessageDiff<'_> {
         }
     }
 
+    /// Compares two sorts of numbers, and notes on each change whether the values keep their form: they do between
+    /// integers, but not between an integer and a float.
     fn numbers(&mut self, path: &str, old: &Number, new: &Number) {
         let keeps_form = (old.is_integer && new.is_integer) || !old.is_other_type(new);
         let detail = if keeps_form { Detail::Range } else { Detail::NumberForm };
         self.detailed(detail, |diff| diff.number_ranges(path, old, new));
     }
 
+    /// Reports other bounds if the number type is the same. For another type, it reports that fewer or more numbers are
+    /// allowed, or else that only the format differs. Also compares `multipleOf`.
     fn number_ranges(&mut self, path: &str, old: &Number, new: &Number) {
         let moved = old.moved_to(new);
         if !old.is_other_type(new) {
@@ -120,6 +125,7 @@ impl MessageDiff<'_> {
         self.optional(path, "`multipleOf`", text(old), text(new));
     }
 
+    /// Compares two sorts of strings: their lengths, patterns and formats.
     fn texts(&mut self, path: &str, old: &Text, new: &Text) {
         self.counts(path, "letters", old.rules.length, new.rules.length);
         let before = old.rules.pattern.clone();
@@ -138,6 +144,7 @@ impl MessageDiff<'_> {
         }
     }
 
+    /// Compares two lists or tuples. Another fixed length is a single finding, and the items are not compared then.
     fn arrays(&mut self, path: &str, old: &ArrayValidation, new: &ArrayValidation) {
         let fixed_count_differs = matches!((fixed_count(old), fixed_count(new)), (Some(old), Some(new)) if old != new);
         let is_list = |array: &ArrayValidation| array.prefix_items.is_empty();
@@ -172,7 +179,8 @@ impl MessageDiff<'_> {
     }
 
     /// Matches old items to new ones when they have no names. Equal ones are left out; the others are paired with their
-    /// closest match. An item without a match is paired with `None`.
+    /// closest match. An item without a match is paired with `None`. `compare` is only run as a trial: items are equal
+    /// if it finds nothing. A greater `similarity` is a closer match.
     fn pairs<'t, T>(
         &mut self,
         old: &'t [T],
@@ -180,6 +188,7 @@ impl MessageDiff<'_> {
         compare: impl Fn(&mut Self, &T, &T),
         similarity: impl Fn(&T, &T) -> usize,
     ) -> Vec<(Option<&'t T>, Option<&'t T>)> {
+        // With one item on each side there is no choice, so even equal ones are returned as a pair.
         if let ([old], [new]) = (old, new) {
             return vec![(Some(old), Some(new))];
         }

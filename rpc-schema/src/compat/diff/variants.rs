@@ -43,11 +43,13 @@ impl std::fmt::Display for Style {
 }
 
 impl MessageDiff<'_> {
-    /// Compares two enums whose variants have names. False if one of them is not such an enum.
+    /// Compares two enums whose variants have names, and reports the differences. Returns false, and reports nothing,
+    /// if one of them is not such an enum.
     pub(super) fn variants(&mut self, path: &str, old: &Shape, new: &Shape) -> bool {
         if old.alternatives() < 2 && new.alternatives() < 2 {
             return false;
         }
+        // A shape can fit several styles of tagging. The first that fits both is used.
         let old_taggings = taggings(old, self.old);
         let new_taggings = taggings(new, self.new);
         let common = old_taggings.iter().find_map(|old| {
@@ -132,6 +134,7 @@ impl MessageDiff<'_> {
         None
     }
 
+    /// Compares the contents of a variant that both enums have.
     fn variant(&mut self, path: &str, old: &Variant, new: &Variant) {
         match (old, new) {
             (Variant::Unit, Variant::Unit) => {}
@@ -150,7 +153,8 @@ impl MessageDiff<'_> {
         }
     }
 
-    /// Reports a value that can no longer occur. A reader that copes with unknown values is not affected.
+    /// Reports a value that can no longer occur. It breaks nothing if `reader_is_open`: the enum accepts unknown
+    /// values.
     pub(super) fn variant_removed(&mut self, path: &str, name: &str, reader_is_open: bool) {
         let breaks = if reader_is_open { Breaks::default() } else { self.role.breaks(NARROWED) };
         self.report(Change::new(Rule::VariantRemoved, breaks, path, format!("{name} is gone")).was(name));

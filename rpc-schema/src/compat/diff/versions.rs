@@ -87,7 +87,8 @@ impl<'a> Upgrade<'a> {
         changes
     }
 
-    /// Reports a command that has moved to `service`, where `cx.version()` is another number.
+    /// The finding for a command that has moved to another service, `service`, where `cx.version()` is another number.
+    /// `None` if it has not moved, or if its old service was still at version 1.
     pub(super) fn moved(&self, command: &str, service: &ServiceContract) -> Option<(Change, ClusterImpact)> {
         let old_name = self.old_service.version_name();
         let new_name = service.version_name();
@@ -99,7 +100,8 @@ impl<'a> Upgrade<'a> {
         Some((change.was(old_name).became(new_name), ClusterImpact::error(text)))
     }
 
-    /// The impact of something new, which only the entries of a new version may use. `harm` happens otherwise.
+    /// The impact of something new, which only the entries of a new version may use. If the release raises `version`,
+    /// it is a reminder of `severity_if_raised`. If not, it is an error that names the `harm`.
     pub(super) fn needs_version(&self, severity_if_raised: Severity, harm: &str) -> ClusterImpact {
         if self.new.version <= self.old.version {
             return ClusterImpact::error(format!(
@@ -110,7 +112,8 @@ impl<'a> Upgrade<'a> {
         ClusterImpact { severity: severity_if_raised, text }
     }
 
-    /// The impact of removing something that only the rules of dropped versions may have needed.
+    /// The impact of removing something that only the rules of dropped versions may have needed. If the release raises
+    /// `oldest`, it is a warning. If not, it is an error that names the `harm`.
     pub(super) fn needs_oldest(&self, harm: &str) -> ClusterImpact {
         if self.new.oldest <= self.old.oldest {
             return ClusterImpact::error(format!(

@@ -2,6 +2,8 @@
 //!
 //! Types refer to each other by their indexes in [`Table::types`], which are called `at` here. A *wish* is the name
 //! that a type gets if it has none of its own, and if no other type has that name.
+//!
+//! The *file of numbers* pins the Protobuf field numbers of a service: see `catalogue/numbers.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -22,7 +24,8 @@ use crate::{Catalogue, MethodDescriptor, Parameters, SchemaError, ServiceDescrip
 const DEPTH_MAX: usize = 32;
 
 impl Table {
-    /// The table of a service; `None` unless it has the option `grpc`.
+    /// The table of a service; `None` unless it has the option `grpc`. It is built once in a process. Later calls
+    /// return a copy of that result, even of an error.
     ///
     /// # Errors
     /// Fails if a number is invalid, or if the file of numbers cannot be read.
@@ -87,7 +90,7 @@ struct Builder<'a> {
     table: Table,
     definitions: &'a Definitions,
     names: Names,
-    /// The places of the named types, by their names and by whether they may be null.
+    /// The indexes of the named types, by their names and by whether they may be null.
     known: BTreeMap<(String, bool), usize>,
     /// How many messages around the current one have no type of their own.
     depth: usize,
@@ -96,6 +99,8 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
+    /// Adds a method to the table, with the types of its request, response and error. A name that another method has
+    /// already is recorded in `mistake`.
     fn method(&mut self, descriptor: &'static MethodDescriptor, catalogue: &Catalogue, options: GrpcOptions) {
         let prefix = format!("{}.", self.table.service.prefix);
         let derived = |name: &str| type_name(name.strip_prefix(&prefix).unwrap_or(name), "Method");
@@ -130,8 +135,8 @@ impl Builder<'_> {
         Mapped::new(&forms::parsed(schema), self.definitions)
     }
 
-    /// The message for what a method exchanges. It is called `wish` unless its type is a message with a name. Methods
-    /// can only exchange messages, so anything else is wrapped in one.
+    /// Declares the request, response or error message of a method, and returns its index. It is called `wish` unless
+    /// its type is a message with a name. Methods can only exchange messages, so anything else is wrapped in one.
     fn exchanged(&mut self, mapped: Mapped, wish: &str) -> usize {
         let is_message = match &mapped.kind {
             Kind::Variants(form, _) => !matches!(form, Form::Enum { .. }),
@@ -145,7 +150,8 @@ impl Builder<'_> {
         at
     }
 
-    /// The type of one value that is always there.
+    /// The Protobuf type of a value that cannot be absent, such as an item of a list. Declares the message or enum that
+    /// it needs, if any.
     fn element(&mut self, mapped: Mapped, wish: &str) -> Element {
         // Such a value cannot be absent, so only a message around it can say null.
         if mapped.is_nullable {
@@ -162,7 +168,8 @@ impl Builder<'_> {
         }
     }
 
-    /// The place of the type for `mapped`, which is added unless it has a name and is known.
+    /// Adds the type for `mapped` with all its fields, and returns its index. A named type is only added the first
+    /// time.
     fn declare(&mut self, mapped: Mapped, wish: &str) -> usize {
         let key = mapped.name.clone().map(|name| (name, mapped.is_nullable));
         if let Some(at) = key.as_ref().and_then(|key| self.known.get(key)) {
@@ -236,13 +243,14 @@ impl Builder<'_> {
         };
     }
 
-    /// Gives a message its only field.
+    /// Gives the message `at` a single field: `value`, with the number 1 and the type `mapped`.
     fn wrap(&mut self, at: usize, mapped: Mapped) {
         let field = self.field(&self.table.types[at].name.clone(), "value", mapped, None, true);
         self.table.types[at].fields = vec![Field { explicit: Some(1.into()), ..field }];
     }
 
-    /// The field `key` of the message `owner`, with the type that `x-field-type` asks for, if any.
+    /// The field `key` of the message `owner`, with the type that `x-field-type` asks for, if any. A type that does not
+    /// fit the field is recorded in `mistake`.
     fn named(&mut self, owner: &str, key: &str, schema: &Schema, is_required: bool) -> Field {
         let mut mapped = Mapped::new(schema, self.definitions);
         let wanted = schema.protobuf.scalar.as_deref();
@@ -264,10 +272,13 @@ impl Builder<'_> {
                  `string` for any JSON"
             ));
         }
+        // Adds the aliases, the documentation and the explicit number.
         declared(field, schema)
     }
 
-    /// A field with its label and its type, which depend on what its absence must mean.
+    /// The field `key` of the message `owner`. Its label and type are chosen so that an absent field in Protobuf means
+    /// what it does in JSON: `Vec<T>` becomes `repeated T` and `Option<T>` an optional `T`, but a list with a default
+    /// that is not empty becomes an optional message around the list.
     fn field(&mut self, owner: &str, key: &str, mut mapped: Mapped, default: Option<&Value>, required: bool) -> Field {
         let wish = format!("{owner}{}", type_name(key, ""));
         // Protobuf takes an absent list for an empty one, and has no other way to say null.
@@ -286,7 +297,7 @@ impl Builder<'_> {
                 (label, mapped)
             }
         };
-        // Only the type knows any other default.
+        // A default other than empty or null is known only to the Rust type, so such a field stays absent in the JSON.
         let is_required = required && (absent_is_empty || absent_is_null);
         Field { label, is_nullable: absent_is_null, is_required, ..Field::new(key, self.element(element, &wish)) }
     }
@@ -303,7 +314,9 @@ impl Builder<'_> {
         declared(Field { label: Label::Optional, is_bare: content.is_none(), ..Field::new(&key, element) }, &schema)
     }
 
-    /// A message of `google/protobuf/struct.proto`. `lost` is what the schema says beyond it, and is recorded as a gap.
+    /// The type `json` of `google/protobuf/struct.proto`, for a value at `place` that has no exact Protobuf type. Adds
+    /// the types of that file at their first use. `lost` is what the schema says beyond `json`, and is recorded as a
+    /// gap.
     fn stand_in(&mut self, json: Json, lost: Option<String>, place: &str) -> Element {
         if let Some(lost) = lost {
             let place = format!("{}.{place}", self.table.package);
@@ -318,7 +331,7 @@ impl Builder<'_> {
     }
 }
 
-/// A field with what its schema says besides its type.
+/// `field` with the aliases, the documentation, the deprecation and the explicit number of `schema`.
 fn declared(field: Field, schema: &Schema) -> Field {
     let default = schema.default.as_ref().filter(|default| !is_empty(default));
     let default = default.map(|default| format!("\n\n`{default}` if it is absent.")).unwrap_or_default();
@@ -332,7 +345,8 @@ fn declared(field: Field, schema: &Schema) -> Field {
 }
 
 impl Type {
-    /// `Value`, `Struct` and `ListValue`, for a list of types in which they have the places from `first` on.
+    /// Protobuf's own `Value`, `Struct` and `ListValue`, which hold any JSON. They refer to each other by index, so
+    /// they must be put into a list of types at `first`, `first + 1` and `first + 2`.
     pub fn for_any_json(first: usize) -> [Self; 3] {
         let value = Element::Message(first);
         let object = Element::Message(first + 1);

@@ -42,7 +42,10 @@ pub(super) struct Variant {
 }
 
 impl Mapped {
+    /// Chooses the Protobuf form of `schema`. Without an exact one, it is `Kind::Any`, a message for arbitrary JSON.
     pub(super) fn new(schema: &Schema, definitions: &Definitions) -> Self {
+        // Three views of the schema: `core` is what remains behind references and `Option`, `flat` has its `allOf`
+        // merged in, and `shape` lists the kinds of values that it allows.
         let core = Core::new(schema, definitions);
         let flat = flatten(core.schema, definitions);
         let shape = Shape::from_flat(flat.clone(), definitions);
@@ -132,7 +135,8 @@ fn object(flat: Schema) -> Option<Kind> {
     Some(Kind::Map(key, Box::new(values.clone())))
 }
 
-/// An enum whose JSON names each variant.
+/// Reads `schema` as an enum whose JSON names each variant: by a tag field, as the only key, or as a string. `None` for
+/// anything else, such as an untagged enum. `is_open` is whether the enum also reads unknown variants.
 fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option<Kind> {
     let (declared, is_exclusive) = match &schema.alternatives[..] {
         [] if !schema.values.is_empty() => (std::slice::from_ref(schema), true),
@@ -144,6 +148,7 @@ fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option
         return None;
     }
     let both = || declared.iter().zip(&flat);
+    // The tag is a field that has one fixed string in each variant.
     let mut keys = flat[0].object.properties.iter().map(|(key, _)| key);
     let tag_key = keys.find(|key| flat.iter().all(|variant| tag(variant, key).is_some()));
     let (form, variants) = match tag_key {
@@ -181,7 +186,9 @@ fn tagged(key: &str, declared: &Schema, flat: &Schema) -> Option<Variant> {
 }
 
 /// The variants in one alternative of an externally tagged enum: `"Name"` or `{"Name": content}`. There can be several,
-/// because schemars describes all unit variants without attributes in one schema.
+/// because schemars describes all unit variants without attributes in one schema. `declared` is the alternative as
+/// written, `flat` the same with its references merged in, and `is_exclusive` whether it is in a `oneOf`. `None` if it
+/// has another form.
 fn keyed(declared: &Schema, flat: &Schema, is_exclusive: bool) -> Option<Vec<Variant>> {
     if !flat.values.is_empty() {
         let declared = if flat.values.len() == 1 { declared.clone() } else { Schema::default() };

@@ -1,4 +1,6 @@
 //! Gives each field its number: the explicit one, else the one in the file of numbers, else the next free one.
+//!
+//! The *file of numbers* is the JSON file in which `schema bless` records the numbers. *Recorded* means found there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +26,7 @@ impl Table {
             if declared.is_imported() {
                 continue;
             }
+            // A renamed type takes its numbers from the entry under its former name.
             let names: Vec<&str> =
                 former_names.iter().filter(|(index, _)| *index == at).map(|(_, name)| *name).collect();
             let is_renamed = !names.is_empty() && !names.contains(&declared.name.as_str());
@@ -62,7 +65,8 @@ impl Table {
         links
     }
 
-    /// What the file of numbers and the contract record.
+    /// The messages of each method, and the number and type of each field, as the file of numbers and the contract
+    /// record them.
     pub(super) fn numbers(&self) -> ServiceNumbers {
         let methods = self.methods.iter().flat_map(|method| {
             let messages = [method.request, method.response].into_iter().chain(method.error);
@@ -94,11 +98,13 @@ impl Field {
 }
 
 impl Type {
-    /// Numbers, sorts and names the fields. Those that get a new number are added to `unrecorded`.
+    /// Numbers, sorts and names the fields. Those that get a new number are added to `unrecorded`. Also reserves the
+    /// numbers of removed fields. Fails if a number is invalid or used twice, or if none is left.
     fn number(&mut self, recorded: &TypeNumbers, unrecorded: &mut Vec<String>) -> Result<(), String> {
         let owner = &self.name;
         let is_enum = self.is_enum();
         let is_allowed = |number: u32| if is_enum { i32::try_from(number).is_ok() } else { is_valid(number) };
+        // Explicit and recorded numbers come first, because new fields are numbered above all of them.
         let mut taken: BTreeMap<u32, String> = BTreeMap::new();
         let mut new = Vec::new();
         for field in &mut self.fields {

@@ -72,7 +72,8 @@ impl Package {
         Self::join(tables.collect::<Result<_, _>>()?)
     }
 
-    /// The same for a program that uses the numbers.
+    /// Like [`Package::all`], for a program that is about to use gRPC. A service with a file of numbers (which pins its
+    /// Protobuf field numbers) must have a fixed number for every field: any other could change with the next build.
     ///
     /// # Errors
     /// Also fails if a file of numbers lacks a field.
@@ -90,7 +91,7 @@ impl Package {
         Ok(packages)
     }
 
-    /// The packages of these tables.
+    /// Groups tables by package. Renames types whose names conflict within a package, and names the values of enums.
     ///
     /// # Errors
     /// Fails if two have the same full name, or different values for an option of their file.
@@ -125,7 +126,8 @@ impl Package {
         format!("{}/{last}.proto", self.name.replace('.', "/"))
     }
 
-    /// The types that it declares, each with the list in which its references are places.
+    /// The types that it declares, each name once. Each comes with the types of its table, into which the indexes in
+    /// its fields point.
     pub fn types(&self) -> Vec<(&Type, &[Type])> {
         let mut seen = BTreeSet::new();
         let mut types = Vec::new();

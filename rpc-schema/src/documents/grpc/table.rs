@@ -279,7 +279,8 @@ impl Type {
         matches!(self.form, Form::Enum { .. })
     }
 
-    /// The same type with the JSON that Protobuf defines for it.
+    /// The same type with the JSON that Protobuf defines for it (ProtoJSON): keys in camel case, 64-bit integers as
+    /// strings, bytes as base64. A field's other names become aliases. `types` are all types of the table.
     fn in_proto_json(&self, types: &[Self]) -> Self {
         let field = |field: &Field| {
             let element = match field.element {

@@ -22,6 +22,7 @@ impl Package {
         text.0
     }
 
+    /// Writes the `service` block of `table`.
     fn service(&self, table: &Table, text: &mut Text) {
         text.line("");
         text.comment(&[&table.docs()], "");
@@ -47,7 +48,8 @@ impl Package {
         text.line("}");
     }
 
-    /// A type as a file must name it where something else may have its name: a leading dot makes a name absolute.
+    /// How the file must spell the type `name`: absolute, with a leading dot, where the short name would resolve to
+    /// something else. `is_hidden` is whether a method or the entry type of a map may have the same name.
     fn reference(&self, name: &str, is_hidden: bool) -> String {
         let is_imported = name.contains('.');
         // In a package such as `shop.google`, the name `google.protobuf.Value` would be looked up below `shop`.

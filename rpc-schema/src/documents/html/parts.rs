@@ -43,6 +43,7 @@ pub(super) fn fields(outline: &Outline<'_>) -> String {
     out
 }
 
+/// One entry of the list of fields: the name, the type, notes such as bounds, and the documentation.
 fn field(field: &Field<'_>) -> String {
     let mark = |text: &str| format!(" <span class=\"mark\">{text}</span>");
     let optional = if field.is_required { String::new() } else { mark("optional") };
@@ -96,7 +97,7 @@ fn token(text: &str, first: char) -> (usize, Option<&'static str>) {
     }
 }
 
-/// The end of the string at the start of `text`.
+/// The offset after the closing quote of the JSON string at the start of `text`.
 fn string_end(text: &str) -> usize {
     let mut is_escaped = false;
     for (index, letter) in text.char_indices().skip(1) {

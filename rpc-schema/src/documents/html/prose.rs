@@ -18,6 +18,7 @@ pub(super) fn prose(docs: &str) -> String {
             out.push_str(&format!("<p class=\"heading\">{}</p>", inline(heading)));
         } else if let Some((list, first)) = item(text) {
             out.push_str(&format!("<{list}>"));
+            // The list ends at a blank line. A line without a marker continues the current item.
             let mut text = first.to_owned();
             while let Some(next) = lines.next_if(|line| !line.trim().is_empty()) {
                 match item(next.trim()) {
@@ -49,7 +50,7 @@ fn heading(line: &str) -> Option<&str> {
     line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')
 }
 
-/// The kind of list that `line` is an item of, and the item.
+/// If `line` is a list item, the HTML tag of its list (`ul` or `ol`) and the text after its marker.
 fn item(line: &str) -> Option<(&'static str, &str)> {
     if let Some(item) = line.strip_prefix("- ").or_else(|| line.strip_prefix("* ")) {
         return Some(("ul", item));

@@ -32,6 +32,7 @@ fn open_pattern(keywords: &mut Map<String, Value>) {
     if keywords.get("additionalProperties") != Some(&json!(false)) {
         return;
     }
+    // This runs once, for the only pattern.
     for (pattern, schema) in patterns.clone() {
         keywords.shift_remove("patternProperties");
         keywords.insert("additionalProperties".to_owned(), schema);

@@ -92,11 +92,12 @@ fn convert_types(keywords: &mut Map<String, Value>) {
     }
 }
 
-/// Removes `null` from the alternatives. If a single one is left, it has to hold.
+/// Replaces the alternative `null` with `nullable`. If a single alternative is left, it moves into `allOf`.
 fn convert_alternatives(keywords: &mut Map<String, Value>) {
     for keyword in ["anyOf", "oneOf"] {
         let Some(Value::Array(schemas)) = keywords.get_mut(keyword) else { continue };
         let count = schemas.len();
+        // Inner schemas are converted already, so the type `null` has become this `enum`.
         schemas.retain(|schema| schema.get("enum") != Some(&json!([null])));
         if schemas.len() == count {
             continue;

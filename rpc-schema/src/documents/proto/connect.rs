@@ -67,9 +67,11 @@ impl ConnectMethod {
     }
 }
 
-/// Translates all values of one type. `place` says what kind of field they are; it is `None` for whole messages, items
-/// of lists and values of maps. The recursion through a recursive type ends where no values are left.
+/// Rewrites `values`, which all have the type `schema`, in place into the JSON of `to`: 64-bit integers become strings
+/// or numbers, and the service gets the required fields that Protobuf omits when they are zero. `place` says what kind
+/// of field the values are; it is `None` for whole messages, items of lists and values of maps.
 fn translate(values: Vec<&mut Value>, schema: &Schema, definitions: &Definitions, to: To, place: Option<Place>) {
+    // This ends the recursion through a recursive type.
     if values.is_empty() {
         return;
     }

@@ -37,7 +37,8 @@ fn base(name: &str) -> &str {
     name.strip_suffix(WRITTEN).unwrap_or(name)
 }
 
-/// What both allow, apart from fields that may be absent in one of them.
+/// Unites the schema by which a type is read with the one by which it is written. The result has the fields of either,
+/// and requires only those that both require.
 ///
 /// Fields, items and alternatives are taken out of both schemas and united one by one. What remains must be equal. If
 /// it is not, the result is a schema with an unsupported `$ref`, which gets a type for all JSON.
@@ -77,7 +78,8 @@ fn both(mut read: Schema, mut written: Schema) -> Schema {
     read
 }
 
-/// Takes the alternatives of both and unites them one by one, if there are as many in both.
+/// Takes the alternatives of both and unites them one by one, if there are as many in both. Otherwise it returns none
+/// and leaves them in place, so that the caller finds the schemas unequal.
 fn both_alternatives(read: &mut Vec<Alternatives>, written: &mut Vec<Alternatives>) -> Vec<Alternatives> {
     let counts = |groups: &[Alternatives]| groups.iter().map(|group| group.schemas.len()).collect::<Vec<_>>();
     if counts(read) != counts(written) {

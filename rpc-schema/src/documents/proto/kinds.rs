@@ -78,7 +78,10 @@ impl Json {
 }
 
 impl Described {
+    /// Chooses the Protobuf type for `schema`, by the table above.
     pub(super) fn new(schema: &Schema, definitions: &Definitions) -> Self {
+        // Three views of the schema: `core` is what remains behind references and `Option`, `flat` has its `allOf`
+        // merged in, and `shape` lists the kinds of values that it allows.
         let core = Core::new(schema, definitions);
         let flat = flatten(core.schema, definitions);
         let shape = Shape::from_flat(flat.clone(), definitions);
@@ -119,6 +122,8 @@ pub(in crate::documents) struct Core<'a> {
 }
 
 impl<'a> Core<'a> {
+    /// Follows references and unwraps `Option`s as far as possible. For `Option<Entry>`, the result has the schema of
+    /// `Entry`, the name `Entry`, and `is_nullable`.
     pub(in crate::documents) fn new(schema: &'a Schema, definitions: &'a Definitions) -> Self {
         let mut core = Self { schema, name: None, is_nullable: false };
         // A type may be an alias of itself.
@@ -181,7 +186,7 @@ fn texts(schema: &Schema) -> Vec<String> {
     values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// The type for numbers of one kind.
+/// The Protobuf scalar for a shape that allows only numbers. `None` if it mixes several sorts, or has 128 bits.
 fn number(shape: &Shape) -> Option<&'static str> {
     match &shape.numbers[..] {
         [] => shape.values.values().all(Value::is_i64).then_some("int64"),
@@ -205,7 +210,8 @@ fn list(flat: Schema) -> Option<Schema> {
     Some(*flat.array.items.unwrap_or_default())
 }
 
-/// An enum that writes each variant as an object whose only key is the name of the variant.
+/// The message with a `oneof` for an enum whose variants are all written `{"Name": content}`. `None` for any other
+/// schema.
 fn variants(schema: &Schema, definitions: &Definitions) -> Option<Kind> {
     let [group] = &schema.alternatives[..] else { return None };
     if schema.has_own_rules() {
@@ -230,7 +236,8 @@ fn variants(schema: &Schema, definitions: &Definitions) -> Option<Kind> {
     Some(Kind::Message(fields))
 }
 
-/// An object that has either named fields or the keys of a map.
+/// A message for an object with named fields, or a map. `None` if it is both, has alternatives, or has a key that
+/// Protobuf does not accept.
 fn object(flat: Schema) -> Option<Kind> {
     let object = flat.object;
     if !flat.alternatives.is_empty() || !object.properties.iter().all(|(name, _)| is_json_name(name)) {

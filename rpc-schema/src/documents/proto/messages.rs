@@ -71,8 +71,9 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// Adds the message `name` that a method exchanges, and returns its type. This is `name` if the JSON is an object
-    /// that a message can represent.
+    /// Returns the Protobuf type for the request or response of a method. An object becomes the message `name`, which
+    /// `finish` declares. Anything else gets one of Protobuf's own types, and a gap is recorded if that says less than
+    /// `schema`.
     pub(super) fn add_exchanged(&mut self, name: &str, schema: &Schema) -> String {
         let described = Described::new(schema, self.definitions);
         let lost = match &described.kind {
@@ -97,7 +98,8 @@ impl<'a> Messages<'a> {
         text.to_owned()
     }
 
-    /// Declares all messages that are referred to.
+    /// Declares all messages that are referred to, including those that their fields refer to in turn. Returns them,
+    /// and the gaps: the places that have no exact Protobuf type.
     pub(super) fn finish(mut self) -> (Vec<Message>, Vec<ProtoGap>) {
         while let Some(Open { name, described, depth }) = self.open.pop_front() {
             self.depth = depth;
@@ -130,6 +132,7 @@ impl<'a> Messages<'a> {
             let lost = (!schema.is_anything()).then(|| "variant that may be null".to_owned());
             return self.stand_in(message, field, lost, Json::Value);
         }
+        // Whether a list or map can be `repeated` or `map`, which do not tell an empty one from an absent one.
         let is_plain = is_plain(schema, &described, place);
         match &described.kind {
             Kind::Scalar(scalar) => {
@@ -154,7 +157,8 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// The type of the items of a list or of the values of a map.
+    /// The type of the items of a list or of the values of a map. Protobuf allows no null, list or map there, so these
+    /// get a type for arbitrary JSON.
     fn element(&mut self, message: &str, field: &str, schema: &Schema) -> String {
         let described = Described::new(schema, self.definitions);
         match &described.kind {
@@ -174,7 +178,8 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// The name of the message for an object, which is declared later.
+    /// The name of the message for the object in `field` of `message`. Queues that message for `finish`, a named type
+    /// only once. An object without a name that is nested too deeply becomes a `Struct` instead.
     fn refer(&mut self, message: &str, field: &str, described: Described) -> String {
         let known = described.name.as_ref().and_then(|name| self.types.get(name.as_str()));
         let Some(name) = known.cloned() else {
@@ -206,7 +211,8 @@ impl<'a> Messages<'a> {
     }
 }
 
-/// Whether a field with a list or a map is one in Protobuf too. There, an empty one is the same as none.
+/// Whether a field with a list or a map can be `repeated` or `map` in Protobuf, where an empty one is the same as none.
+/// It cannot if the field is nullable, is a variant, or has a default that is not empty.
 pub(super) fn is_plain(schema: &Schema, described: &Described, place: Place) -> bool {
     if described.is_nullable {
         return false;

@@ -15,7 +15,8 @@ pub(in crate::documents) struct Names {
 }
 
 impl Names {
-    /// `wish`, or with a number after it if it is taken.
+    /// Marks a name as used and returns it: `wish`, or if that is taken, `wish` with `separator` and a number from 2
+    /// on.
     pub(in crate::documents) fn claim(&mut self, wish: &str, separator: &str) -> String {
         let mut name = wish.to_owned();
         let mut number = 1;

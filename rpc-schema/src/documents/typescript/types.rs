@@ -83,8 +83,9 @@ impl Types<'_> {
         intersection(own.into_iter().chain(parts).collect())
     }
 
-    /// What the schema itself says, apart from those that it refers to and combines. `is_alone` if there are no such
-    /// others: beside them, an object without fields adds nothing.
+    /// The type for the schema's own keywords, apart from the schemas that it refers to and combines. `None` if they
+    /// add nothing. `is_alone` says that there are no such other schemas: only then does an object without fields
+    /// count.
     fn own(&self, schema: &Schema, indent: &str, is_alone: bool) -> Option<Text> {
         let has_fields = !schema.object.properties.is_empty() || schema.object.is_open();
         let one = |name: &Type| match name {
@@ -102,6 +103,7 @@ impl Types<'_> {
         }
     }
 
+    /// An object type in braces, or `IntegerKeyed<T>` for a map whose keys are integers.
     fn object(&self, object: &ObjectValidation, indent: &str) -> Text {
         let inner = format!("{indent}  ");
         let is_integer = |(pattern, _): &(String, Schema)| matches!(pattern.as_str(), r"^\d+$" | r"^-?\d+$");
@@ -152,6 +154,7 @@ impl Types<'_> {
         }
     }
 
+    /// `T[]` for a list, and `[A, B?, ...T[]]` for a tuple. A short list of fixed length is a tuple too.
     fn array(&self, array: &ArrayValidation, indent: &str) -> Text {
         let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         let min = size(array.count.min);
@@ -193,7 +196,7 @@ fn is_plain_object(schema: &Schema) -> bool {
     is_object && has_only_named_fields && !is_combined
 }
 
-/// `number` if that holds every value of the schema exactly.
+/// The type for an integer: `number` if that holds every value of the schema exactly, and otherwise `WideInteger`.
 fn integer(schema: &Schema) -> &'static str {
     let range = schema.range(true);
     let is_safe = |edge: Option<Edge>| {
