@@ -348,7 +348,8 @@ impl CallContext {
         CURRENT.scope(self, future)
     }
 
-    /// Polls `future` as a part of the handler of a call. The context is moved in and back: a clone is slower.
+    /// Polls `future` once, with the context in `own` as the current one. That context is moved out of `own` and back,
+    /// because a clone is slower. So `own` is `None` after a panic, and must not be used again.
     pub(crate) fn poll_within<F: Future>(own: &mut Option<Self>, future: F, task: &mut Context<'_>) -> Poll<F::Output> {
         let mut scoped = pin!(CURRENT.scope(own.take().expect("only a panic keeps the context"), future));
         let polled = scoped.as_mut().poll(task);

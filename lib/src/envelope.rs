@@ -13,7 +13,7 @@ pub(crate) const COMPRESSED: u8 = 1;
 /// The flags of the last envelope in Connect, which says how the stream has ended.
 pub(crate) const END: u8 = 2;
 
-/// The flags and the length at the beginning of `bytes`.
+/// The flags and the length of the message at the beginning of `bytes`; `None` if there are fewer than 5 bytes.
 pub(crate) fn head(bytes: &[u8]) -> Option<(u8, usize)> {
     let [flags, length @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
     Some((flags, u32::from_be_bytes(length) as usize))
@@ -31,9 +31,10 @@ pub(crate) fn only(body: &Bytes) -> RpcResult<(u8, Bytes)> {
     Ok((flags, message))
 }
 
-/// Appends an envelope around what `write` appends.
+/// Appends the flags, the length, and the message that `write` appends. Returns the output of `write`.
 pub(crate) fn write<T>(out: &mut Vec<u8>, flags: u8, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let begin = out.len();
+    // The zeros hold the place of the length, which is known only afterwards.
     out.extend_from_slice(&[flags, 0, 0, 0, 0]);
     let written = write(out);
     let length = u32::try_from(out.len() - begin - HEAD_BYTES).expect("a message has less than 4 GiB");

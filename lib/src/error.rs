@@ -205,8 +205,8 @@ impl RpcError {
         self.with_executed(executed)
     }
 
-    /// The error as an error of `method`: for a read-only method it says nothing about execution, and for any other it
-    /// promises nothing that it did not promise before.
+    /// Adjusts what the error says about execution to `method`. A read-only method has no effect, so the statement is
+    /// removed. For any other method, or an unknown one, it is kept, and a missing one becomes `Unknown`.
     #[must_use]
     pub(crate) fn for_method(self, method: Option<&MethodDescriptor>) -> Self {
         let executed = match method {
@@ -224,6 +224,7 @@ impl RpcError {
     /// Adds the error of a method with an error type of its own, as JSON.
     pub(crate) fn with_typed_error(mut self, json: String) -> serde_json::Result<Self> {
         let typed: Value = serde_json::from_str(&json)?;
+        // A `Value` rounds integers of more than 64 bits, so the text is kept as well if it may have one.
         self.inner.exact = if is_rounded(&typed) { Some(json) } else { None };
         // It goes first, because this error may already hold the typed error of another method.
         self.inner.details.insert(0, json!({ TYPED_ERROR: typed }));
@@ -244,10 +245,11 @@ impl RpcError {
         }
     }
 
-    /// The typed error as its type, if this error holds one that fits it.
+    /// Decodes the method's own error inside this one as an `E`; `None` if there is none, or if it does not fit.
     #[cold]
     pub(crate) fn typed_as<E: DeserializeOwned>(&self) -> Option<E> {
         let typed = self.typed_error()?;
+        // In this scope, an `RpcError` inside `E` promises no more about execution than this error does.
         embedded::decode(self, || {
             if let Some(exact) = &self.inner.exact
                 && let Ok(error) = serde_json::from_str(exact)

@@ -53,6 +53,7 @@ impl Endpoint for ServerEndpoint {
         call.descriptor = self.server.method(&call.method);
     }
 
+    /// Runs the handler. The deadline is checked again, since the layers may have shortened it or used up the time.
     async fn finish(&self, call: Call) -> RpcResult<Bytes> {
         let method = call.descriptor;
         let deadline = call.deadline;
@@ -102,6 +103,7 @@ impl Handler {
         })
     }
 
+    /// Does the work of `run`, without the tracing span.
     fn run_call<G: Send + Sync + 'static>(&self, call: Call, guard: G) -> RunningHandler {
         let method = call.descriptor;
         let deadline = call.deadline;
@@ -119,7 +121,8 @@ impl Handler {
         running
     }
 
-    /// Starts the layers with the handler inside them.
+    /// The future that runs the layers with the handler inside them, and turns a panic into an error. It sets
+    /// `may_change_state` if the layers pass on any call that is not read-only.
     fn dispatch_with_layers<G: Send + Sync + 'static>(
         &self,
         call: Call,
@@ -139,6 +142,7 @@ impl Handler {
             // The block also catches the panic of a layer that has not returned its future yet.
             let layered = async { Next::new(&layers, &endpoint).run(call).await };
             let result = AssertUnwindSafe(layered).catch_unwind().await;
+            // This releases the guard, unless a handler that has moved to its own task still holds it.
             drop(endpoint);
             result.unwrap_or_else(|panic| Err(panic_error("a layer", &panic)))
         };
@@ -146,7 +150,8 @@ impl Handler {
     }
 }
 
-/// Starts the handler of a call. `guard` is dropped when it has ended.
+/// The future that runs the handler of a call within its `CallContext`, and turns a panic into an error. `guard` is
+/// dropped when the handler has ended. `wrapped` are the layers for calls inside this one.
 fn dispatch<G: Send + 'static>(
     server: Arc<dyn Server>,
     call: Call,
@@ -234,7 +239,7 @@ impl RunningHandler {
         Self { handler, errors: Errors::Complete, deadline: None, timer: None, detaches: false, runtime: None }
     }
 
-    /// Detaches a future like the handler of `method`.
+    /// Decides, as for the handler of `method`, whether the future continues on a task of its own if this is dropped.
     pub(crate) fn detached_like(mut self, method: Option<&MethodDescriptor>) -> Self {
         // A method without a descriptor may do anything, so it runs to its end.
         self.detaches = method.is_none_or(|method| method.detach);
@@ -246,7 +251,8 @@ impl RunningHandler {
         Self::plain(std::future::ready(Err(error)))
     }
 
-    /// Polls the handler, and then the deadline.
+    /// Polls the handler, and then the deadline. If the handler is pending and must run to its end, this also notes the
+    /// runtime on which `drop` would spawn it.
     fn poll_result(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
         // Taken first: if the handler ends or panics now, nothing is left that could continue.
         let runtime = self.runtime.take();

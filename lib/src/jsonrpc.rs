@@ -205,7 +205,7 @@ pub(crate) fn stub_requests(batch: &str, max_requests: usize) -> Option<Vec<Obje
     })
 }
 
-/// Reads a reply.
+/// Reads a reply. One that states the length of its result needs no JSON parser.
 pub(crate) fn reply(object: &[u8]) -> serde_json::Result<ReplyObject<'_>> {
     match std::str::from_utf8(object).ok().and_then(measured::reply) {
         Some((reply, "")) => Ok(reply),
@@ -213,7 +213,8 @@ pub(crate) fn reply(object: &[u8]) -> serde_json::Result<ReplyObject<'_>> {
     }
 }
 
-/// Reads the replies in an array. `None` if it is not one.
+/// Reads the replies in an array. `None` if it is not one, is empty or incomplete, or has white space before its
+/// opening bracket or after a reply.
 pub(crate) fn replies(array: &str) -> Option<Vec<ReplyObject<'_>>> {
     measured::elements(array, usize::MAX, |text| {
         if let Some(reply_and_rest) = measured::reply(text) {
@@ -244,6 +245,8 @@ pub(crate) fn write_request(
     }
     out.extend_from_slice(measured::METHOD.as_bytes());
     write_json(out, method);
+    // An object is `params` itself, after its length. Any other value is wrapped: `7` becomes
+    // `"params":[7],"message":true`.
     match first_byte(arguments) {
         Some(b'{') => {
             out.extend_from_slice(measured::LENGTH.as_bytes());

@@ -72,6 +72,7 @@ pub(crate) fn brief(text: impl fmt::Display) -> String {
     let head_end = excerpt_end(&text);
     let tail_start = text.char_indices().rev().nth(BRIEF_END_CHARS - 1).map_or(0, |(offset, _)| offset);
     // With characters of several bytes, the head and the tail may cover even a text that is too long.
+    // Nothing is left out then, and only the characters that a terminal would not show are replaced.
     if text.len() <= BRIEF_BYTES_MAX || tail_start <= head_end {
         let printable = |letter| if is_plain(letter) { letter } else { char::REPLACEMENT_CHARACTER };
         return text.chars().map(printable).collect();

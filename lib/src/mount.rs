@@ -106,6 +106,7 @@ impl Services {
         self
     }
 
+    /// The server for a method: the one that declares it, else the first with its prefix, else the fallback.
     fn find(&self, name: &str) -> RpcResult<&dyn Server> {
         if let Some((server, _)) = self.methods.get(name) {
             return Ok(server.as_ref());

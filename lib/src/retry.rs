@@ -68,7 +68,7 @@ const RETRY_COST: u32 = 10;
 /// The most that a budget saves up: enough for a burst of 100 retries.
 const BUDGET_MAX: u32 = 1_000;
 
-/// Allows one retry for every ten calls that succeed, and a burst of a hundred to begin with.
+/// Allows one retry for every ten retryable calls that succeed, and a burst of a hundred to begin with.
 ///
 /// When a server is overloaded, every call fails and every client retries. Without a budget, the retries would multiply
 /// the load at the very moment when the server can bear it least.

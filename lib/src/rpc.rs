@@ -88,8 +88,8 @@ impl RpcClient {
     /// Starts to build a client of several servers that have the same services, and need no leader.
     ///
     /// The servers take turns. A call that one of them has certainly not executed, because it is down, goes to the
-    /// next. A server that is unavailable or misses a deadline is left out for 1 s, and for up to 30 s if it fails
-    /// again.
+    /// next. A server that is unavailable or misses a deadline is left out for a random time of up to 1 s. That bound
+    /// doubles with each further failure, up to 30 s.
     #[cfg(feature = "client")]
     pub fn builder_for_any<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> RpcClientBuilder {
         RpcClientBuilder::http(urls.into_iter().map(Into::into).collect())
@@ -203,7 +203,7 @@ impl RpcClient {
         self.invoke_encoded(method, Ok(json)).await
     }
 
-    /// The same with a typed error, and a reply that is neither decoded nor checked.
+    /// Like `invoke_json`, for a method with an error type of its own. The reply is neither decoded nor checked.
     #[doc(hidden)]
     pub async fn invoke_undecoded<E>(&self, method: &'static MethodDescriptor, json: Vec<u8>) -> Result<Bytes, E>
     where
@@ -246,7 +246,8 @@ impl RpcClient {
         self.shared.pipeline.send(call).await
     }
 
-    /// A call with the headers and the deadline of this client. Fails if the arguments or the idempotency key cannot be
+    /// A call with the headers and the deadline of this client. Inside a handler, it also inherits the trace of the
+    /// call being served, and its deadline if that is earlier. Fails if the arguments or the idempotency key cannot be
     /// sent.
     fn new_call(
         &self,

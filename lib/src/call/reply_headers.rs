@@ -78,7 +78,8 @@ impl ReplyHeaders {
         EarlyHeaders(self.clone())
     }
 
-    /// Asks for the headers to be sent, if that is offered and retries are not wanted, and waits for it.
+    /// Asks for the headers to be sent ahead of the reply, and is pending until the `EarlyHeaders` are dropped. It is
+    /// ready at once if they cannot leave early, have left, or must stay because the caller may retry.
     pub(crate) fn poll_sent(&self, task: &Context<'_>) -> Poll<()> {
         let Added { early, allows_retries, .. } = &mut *self.0.lock();
         match early {

@@ -104,7 +104,8 @@ pub fn error_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Schema
     M::Error::describe(generator)
 }
 
-/// What callers receive if a method fails with `error`, which is one of its own in JSON. Documents show examples of it.
+/// The error object that callers receive if a method fails with `error`, for the examples in API descriptions. `error`
+/// is the JSON of a value of the method's own error type; `None` if it does not fit that type.
 pub fn error_response<M: Method<INDEX>, const INDEX: usize>(
     method: &MethodDescriptor,
     status: Status<M::Error>,
@@ -114,8 +115,9 @@ pub fn error_response<M: Method<INDEX>, const INDEX: usize>(
     Some(typed_error(method, status, error).for_method(Some(method)).to_example())
 }
 
-/// Decodes arguments, unless the options of their service refuse them. A command in a log is read without
-/// these checks: a later release may refuse what an earlier one has accepted.
+/// Decodes the arguments of a caller, and applies the options `unknown_fields` and `validate` of their service.
+/// Commands in a log are read without these checks, because a later release may refuse what an earlier one has
+/// accepted.
 #[inline]
 pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
@@ -135,6 +137,8 @@ pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
         Ok(arguments) => return Ok(arguments),
         Err(error) => error,
     };
+    // Some callers write arguments in another form, such as `null` for `{}`. If the usual form fails too, the caller
+    // gets the error about what it has sent.
     if let Some(usual) = decode::usual_form(method, M::PARAMETER, json)
         && let Ok(arguments) = read(usual)
     {
@@ -143,20 +147,21 @@ pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
     Err(error)
 }
 
-/// Applies the options `unknown_fields` and `validate`. `has_skipped` says whether there may be unknown fields.
+/// Refuses arguments that the options `unknown_fields` and `validate` forbid. The search for unknown fields decodes
+/// them again, so it runs only if `may_have_unknown` is set.
 #[inline]
 pub(super) fn screen<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     json: &str,
-    has_skipped: bool,
+    may_have_unknown: bool,
 ) -> RpcResult<()> {
-    if const { !matches!(M::UNKNOWN_FIELDS, UnknownFields::Ignore) } && has_skipped {
+    if const { !matches!(M::UNKNOWN_FIELDS, UnknownFields::Ignore) } && may_have_unknown {
         decode::refuse_unknown::<M::Arguments>(method, json, M::UNKNOWN_FIELDS)?;
     }
     if M::VALIDATES { decode::validate(method, json) } else { Ok(()) }
 }
 
-/// Answers a call, with the types of its method.
+/// Decodes and checks the arguments, passes them to `call`, and returns the JSON of its reply.
 pub fn answer<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -165,7 +170,7 @@ pub fn answer<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     respond(method, move || screened::<M, INDEX>(method, arguments), call)
 }
 
-/// The same, for a method with an error type of its own.
+/// Like [`answer`], for a method with an error type of its own. `status` gives such an error its code and message.
 pub fn answer_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -180,7 +185,7 @@ pub fn unanswered<M: Method<INDEX>, const INDEX: usize>(message: &str) -> M::Err
     M::Error::from_failed_call(RpcError::unimplemented(message))
 }
 
-/// Makes a call, with the types of its method.
+/// Calls the method through `client`, and decodes its reply.
 pub fn ask<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,
@@ -189,7 +194,7 @@ pub fn ask<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     Box::pin(client.invoke_message(method, arguments))
 }
 
-/// The same, for a method with an error type of its own.
+/// Like [`ask`], for a method with an error type of its own.
 pub fn ask_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,

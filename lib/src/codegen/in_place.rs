@@ -61,7 +61,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
     }
 }
 
-/// Checks that arguments fit a method, and that `accept` accepts them.
+/// Checks that the arguments of a caller fit a method, and that `accept` accepts them. The method is not run.
 pub fn check<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -70,7 +70,7 @@ pub fn check<M: InPlace<INDEX>, const INDEX: usize>(
     with_arguments::<M, INDEX, _>(method, arguments, Source::Caller, accept)?
 }
 
-/// Checks that [`run`] would accept arguments.
+/// Checks that [`run`] could decode the arguments of a command in the log. The method is not run.
 pub fn check_logged<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -78,7 +78,8 @@ pub fn check_logged<M: InPlace<INDEX>, const INDEX: usize>(
     with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), Source::Log, |_| ())
 }
 
-/// Runs a method. The inner result is that of the method; the outer error says that the arguments do not fit it.
+/// Runs a method with arguments from the log. The inner result is that of the method, with its reply as JSON; the outer
+/// error says that the arguments do not fit it.
 pub fn run<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -88,7 +89,7 @@ pub fn run<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     Ok(result.and_then(|reply| encode_reply(method, &reply)))
 }
 
-/// The same, for a method with an error type of its own.
+/// Like [`run`], for a method with an error type of its own. `status` gives such an error its code and message.
 pub fn run_typed<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -104,7 +105,8 @@ pub fn run_typed<M: InPlace<INDEX>, const INDEX: usize>(
 /// A reply that is not JSON yet. Called once, with an empty buffer, this returns its text.
 pub type Unwritten = Box<dyn FnMut(String) -> RpcResult<String> + Send>;
 
-/// Runs a query like [`run`], and leaves the reply to be written later.
+/// Runs a query with the arguments of a caller, and leaves its reply to be encoded later. The inner result is that of
+/// the method; the outer error says that the arguments are refused.
 pub fn query<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -114,7 +116,7 @@ pub fn query<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     Ok(result.map(|reply| unwritten(method, reply)))
 }
 
-/// [`query`] for a method with an error type of its own.
+/// Like [`query`], for a method with an error type of its own. `status` gives such an error its code and message.
 pub fn query_typed<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -140,8 +142,8 @@ enum Source {
     Log,
 }
 
-/// Decodes arguments in place, and passes them to `call`. They cannot be returned, since they may borrow from a text
-/// that is made here.
+/// Decodes arguments in place, passes them to `call`, and returns its output. Fails without calling it if they do not
+/// fit the method. The arguments themselves cannot be returned, since they may borrow from a text that is made here.
 #[inline]
 fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
     method: &'static MethodDescriptor,
@@ -155,6 +157,7 @@ fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
             Some((_, has_skipped)) => *has_skipped,
             None => true,
         };
+        // This applies the options `unknown_fields` and `validate` of the service.
         screen::<M, INDEX>(method, json, may_have_unknown)?;
     }
     if let Some((arguments, _)) = decoded {

@@ -14,7 +14,8 @@ use crate::json::text;
 use crate::rpc::RpcClient;
 use crate::stream::RpcStream;
 
-/// The items of the current call. If it has no stream, its arguments are the only item.
+/// Takes the caller's stream from the current call, and decodes and checks each item as it arrives. If the call has no
+/// stream, its arguments are the only item. Fails if the stream was taken before.
 fn items<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -46,7 +47,8 @@ pub async fn answer_from_items<'a, M: Method<INDEX>, const INDEX: usize>(
     encode_reply(method, &called.await.map_err(fail)?)
 }
 
-/// The same, for a method whose reply is a stream too.
+/// Like [`answer_from_items`], for a method whose reply is a stream too. That stream is left in the context of the
+/// call, where the server or transport picks it up. The returned text is empty.
 pub async fn answer_with_stream_from_items<'a, M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -58,7 +60,7 @@ pub async fn answer_with_stream_from_items<'a, M: Streams<INDEX>, const INDEX: u
     Ok(send::<M, INDEX>(method, called.await.map_err(fail)?, context))
 }
 
-/// The method's own error as the error of a call.
+/// Wraps an error of the method's own type in an [`RpcError`]. `status` gives it its code and message.
 pub fn own_error<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     status: Status<M::Error>,
@@ -82,7 +84,7 @@ pub fn ask_with_items<'a, M: Method<INDEX>, const INDEX: usize>(
     Box::pin(async move { client.invoke_with_items(method, items).await.map_err(fail) })
 }
 
-/// The same, for a method whose reply is a stream too.
+/// Like [`ask_with_items`], for a method whose reply is a stream too.
 pub fn ask_for_stream_with_items<'a, M: Method<INDEX>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,

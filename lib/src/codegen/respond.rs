@@ -15,7 +15,8 @@ use crate::log::brief;
 /// What an async method of a trait returns after `async_trait` has rewritten it.
 pub(super) type ReplyFuture<'a, T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + 'a>>;
 
-/// Answers a call of a method whose errors are [`RpcError`]s.
+/// Answers a call of a method whose errors are [`RpcError`]s: decodes the arguments with `arguments`, passes them to
+/// `call`, and returns the JSON of the reply.
 pub(super) async fn respond<'a, A, R>(
     method: &'static MethodDescriptor,
     arguments: impl FnOnce() -> RpcResult<A>,
@@ -30,7 +31,8 @@ where
     }
 }
 
-/// Answers a call of a method with an error type of its own. `status` converts such an error, if its type allows that.
+/// Like `respond`, for a method with an error type of its own. `status` converts such an error, if its type allows
+/// that.
 pub(super) async fn respond_typed<'a, A, R, E>(
     method: &'static MethodDescriptor,
     arguments: impl FnOnce() -> RpcResult<A>,
@@ -58,6 +60,7 @@ pub(super) fn typed_error<E>(method: &MethodDescriptor, status: Status<E>, error
 where
     E: DeserializeOwned + Serialize,
 {
+    // Encoding the error also finds the `RpcError` inside it, if there is one.
     let (json, embedded_error) = embedded::encode(method, || encode::typed(&error));
     let json = match json {
         Ok(json) => json,

@@ -35,7 +35,8 @@ pub struct Position<A, T> {
     pub of: fn(&T) -> Option<String>,
 }
 
-/// Sets the argument that says where a stream continues.
+/// Sets the argument that says where a stream continues, from the `id` of the last item received. Fails if that is not
+/// a value of the argument's type.
 pub fn set_position<P: DeserializeOwned>(argument: &mut P, id: &str) -> RpcResult<()> {
     // The id of a string is that string. The id of any other position is its JSON.
     let position = P::deserialize(Value::from(id)).or_else(|_| serde_json::from_str(id));
@@ -43,7 +44,8 @@ pub fn set_position<P: DeserializeOwned>(argument: &mut P, id: &str) -> RpcResul
     Ok(())
 }
 
-/// The id of an item whose position is `field`, as [`set_position`] reads it; `None` if the field is null.
+/// The id of an item whose position is `field`, as [`set_position`] reads it: `7` for the number 7, and `abc` without
+/// quotes for a string. `None` if the field is null.
 pub fn position_of<P: Serialize>(field: &P) -> Option<String> {
     let json = serde_json::to_string(field).ok()?;
     match json.as_bytes().first()? {
@@ -53,7 +55,8 @@ pub fn position_of<P: Serialize>(field: &P) -> Option<String> {
     }
 }
 
-/// Answers a call, with the types of its method.
+/// Decodes the arguments and passes them to `call`. The stream that it returns is left in the context of the call,
+/// where the server or transport picks it up. The returned text is empty.
 pub async fn answer_with_stream<'a, M: Streams<INDEX, Error = RpcError>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -64,7 +67,8 @@ pub async fn answer_with_stream<'a, M: Streams<INDEX, Error = RpcError>, const I
     Ok(send::<M, INDEX>(method, items, context))
 }
 
-/// The same, for a method with an error type of its own.
+/// Like [`answer_with_stream`], for a method with an error type of its own. `status` gives such an error its code and
+/// message.
 pub async fn answer_with_stream_typed<'a, M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -86,7 +90,8 @@ pub fn last_position(method: &MethodDescriptor) -> RpcResult<Option<String>> {
     Ok(context.headers.get(&LAST_EVENT_ID).map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()))
 }
 
-/// Answers a call with items that are JSON already, each after its position.
+/// Answers the current call with a stream of items that are JSON already, each paired with its position if it has one.
+/// The stream is left in the context of the call, and the returned reply is empty.
 pub fn answer_with_items(
     method: &'static MethodDescriptor,
     items: RpcStream<(Option<u64>, Bytes)>,
@@ -96,7 +101,7 @@ pub fn answer_with_items(
     Ok(Bytes::new())
 }
 
-/// The context of a call that wants a stream.
+/// The context of the current call. Fails if its caller cannot receive a stream, as in a JSON-RPC batch.
 pub(super) fn stream_context(method: &MethodDescriptor) -> RpcResult<CallContext> {
     if let Some(context) = CallContext::current()
         && context.stream.is_some()
@@ -125,7 +130,8 @@ fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
     Ok(arguments)
 }
 
-/// Leaves the stream in the slot of the call. The reply itself is empty.
+/// Leaves the stream in the slot of the call (`context.stream`), where the server or transport picks it up. Each item
+/// is sent as JSON, with its position if the method can resume. Returns the reply of the call itself, which is empty.
 pub(super) fn send<M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     items: RpcStream<M::Reply>,
@@ -168,10 +174,10 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
     type Item = RpcResult<StreamItem>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<RpcResult<StreamItem>>> {
-        let Self { method, items, encode, context: call } = &mut *self;
+        let Self { method, items, encode, context: call_context } = &mut *self;
         let Some(stream) = items else { return Poll::Ready(None) };
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            CallContext::poll_within(call, futures_util::StreamExt::next(stream), context)
+            CallContext::poll_within(call_context, futures_util::StreamExt::next(stream), context)
         }));
         let item = match polled {
             Ok(Poll::Pending) => return Poll::Pending,
@@ -193,7 +199,8 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
     }
 }
 
-/// Makes a call, with the types of its method.
+/// Calls the method through `client`, and returns its stream. If the method declares a position, the stream continues
+/// after a broken connection.
 pub fn ask_for_stream<'a, M: Streams<INDEX, Error = RpcError>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,
@@ -202,7 +209,7 @@ pub fn ask_for_stream<'a, M: Streams<INDEX, Error = RpcError>, const INDEX: usiz
     Box::pin(client.invoke_stream(method, arguments, M::position().map(|position| position.set)))
 }
 
-/// The same, for a method with an error type of its own.
+/// Like [`ask_for_stream`], for a method with an error type of its own.
 pub fn ask_for_stream_typed<'a, M: Streams<INDEX>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,

@@ -59,7 +59,8 @@ pub(crate) fn encode<T>(method: &MethodDescriptor, encode: impl FnOnce() -> T) -
     Scope { promise, found: None }.run(encode)
 }
 
-/// Decodes a typed error that arrived in `envelope`.
+/// Runs `decode`, which decodes a typed error that arrived in `envelope`. An [`RpcError`] inside it then promises no
+/// more about execution than the envelope does.
 pub(crate) fn decode<T>(envelope: &RpcError, decode: impl FnOnce() -> T) -> T {
     let promise = match envelope.inner.executed {
         None => Promise::Meaningless,
@@ -70,7 +71,8 @@ pub(crate) fn decode<T>(envelope: &RpcError, decode: impl FnOnce() -> T) -> T {
     decoded
 }
 
-/// What the JSON of `error` says about execution. Inside a typed error, the error is also noted in the scope.
+/// What the JSON of `error` must say about execution; `None` for nothing. Inside a typed error, this also records the
+/// error in `Scope::found`.
 pub(super) fn on_serialize(error: &RpcError) -> Option<Executed> {
     SCOPE.with_borrow_mut(|scope| {
         let Some(scope) = scope else { return error.inner.executed };

@@ -52,6 +52,7 @@ impl From<io::Error> for RpcError {
     }
 }
 
+/// Logs an error, and returns one for the caller that lacks its text.
 #[cold]
 fn hide(error: &dyn Error) -> RpcError {
     static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);

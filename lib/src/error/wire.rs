@@ -59,6 +59,7 @@ impl RpcError {
 impl Serialize for RpcError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let executed = embedded::on_serialize(self).map(|executed| json!({ "executed": executed }));
+        // This is the original text of a typed error whose integers a `Value` would round.
         let mut exact = self.inner.exact.as_deref().and_then(|exact| serde_json::from_str::<&RawValue>(exact).ok());
         let mut details = Vec::new();
         for detail in executed.iter().chain(&self.inner.details) {
@@ -81,6 +82,7 @@ impl<'de> Deserialize<'de> for RpcError {
         let wire = WireError::<Value>::deserialize(deserializer)?;
         let exact = exact_typed_error(&wire.details);
         let mut details: Vec<Value> = wire.details.into_iter().map(decode_detail).collect();
+        // The statement about execution travels as the first detail. It is not one of the error's own details.
         let executed = details
             .first()
             .and_then(|first| first.get("executed"))
@@ -88,6 +90,7 @@ impl<'de> Deserialize<'de> for RpcError {
         if executed.is_some() {
             details.remove(0);
         }
+        // Inside a typed error, the error around this one may weaken the statement.
         let executed = embedded::on_deserialize(executed);
         let inner = Inner { code: wire.code, message: wire.message.into_owned(), executed, details, exact };
         Ok(Self { inner: Box::new(inner) })
@@ -130,7 +133,7 @@ fn decode_detail(entry: Value) -> Value {
     content(&entry).and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(entry)
 }
 
-/// The JSON in the `value` of one of our entries.
+/// The JSON of a detail, decoded from the base64 in the `value` of its entry. `None` if Traitwire has not made it.
 fn content(entry: &Value) -> Option<Vec<u8>> {
     let kind = entry.get("type")?.as_str()?;
     if !kind.starts_with(DETAIL_TYPE_PREFIX) {

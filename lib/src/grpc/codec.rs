@@ -77,7 +77,8 @@ impl Mistake {
         Self::Invalid { path: String::new(), why: why.to_string(), is_damaged: true }
     }
 
-    /// The same mistake, seen from the message that has the field `name`.
+    /// Puts the field `name` before the path of the mistake: `city` becomes `address.city`. A path that is too long
+    /// gets `...` instead, once.
     #[cold]
     fn within(mut self, name: &str) -> Self {
         match &mut self {

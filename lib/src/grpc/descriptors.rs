@@ -79,6 +79,7 @@ impl Comments {
         }
     }
 
+    /// Adds `docs` as the comment before the item at `path`, unless it is empty.
     fn add(&mut self, path: Vec<i32>, docs: &str) {
         let docs = docs.trim();
         if docs.is_empty() {
@@ -132,6 +133,7 @@ fn empty_file(path: &str, package: &str) -> FileDescriptorProto {
     }
 }
 
+/// The descriptor of a service with its methods.
 fn service(table: &Table) -> ServiceDescriptorProto {
     let scope = Scope { package: &table.package, types: &table.types };
     let methods = table.methods.iter().map(|method| {
@@ -179,6 +181,7 @@ impl Scope<'_> {
         if name.contains('.') { format!(".{name}") } else { format!(".{}.{name}", self.package) }
     }
 
+    /// The descriptor of a message, with the nested messages and `oneof`s that its maps and optional fields need.
     fn message(self, message_type: &Type) -> DescriptorProto {
         let own_name = message_type.name.rsplit('.').next().map(str::to_owned);
         let mut message = DescriptorProto { name: own_name, ..DescriptorProto::default() };
@@ -226,6 +229,7 @@ impl Scope<'_> {
         }
     }
 
+    /// The descriptor of a field with a single element. Callers change the label for lists and maps.
     fn field(self, name: &str, number: u32, element: Element) -> FieldDescriptorProto {
         let type_name = element.name(self.types);
         let (kind, type_name) = match element {

@@ -22,10 +22,11 @@ struct Service {
     proto_json: OnceLock<Codec>,
 }
 
-/// The packages of those services that have the option `grpc`.
+/// The Protobuf packages of those services that have the option `grpc`. Logs a warning for each service whose field
+/// numbers depend on the order of its source code.
 ///
 /// # Errors
-/// If one has invalid numbers, or a file of numbers that lacks a field.
+/// If a service has invalid field numbers, or if the file that records them (its option `numbers`) lacks a field.
 pub(crate) fn packages(services: &[&'static ServiceDescriptor]) -> Result<Vec<Package>, SchemaError> {
     let packages = Package::all_in_use(services)?;
     for table in packages.iter().flat_map(|package| &package.tables).filter(|table| !table.unrecorded.is_empty()) {

@@ -110,6 +110,8 @@ fn from_json(detail: &Value) -> Option<Any> {
 /// The details that fit into `max_bytes`, the most important ones first: whether the request was executed, the method's
 /// own error, and the messages that the handler has added.
 fn details(error: &RpcError, method: Option<&GrpcMethod>, max_bytes: usize) -> Vec<Any> {
+    // The method's own error becomes a binary message. Other details are Protobuf messages already, or are plain JSON,
+    // which travels inside the `ErrorInfo`.
     let typed = method.and_then(|method| typed_detail(error, method));
     let mut messages = Vec::new();
     let mut json_details = Vec::new();
@@ -168,7 +170,8 @@ fn info_detail(error: &RpcError, json_details: &[&Value], max_bytes: usize) -> A
     any(ERROR_INFO, info.encode_to_vec())
 }
 
-/// A detail in Protobuf's JSON, for people who read an error.
+/// A detail in Protobuf's JSON, for people who read an error. `None` unless it is an `ErrorInfo` or the method's own
+/// error, since the types of other details are not known here.
 fn content(detail: &Any, method: Option<&GrpcMethod>) -> Option<Value> {
     if let Some(ErrorInfo { reason, domain, metadata }) = error_info(detail) {
         return Some(json!({ "reason": reason, "domain": domain, "metadata": metadata }));
@@ -210,7 +213,8 @@ pub(crate) fn to_connect(error: &RpcError, method: Option<&GrpcMethod>) -> Value
     json!({ "code": error.code(), "message": error.wire_message(), "details": details })
 }
 
-/// Adds the status of a call to its trailers.
+/// Adds the status of a call to its trailers: success if there is no `error`. It also forbids retries if the call may
+/// have been executed and its method is not known to be safe to repeat.
 pub(crate) fn write(trailers: &mut HeaderMap, error: Option<&RpcError>, method: Option<&GrpcMethod>) {
     let Some(error) = error else {
         trailers.insert(STATUS.clone(), HeaderValue::from_static("0"));
@@ -221,8 +225,8 @@ pub(crate) fn write(trailers: &mut HeaderMap, error: Option<&RpcError>, method: 
     let status = Status { code, message: message.to_owned(), details: details(error, method, DETAILS_BYTES_MAX) };
     trailers.insert(STATUS.clone(), code.into());
     // The value of a header cannot begin or end with a space.
-    let escaped = if message.trim_matches(' ') == message { ESCAPED } else { &const { ESCAPED.add(b' ') } };
-    let escaped = HeaderValue::try_from(utf8_percent_encode(message, escaped).to_string());
+    let to_escape = if message.trim_matches(' ') == message { ESCAPED } else { &const { ESCAPED.add(b' ') } };
+    let escaped = HeaderValue::try_from(utf8_percent_encode(message, to_escape).to_string());
     trailers.insert(MESSAGE.clone(), escaped.expect("what cannot be in a header is escaped"));
     if !status.details.is_empty() {
         trailers.insert(DETAILS.clone(), super::encode_binary(&status.encode_to_vec()));
@@ -243,7 +247,7 @@ fn code_number(code: Code) -> i32 {
     UNKNOWN_NUMBER
 }
 
-/// The status in the trailers of a call; `None` if there is none.
+/// The status in the trailers of a call: success, or the error with its details. `None` if they have no status.
 pub(crate) fn read(trailers: &HeaderMap, method: &GrpcMethod) -> Option<RpcResult<()>> {
     let number = trailers.get(&STATUS)?.to_str().ok().and_then(|text| text.parse::<usize>().ok());
     let code = match number {
@@ -252,7 +256,7 @@ pub(crate) fn read(trailers: &HeaderMap, method: &GrpcMethod) -> Option<RpcResul
         None => Code::Unknown,
     };
     let message = trailers.get(&MESSAGE).map(|text| percent_decode(text.as_bytes()).decode_utf8_lossy());
-    // Only a server that says so has not executed the request.
+    // Whatever its code, the request may have been executed, unless one of the details below says otherwise.
     let mut error = RpcError::new(code, message.unwrap_or_default()).maybe_executed();
     if let Some(binary) = trailers.get(&DETAILS).and_then(super::decode_binary)
         && let Ok(status) = Status::decode(&binary[..])

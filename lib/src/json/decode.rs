@@ -46,8 +46,10 @@ fn message<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
     }
 }
 
-/// The usual form of refused arguments, if they have another one: `null` for a method without parameters, or
-/// `{"id":7}` for a `parameter` that is the whole message and not an object, such as an alias of `u64`.
+/// Rewrites arguments that were refused into their usual form, for a second attempt. `None` if neither case applies:
+///
+/// - For a method without parameters, `null` becomes `{}`.
+/// - If the `parameter` `id` is the whole message and not an object, such as an alias of `u64`, `{"id":7}` becomes `7`.
 #[cold]
 pub fn usual_form<'a>(method: &MethodDescriptor, parameter: Option<&str>, json: &'a str) -> Option<&'a str> {
     if matches!(method.parameters, Parameters::Fields([])) {
@@ -98,6 +100,7 @@ pub(crate) fn refuse_unknown<A: DeserializeOwned>(
 ) -> RpcResult<()> {
     let seen = Seen::default();
     let json = message(method, json);
+    // The arguments are decoded only for a side effect: the decoder records a refusal in `seen.search`.
     seen.search.replace(Search { policy, method: Some(method), ..Search::default() });
     let mut deserializer = serde_json::Deserializer::from_str(&json);
     let decoded = A::deserialize(Strict::<_, FindingUnknown>::new(&mut deserializer, &seen));
@@ -170,13 +173,16 @@ where
 {
     let seen = Seen::default();
     match decode_fast(json, &seen) {
+        // A list that serde has buffered, as for an untagged enum, may stand in place of an object. Only that case
+        // needs a further check.
         Ok(arguments) if !seen.buffered_list() => Ok((arguments, seen.skipped())),
         Ok(arguments) => Ok((reject_misplaced_lists(method, json, arguments)?, true)),
         Err(error) => Ok((decode_again(method, json, &error)?, true)),
     }
 }
 
-/// Decodes a reply. A client is lenient and accepts whatever its type accepts; only integers are read as in arguments.
+/// Decodes a reply, or describes what is wrong with it. A client is lenient: it accepts whatever serde accepts for the
+/// type, and also integers in forms such as `1.0`.
 pub(crate) fn reply<R: DeserializeOwned>(json: &[u8]) -> Result<R, String> {
     // One check of the whole text is faster than one for each string in it.
     let text = std::str::from_utf8(json).map_err(|error| error.to_string())?;
@@ -184,6 +190,7 @@ pub(crate) fn reply<R: DeserializeOwned>(json: &[u8]) -> Result<R, String> {
         Ok(reply) => return Ok(reply),
         Err(error) => error,
     };
+    // The second attempt accepts `1.0` as an integer. If it fails too, it knows the path to the mistake.
     match decode_exact(text, &Seen::default()) {
         Ok(reply) => Ok(reply),
         Err(Refusal::Mismatch(Mismatch { path: Some(path), .. })) => Err(format!("{}: {}", place(&path), brief(error))),
@@ -218,7 +225,8 @@ struct Mismatch {
     error: serde_json::Error,
 }
 
-/// The second attempt, which reads integers by their value.
+/// The second attempt, which also accepts integers in forms such as `1.0` and `1e2`, and finds the path to a mistake.
+/// `seen` records whether the decoder has skipped a value or buffered a list.
 #[cold]
 fn decode_exact<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Refusal> {
     if serde_json::from_str::<IgnoredAny>(json).is_err() {
@@ -238,6 +246,7 @@ fn decode_exact<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Refus
     Err(Refusal::Mismatch(mismatch))
 }
 
+/// Decodes once, with integers read by their value. The error has the path to the mistake.
 fn decode_with_path<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Mismatch> {
     let mut deserializer = serde_json::Deserializer::from_str(json);
     serde_path_to_error::deserialize(Strict::<_, Exact>::new(&mut deserializer, seen)).map_err(|error| {

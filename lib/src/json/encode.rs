@@ -28,7 +28,8 @@ impl std::fmt::Display for Unencodable {
     }
 }
 
-/// Encodes a message whose receiver may decode it as any type.
+/// Encodes a message whose receiver may decode it as any type. Fails for a value that JSON cannot hold, such as NaN or
+/// `Some(None)`.
 #[inline]
 pub(crate) fn untyped<T: Serialize + ?Sized>(message: &T) -> Result<String, Unencodable> {
     let (json, may_have_lost) = writer::write(message, String::new()).map_err(Unencodable::Failed)?;

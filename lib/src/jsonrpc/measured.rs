@@ -68,7 +68,7 @@ impl<'a> Text<'a> {
     }
 }
 
-/// Reads a request, and returns it with the text after it.
+/// Reads a request, and returns it with the text after it. `None` unless it has exactly the form shown above.
 pub(super) fn request(text: &str) -> Option<(Request<'_>, &str)> {
     let mut text = Text(text);
     text.literal(HEAD)?;
@@ -100,7 +100,7 @@ pub(super) fn request(text: &str) -> Option<(Request<'_>, &str)> {
     Some((request, text.0))
 }
 
-/// Reads a successful reply in the same way.
+/// Reads a successful reply, and returns it with the text after it. `None` unless it has exactly the form shown above.
 pub(super) fn reply(text: &str) -> Option<(ReplyObject<'_>, &str)> {
     let mut text = Text(text);
     text.literal(HEAD)?;
@@ -110,7 +110,8 @@ pub(super) fn reply(text: &str) -> Option<(ReplyObject<'_>, &str)> {
     Some((ReplyObject { id, result, error: None }, text.0))
 }
 
-/// The length of the successful reply at the start of `bytes`, even if its end has not arrived yet.
+/// The length of the successful reply at the start of `bytes`, even if its end has not arrived yet. `None` if it states
+/// no length, or if the part before its result is incomplete.
 pub(super) fn reply_length(bytes: &[u8]) -> Option<usize> {
     // The id and the length each have at most the digits of `u64::MAX`.
     const DIGITS_MAX: usize = 20;
@@ -131,8 +132,8 @@ pub(super) fn reply_length(bytes: &[u8]) -> Option<usize> {
     bytes_before_result.checked_add(length)?.checked_add("}".len())
 }
 
-/// Reads the elements of an array with `read`; `None` if it does not recognize one of them, or there are more than
-/// `max_elements`.
+/// Reads the elements of an array with `read`, which returns one element and the text after it. `None` if it does not
+/// recognize one of them, if the array is empty, or if it has more than `max_elements`.
 pub(super) fn elements<'a, T>(
     array: &'a str,
     max_elements: usize,

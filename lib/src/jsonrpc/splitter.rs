@@ -38,16 +38,18 @@ impl Splitter {
         self.buffer.len()
     }
 
-    /// The next complete object. Elements of other types are skipped.
+    /// Takes the next complete object from the buffer; `None` if more bytes are needed. Elements of other types are
+    /// skipped.
     pub(crate) fn next_object(&mut self) -> Option<Bytes> {
         if self.depth == 0 {
+            // A reply that states its length can be cut off without a search for its end.
             let is_between = |byte: &u8| matches!(byte, b'[' | b',');
             let begin = self.buffer.iter().position(|byte| !is_between(byte)).unwrap_or(0);
             if let Some(length) = measured::reply_length(&self.buffer[begin..]) {
                 if self.buffer.len() - begin < length {
                     return None;
                 }
-                // A proxy may have changed the JSON, and with it the length.
+                // A proxy may have changed the JSON, so that the length is wrong. The search below then finds the end.
                 if self.buffer[begin + length - 1] == b'}' {
                     self.buffer.advance(begin);
                     self.scanned = 0;

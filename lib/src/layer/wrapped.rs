@@ -40,7 +40,9 @@ impl WrappedLayers {
         &self.headers
     }
 
-    /// Runs the layers around `finish`, for a call inside the current one.
+    /// Runs the layers around `finish`, for a call inside the current one. That call gets the deadline and the
+    /// extensions of the current one, and the headers that the caller has sent. `describe` finds the descriptor of its
+    /// method.
     ///
     /// # Errors
     /// Those of the layers and of `finish`.

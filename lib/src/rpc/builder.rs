@@ -194,6 +194,7 @@ fn http_transport(
         return with_websockets(HttpTransport::new(url, limits), Arc::clone(headers), websockets);
     };
     let url = url.to_owned();
+    // The source calls this again whenever it replaces its HTTP client, as after a certificate is renewed.
     let connect = move |client, headers| {
         let http = HttpTransport::with_client(&url, client, limits.clone());
         with_websockets(http, headers, websockets)

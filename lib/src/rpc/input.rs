@@ -18,6 +18,7 @@ use crate::log::brief;
 use crate::stream::{RpcStream, StreamItem, StreamSlot, cut_off};
 
 impl RpcClient {
+    /// Calls a method that takes a stream of `items`, and decodes its single reply.
     pub(crate) async fn invoke_with_items<A, R>(
         &self,
         method: &'static MethodDescriptor,
@@ -31,6 +32,7 @@ impl RpcClient {
         self.shared.pipeline.send(call).await.and_then(|reply| decode_reply(&reply)).map_err(explain)
     }
 
+    /// Calls a method that takes a stream of `items`, and returns the stream of its replies.
     pub(crate) async fn invoke_stream_with_items<A, R>(
         &self,
         method: &'static MethodDescriptor,
@@ -45,8 +47,8 @@ impl RpcClient {
         Ok(decoded(replies).map(move |reply| reply.map_err(&explain)).boxed())
     }
 
-    /// The call, and what turns its errors into those for the caller. If the caller's own stream has failed, the server
-    /// only learns that it is cut off, and the caller gets the cause.
+    /// Builds the call that sends `items`, and a function to apply to its errors. If `items` itself fails, the server
+    /// only learns that the stream is cut off. The function then replaces the error of the call with that of `items`.
     fn call_with_items<A: Serialize + DeserializeOwned + 'static>(
         &self,
         method: &'static MethodDescriptor,

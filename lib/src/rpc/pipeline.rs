@@ -81,6 +81,8 @@ impl Pipeline {
         SentCall { reply: Box::pin(self.send_repeatedly(call, method, max_attempts, backoff)), method: Some(method) }
     }
 
+    /// Sends a call until it succeeds or fails with an error other than `unavailable`. It gives up with the last error
+    /// after `max_attempts`, when the retry budget is used up, or when the deadline would pass during the backoff.
     async fn send_repeatedly(
         &self,
         call: Call,
@@ -148,7 +150,8 @@ impl Pipeline {
         let Self { layers, endpoint, .. } = self;
         let sent =
             if layers.is_empty() { endpoint.0.send(call) } else { Box::pin(Next::new(layers, endpoint).run(call)) };
-        // A layer may wait for anything, so a transport can keep the deadline only if there is none.
+        // A transport that enforces deadlines saves the timer here, but only without layers: those may wait for
+        // anything.
         let keeps_deadline = layers.is_empty() && endpoint.0.keeps_deadlines();
         SentCall { reply: if keeps_deadline { sent } else { with_timer(deadline, sent) }, method }
     }

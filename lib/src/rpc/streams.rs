@@ -42,7 +42,8 @@ impl RpcClient {
         Ok(decoded(self.open(call).await?))
     }
 
-    /// Calls a method with a stream by its descriptor, as generated code does.
+    /// Calls a method with a stream by its descriptor, as generated code does. With `set_position`, the stream makes
+    /// the call again after a broken connection, and continues after the last item.
     pub(crate) async fn invoke_stream<A, R>(
         &self,
         method: &'static MethodDescriptor,
@@ -58,7 +59,8 @@ impl RpcClient {
         Ok(Box::pin(stream::poll_fn(move |context| state.poll_item(context))))
     }
 
-    /// Sends a call that wants a stream.
+    /// Sends a call that wants a stream, and returns its items as JSON. The reply itself is empty: the transport leaves
+    /// the stream in a slot that travels with the call.
     pub(super) async fn open(&self, mut call: Call) -> RpcResult<Items> {
         let slot = StreamSlot::default();
         call.stream = Some(slot.clone());
@@ -163,7 +165,8 @@ impl<A: Serialize + DeserializeOwned> ResumableCall<A> {
         json.map(|json| decode_reply(&json))
     }
 
-    /// Makes the call again, from the position of the last item.
+    /// Makes the call again, from the position of the last item. While the server cannot be reached, it keeps trying
+    /// for `RESUME_TIME`. Any other error is returned at once.
     async fn reopen(mut self: Box<Self>) -> RpcResult<ResumableStream<A>> {
         let give_up_at = Instant::now() + RESUME_TIME;
         loop {

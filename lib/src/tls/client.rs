@@ -29,21 +29,24 @@ impl Tls {
         crate::GrpcTransport::with_tls(url, services, config(Servers { tls: Some(self.clone()), check: None }))
     }
 
+    /// An HTTP client with these certificates. `check` may also refuse a server by the URIs in its certificate.
     fn checking_client(&self, check: Option<ServerCheck>) -> reqwest::Client {
         let client = http_settings().tls_backend_preconfigured(config(Servers { tls: Some(self.clone()), check }));
         client.build().expect("the settings of the client are constant")
     }
 
-    /// The same for long-running applications: when the files change, later calls use new connections. So they
-    /// present a renewed certificate before the old one is refused, and no longer reach a server whose certificate is
-    /// revoked.
+    /// Like [`Tls::http_client`], for long-running applications: when the files change, later calls use new
+    /// connections. So they present a renewed certificate before the old one is refused, and no longer reach a server
+    /// whose certificate is revoked.
     pub fn renewing_http_client(&self) -> HttpClientSource {
         let tls = self.clone();
         self.renewing(None).with_checks(move |check| tls.renewing(Some(check)))
     }
 
-    /// A source that makes a new HTTP client whenever the files have changed.
+    /// A source that makes a new HTTP client whenever the files have changed. `check` may refuse a server by the URIs
+    /// in its certificate.
     fn renewing(&self, check: Option<ServerCheck>) -> HttpClientSource {
+        // This makes an equal source without open connections, which is needed when a server's address changes.
         let reopen = {
             let tls = self.clone();
             let check = check.clone();
@@ -80,10 +83,13 @@ pub(crate) fn client_config() -> ClientConfig {
     config(Servers { tls: None, check: None })
 }
 
+/// The settings of a client that checks servers with `servers`, and presents the application's certificate if there is
+/// one.
 fn config(servers: Servers) -> ClientConfig {
     let tls = servers.tls.clone();
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has cipher suites for all versions");
+    // rustls calls every custom verifier dangerous. This one delegates to the standard verifiers.
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(servers));
     let mut config = match tls {
         Some(tls) => builder.with_client_cert_resolver(Arc::new(Own(tls))),
@@ -121,6 +127,7 @@ impl fmt::Debug for Servers {
 }
 
 impl Servers {
+    /// The verifier for the current CAs of the application, or for those of the system if it has none.
     fn verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
         // What the system trusts takes a while to read, and most applications never need it.
         static SYSTEM: OnceLock<Result<Arc<Verifier>, Error>> = OnceLock::new();

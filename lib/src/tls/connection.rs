@@ -72,6 +72,7 @@ pub(super) fn refuse_expired<S>(stream: TlsStream<S>) -> Result<TlsStream<S>> {
     Ok(stream)
 }
 
+/// When the caller's own certificate expires; `None` if it has presented none.
 fn caller_expires<S>(stream: &TlsStream<S>) -> Option<UnixTime> {
     expires(stream.get_ref().1.peer_certificates()?.first()?)
 }

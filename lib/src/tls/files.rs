@@ -125,7 +125,7 @@ pub enum TlsError {
         /// The reason.
         reason: String,
     },
-    /// The thread that looks for new files cannot be started.
+    /// The thread that looks for new files, or the one for handshakes, cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
     /// A required file was not given.
@@ -143,6 +143,7 @@ struct Contents {
 
 /// What one version of the files contains.
 pub(super) struct Certificates {
+    /// The application's chain of certificates, its own first, with its private key.
     pub(super) own: Option<Arc<CertifiedKey>>,
     /// Checks the certificates of servers. `None` if the system decides about them.
     pub(super) verifier: Option<Arc<WebPkiServerVerifier>>,
@@ -150,11 +151,11 @@ pub(super) struct Certificates {
     pub(super) server: Option<Arc<ServerConfig>>,
     /// Checks the certificates of that server's callers.
     pub(super) callers: Option<Arc<dyn ClientCertVerifier>>,
-    /// When the first certificate of the application's chain expires.
+    /// The earliest expiry in the application's whole chain: of its own certificate, or of an intermediate CA.
     expires: Option<UnixTime>,
-    /// When the first of the CAs expires, or has expired.
+    /// The earliest expiry among all CAs in the file. It may have passed.
     authorities_expire: Option<UnixTime>,
-    /// When the first of those that are still trusted expires.
+    /// The earliest expiry among the CAs that were still valid when the file was loaded.
     trusted_until: Option<UnixTime>,
     /// How many CAs are trusted.
     authority_count: usize,
@@ -192,6 +193,8 @@ impl Tls {
         Self::open_for(Purpose::Peer, files)
     }
 
+    /// Reads and checks the files, and starts the thread that reloads them. That thread ends after the last clone of
+    /// the result is dropped.
     fn open_for(purpose: Purpose, files: TlsFiles) -> Result<Self, TlsError> {
         let seen = Contents::read(&files)?;
         let current = Certificates::new(&files, &seen)?;
@@ -216,7 +219,7 @@ impl Tls {
         self.current().expires.map(system_time)
     }
 
-    /// When the first of the accepted CAs expires.
+    /// The earliest expiry among the CAs in the file. It may have passed: that CA is then no longer trusted.
     pub fn authorities_expire(&self) -> Option<SystemTime> {
         self.current().authorities_expire.map(system_time)
     }
@@ -262,6 +265,8 @@ impl Contents {
 }
 
 impl Certificates {
+    /// Parses and checks the `contents` of the files, and builds the TLS settings from them. The parts whose files were
+    /// not given stay empty.
     fn new(files: &TlsFiles, contents: &Contents) -> Result<Self, TlsError> {
         let own = own_certificate(files, contents)?;
         let chain_expires = own.as_ref().and_then(|own| own.cert.iter().filter_map(expires).min());
@@ -277,6 +282,7 @@ impl Certificates {
             revoked_count: 0,
         };
         let authorities = File::given(&files.authorities, &contents.authorities).map(authorities).transpose()?;
+        // Only an application with a certificate of its own can be a server.
         if let Some(own) = &new.own {
             let callers = caller_verifier(authorities.as_ref(), files)?;
             new.server = Some(server_config(Arc::clone(own), Arc::clone(&callers)));
@@ -383,6 +389,7 @@ fn certified_key(chain: Vec<CertificateDer<'static>>, file: File<'_>) -> Result<
 /// Fails if a certificate has expired, or is not valid yet.
 fn check_validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     let parsed = EndEntityCert::try_from(certificate).map_err(|error| unusable(path, &error))?;
+    // `problem` verifies without any CA, so it always finds an error. Only those about dates matter here.
     let reason = match problem(&parsed, UnixTime::now()) {
         Some(webpki::Error::CertExpired { .. }) => "the certificate has expired",
         Some(webpki::Error::InvalidCertValidity) => "the certificate expires before it becomes valid",
@@ -392,7 +399,7 @@ fn check_validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<(), T
     Err(unusable(path, &reason))
 }
 
-/// What checks the certificates of servers.
+/// What checks the certificates of servers. A CA need not have a revocation list.
 fn server_verifier(authorities: &Authorities<'_>) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
     let Authorities { path, roots, revoked, .. } = authorities;
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
@@ -401,7 +408,8 @@ fn server_verifier(authorities: &Authorities<'_>) -> Result<Arc<WebPkiServerVeri
     verifier.build().map_err(|error| unusable(path, &error))
 }
 
-/// What checks the certificates of a server's callers.
+/// What checks the certificates of a server's callers. Without CAs, it asks callers for no certificate. A CA need not
+/// have a revocation list.
 fn caller_verifier(
     authorities: Option<&Authorities<'_>>,
     files: &TlsFiles,
@@ -421,6 +429,7 @@ fn caller_verifier(
     }
 }
 
+/// The settings of a server that presents the certificate `own`, and checks those of its callers with `callers`.
 fn server_config(own: Arc<CertifiedKey>, callers: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has cipher suites for all versions").with_client_cert_verifier(callers);

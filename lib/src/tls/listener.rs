@@ -106,10 +106,13 @@ impl<L: Listener> Listener for TlsListener<L> {
         L::register_here(connection.socket())
     }
 
+    /// Accepts sockets and starts their handshakes, until any handshake succeeds, and returns that connection. The
+    /// others continue in the background. Fails only if the inner listener does.
     async fn accept(&self) -> io::Result<Accepted<L::Connection>> {
         static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
         let mut handshakes = self.handshakes.lock().await;
         loop {
+            // While there is no room for another handshake, no socket is accepted.
             let full_until = handshakes.full_until(self.max_handshakes);
             tokio::select! {
                 accepted = self.inner.accept(), if full_until.is_none() => match accepted {
@@ -164,13 +167,15 @@ impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static> H
         }
     }
 
+    /// Starts a handshake on the thread for handshakes.
     fn begin(&mut self, tls: Tls, socket: S, info: ConnectionInfo) {
         let task = self.running.spawn_on(handshake(tls, socket, info), &self.thread.runtime);
         self.oldest.push_back((Instant::now() + STALLED_AFTER, task));
     }
 }
 
-/// Completes a handshake. The error names the caller, if it has an IP address.
+/// Completes a handshake, and adds the caller's certificate to `info` if there is one. The error names the caller, if
+/// it has an IP address.
 async fn handshake<S>(tls: Tls, socket: S, mut info: ConnectionInfo) -> io::Result<Accepted<S>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,

@@ -63,6 +63,7 @@ struct Open<'a> {
 }
 
 impl<'a> Open<'a> {
+    /// Begins a block. Fails unless its label is one that rustls reads, or is in `HARMLESS`.
     fn new(line: usize, label: &'a str) -> Result<Self, PemError> {
         if SectionKind::try_from(label.as_bytes()).is_err() && !HARMLESS.contains(&label) {
             let problem = format!("a block of the kind {label:?} cannot be read: convert it or remove it");

@@ -121,7 +121,7 @@ impl Batcher {
         }
     }
 
-    /// Opens the stream that a call wants. It never shares a request with other calls.
+    /// Sends a call with a stream in either direction. It never shares a request with other calls.
     pub(super) async fn open(&self, call: Call) -> RpcResult<Bytes> {
         if !is_path_segment(&call.method) {
             let name = Excerpt(&call.method);
@@ -130,7 +130,8 @@ impl Batcher {
         self.client.open(call, self.limits.max_reply_bytes).await
     }
 
-    /// Decides whether a new call is sent at once or queued. Fails if the queue is full.
+    /// Lets a new call be sent at once, or queues it and starts the `FlushTask` if none is running. Fails if the queue
+    /// is full.
     fn admit(self: &Arc<Self>, call: Call) -> RpcResult<Admission> {
         let mut state = self.state();
         let has_room = self.has_room(&state);
@@ -201,7 +202,8 @@ impl Batcher {
         share.max(self.limits.min_batch_calls).min(self.limits.max_batch_calls)
     }
 
-    /// Takes the next batch from the queue, if there is room for it or if the oldest call has waited long enough.
+    /// Takes the next batch from the queue, if another may be in flight or if the oldest call has waited long enough.
+    /// The batch counts as in flight until the returned guard is dropped.
     fn next_batch(self: &Arc<Self>) -> Option<(Vec<QueuedCall>, InflightBatch)> {
         let mut state = self.state();
         let is_due = state.queue.front()?.since.elapsed() >= self.limits.linger;
@@ -239,7 +241,8 @@ impl Batcher {
         Some((batch, inflight))
     }
 
-    /// Sends one call in a request of its own. Dropping the future cancels the request.
+    /// Sends one call in a request of its own. Dropping the future cancels the request. `inflight` is only held, so
+    /// that the request counts as in flight until its reply arrives.
     async fn send_alone(self: &Arc<Self>, call: Call, inflight: Option<InflightBatch>) -> RpcResult<Bytes> {
         if is_path_segment(&call.method) {
             return self.client.call(call, self.limits.max_reply_bytes).await;
@@ -276,6 +279,7 @@ impl Batcher {
         let deadline = latest_deadline(&batch);
         let body = encode(&batch, deadline);
         drop(batch);
+        // `None`, here and from `receive`, means that all callers have given up.
         let posted = pending.while_wanted(self.client.post("", body, &headers, deadline)).await;
         let error = match posted {
             None => return,
@@ -288,8 +292,8 @@ impl Batcher {
         pending.finish(&Err(error));
     }
 
-    /// Distributes replies as they arrive. Returns the error for the calls that got none, or `None` if all callers have
-    /// given up.
+    /// Distributes replies as they arrive, until the body ends. Returns the error for the calls that got no reply, even
+    /// if there are no such calls. `None` if all callers have given up.
     async fn receive(
         &self,
         mut response: reqwest::Response,
@@ -303,6 +307,7 @@ impl Batcher {
         loop {
             let delivered = match pending.while_wanted(next_chunk(&mut response)).await? {
                 Ok(Some(chunk)) => pending.deliver_chunk(chunk, &mut splitter),
+                // This is also the normal end of the body. The error then reaches nobody.
                 Ok(None) => Err(RpcError::unavailable("the server did not answer this call of a batch")),
                 Err(error) => Err(error),
             };
@@ -370,6 +375,7 @@ impl FlushTask {
             // Callers that are ready to run get the chance to add their calls to the batch.
             tokio::task::yield_now().await;
         } else {
+            // No further batch may be in flight, so this waits for a reply, but no longer than a call may linger.
             batcher.room_within(batcher.limits.linger).await;
         }
         loop {

@@ -98,7 +98,8 @@ impl Host {
         state.moves
     }
 
-    /// The addresses for a new connection.
+    /// The addresses for a new connection. A kept name returns its last good ones at once. Otherwise this waits for a
+    /// lookup, for at most `WAIT_MAX`.
     async fn addresses(self: &Arc<Self>) -> Result<Vec<SocketAddr>, String> {
         let finished = {
             let mut state = self.state.lock();
@@ -106,6 +107,7 @@ impl Host {
                 self.refresh(&mut state, CONNECT_REFRESH_AGE);
                 return Ok(state.addresses.clone());
             }
+            // This comes before the lookup starts, or its wake-up could be lost.
             let finished = self.finished.notified();
             self.refresh(&mut state, Duration::ZERO);
             finished
@@ -135,6 +137,8 @@ impl Host {
         }
     }
 
+    /// Starts a lookup, which records its own result. Fails if too many are running, or if no thread can be started.
+    ///
     /// A lookup cannot be cancelled. It gets its own thread, because a runtime waits for its blocking tasks to end.
     fn spawn_lookup(self: &Arc<Self>) -> io::Result<()> {
         static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);

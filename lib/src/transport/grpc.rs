@@ -60,6 +60,7 @@ struct Target {
 }
 
 impl Target {
+    /// Finds the gRPC path and the codec of every method. Fails if the services cannot be mapped to Protobuf.
     fn new(connector: Connector, services: &[&'static ServiceDescriptor]) -> RpcResult<Self> {
         let packages = method::packages(services).map_err(|error| RpcError::invalid_argument(error.to_string()))?;
         let mut methods = HashMap::new();
@@ -125,6 +126,8 @@ impl GrpcTransport {
 
 #[async_trait]
 impl Transport for GrpcTransport {
+    /// Sends a call and returns its reply as JSON. A stream of replies is left in `call.stream` instead, and the
+    /// returned reply is empty.
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
         let target = self.target.as_ref().map_err(Clone::clone)?;
         let (uri, method) = target.methods.get(&*call.method).ok_or_else(|| {
@@ -138,6 +141,7 @@ impl Transport for GrpcTransport {
             let write_message = if self.compresses { write_compressed } else { write_plain };
             move |out: &mut Vec<u8>, json: &[u8]| write_message(&method, out, json).map_err(unsendable)
         };
+        // Dropping `cancel` ends the caller's own stream, so it is kept for as long as replies are read.
         let (body, cancel) = match &call.input {
             Some(slot) => RequestBody::items(ItemsBody::new(slot.clone(), Box::new(write))),
             None => {
@@ -155,6 +159,7 @@ impl Transport for GrpcTransport {
         } else {
             stream::once(opening).map_ok(Replies::into_items).try_flatten().boxed()
         };
+        // Only a `grpc-timeout` that the caller has set itself limits the whole stream.
         let timeout = call.headers.get(&frame::TIMEOUT).and_then(frame::read_timeout);
         slot.put(replies::within(timeout, items));
         Ok(Bytes::new())

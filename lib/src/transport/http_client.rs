@@ -104,7 +104,8 @@ impl HttpClient {
         read_body(response, max_reply_bytes).await
     }
 
-    /// Sends a call with a stream in either direction. A stream of replies is left in its slot.
+    /// Sends a call with a stream in either direction, and returns its reply. A stream of replies is left in
+    /// `call.stream` instead, and the returned reply is empty.
     pub(super) async fn open(&self, mut call: Call, max_item_bytes: usize) -> RpcResult<Bytes> {
         call.set_header(header::ACCEPT, HeaderValue::from_static(lines::JSON_LINES));
         // The deadline only covers opening a stream of replies, but a server would apply it to the whole stream.
@@ -158,7 +159,8 @@ impl HttpClient {
         connector.execute(request).await
     }
 
-    /// Asks for another protocol at the URL of the server.
+    /// Sends a `GET` to the URL of the server, whose `headers` ask for an upgrade to another protocol, such as
+    /// WebSocket.
     pub(super) async fn upgrade(&self, headers: HeaderMap) -> RpcResult<Response> {
         let (connector, base) = self.target.as_ref().map_err(Clone::clone)?;
         let mut request = Request::new(Method::GET, base.clone());

@@ -26,7 +26,8 @@ pub(super) const EVENT_STREAM: &str = "text/event-stream";
 /// After this many missed heartbeats, the connection counts as broken.
 const MISSED_HEARTBEATS_MAX: u32 = 3;
 
-/// Reads a stream whose server is never silent for longer than `heartbeat`.
+/// The items in a response; an error if it is not a stream. The server sends a line at least once per `heartbeat`, so
+/// the stream fails with `unavailable` after a silence of `MISSED_HEARTBEATS_MAX` such intervals.
 pub(super) fn items(response: Response, heartbeat: Duration, max_item_bytes: usize) -> RpcResult<Items> {
     let content_type = response.headers().get(header::CONTENT_TYPE);
     if content_type.is_none_or(|found| !found.as_bytes().starts_with(JSON_LINES.as_bytes())) {

@@ -98,6 +98,7 @@ impl HttpClientSource {
         }))
     }
 
+    /// The source as a function that returns the HTTP client for the next call.
     fn into_latest(self) -> Latest {
         match self.source {
             Source::Renewing(latest) => latest,

@@ -14,7 +14,7 @@ use crate::call::Call;
 use crate::error::{Code, Executed, RpcError, RpcResult};
 use crate::sync::Mutex;
 
-/// How long a server is left out. The time doubles with each failure in a row.
+/// How long a server is left out: a random time, whose bound doubles with each failure in a row.
 const AVOIDED: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Sends each call to one of several servers.
@@ -83,7 +83,8 @@ fn may_try_elsewhere(error: &RpcError) -> bool {
 #[async_trait]
 impl Transport for RoundRobinTransport {
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
-        // The list of servers may be empty, hence `checked_rem`.
+        // Each call begins with the next server, and moves on only after a failure that is safe to repeat. The list of
+        // servers may be empty, hence `checked_rem`.
         let first = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(self.servers.len()).unwrap_or(0);
         let mut untried: Vec<_> = self.servers[first..].iter().chain(&self.servers[..first]).collect();
         let mut result = Err(RpcError::invalid_argument("a client needs at least one URL"));

@@ -86,7 +86,8 @@ impl<T> CallTable<T> {
         self.close(id);
     }
 
-    /// Takes the result of a call. After that, its caller has gone.
+    /// Takes the result of a call, or registers the task to be woken when there is one. Once the result is taken, the
+    /// caller counts as gone, and must not use the id again.
     pub(super) fn poll(&mut self, id: usize, context: &Context<'_>) -> Poll<RpcResult<Bytes>> {
         if let Caller::Waiting { waker, .. } = &mut self.slots[id].caller {
             if !waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
@@ -105,6 +106,8 @@ impl<T> CallTable<T> {
         matches!(self.take_caller(id), Caller::Waiting { .. })
     }
 
+    /// Marks the caller as gone, and returns its previous state. Frees the id if the transport has closed the call.
+    ///
     /// Must be called only once for each call: a second time would free its id twice.
     fn take_caller(&mut self, id: usize) -> Caller {
         let slot = &mut self.slots[id];

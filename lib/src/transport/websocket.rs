@@ -87,8 +87,8 @@ impl WebSocketTransport {
             // There may be no connections at all, hence `checked_rem`.
             count => self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(count)?,
         };
-        let shared = self.links.get(turn)?;
-        let mut link = shared.lock();
+        let shared_link = self.links.get(turn)?;
+        let mut link = shared_link.lock();
         match &*link {
             // The other runtime may stand still, and would then neither send the call nor end it at its deadline.
             SocketState::Up(calls, runtime) if *runtime != Handle::current().id() && !calls.is_closed() => return None,
@@ -103,7 +103,7 @@ impl WebSocketTransport {
         }
         *link = SocketState::Opening;
         drop(link);
-        let opening = Opening { link: Arc::downgrade(shared), retry_after: None };
+        let opening = Opening { link: Arc::downgrade(shared_link), retry_after: None };
         tokio::spawn(opening.run(self.http.clone(), HeaderMap::clone(&self.template.headers)));
         None
     }
@@ -123,11 +123,13 @@ impl Opening {
             Err(error) => {
                 tracing::debug!(%error, "calls go over HTTP, because no WebSocket could be opened");
                 let is_unreachable = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
+                // Dropping `self` marks the link as down for this long.
                 self.retry_after = Some(if is_unreachable { UNREACHABLE_TIME } else { REFUSED_TIME });
                 return;
             }
         };
         let limits = http.batcher.limits.clone();
+        // A connection may live for long, and must not keep the HTTP client and its connections alive.
         drop(http);
         let connection = {
             // The client may be gone by now.

@@ -1,4 +1,5 @@
-//! JSON to binary messages. serde_json reads the text, and drives the seeds here, which write as they go.
+//! JSON to binary messages. serde_json reads the text, and drives the seeds here, which write as they go. A *seed* is
+//! serde's `DeserializeSeed`: a deserializer of one value that carries state, here the output and the expected type.
 
 mod direct;
 mod message;
@@ -35,6 +36,8 @@ struct Writer<'a> {
     seen: Vec<usize>,
 }
 
+/// Appends the binary form of `json`, a message of the type `types[message]`, to `out`. After an error, `out` may have
+/// a part of it.
 pub(super) fn transcode(
     types: &[Type],
     message: usize,
@@ -45,6 +48,7 @@ pub(super) fn transcode(
     let text = std::str::from_utf8(json).map_err(Mistake::invalid)?;
     let begin = out.len();
     let mut writer = Writer { types, out, role, depth: 0, key: "", compared: 0, seen: Vec::new() };
+    // Replies try a faster parser first. It lacks the checks for duplicate and unknown fields that requests need.
     if role == Role::Reply && direct::transcode(&mut writer, &types[message], text).is_some() {
         return Ok(());
     }
@@ -106,18 +110,21 @@ impl<'a> Writer<'a> {
         Ok(true)
     }
 
-    /// Writes the remaining members of an object.
+    /// Writes the remaining members of a JSON object as fields of a message. Unknown members are skipped, unless the
+    /// type refuses them. Fails for a duplicate field in a request, and for a second variant of a `oneof`.
     fn members<'de, A: MapAccess<'de>>(&mut self, message_type: &'a Type, mut map: A) -> Result<(), A::Error> {
         let is_request = self.role == Role::Request;
         // The key of a keyed enum names its variant, so it cannot be skipped even in a reply.
         let denies_unknown = message_type.form == Form::Keyed || (message_type.denies_unknown && is_request);
+        // The names of the members are collected only if they must be checked for typos at the end.
         let mut known_keys = Vec::new();
         let mut names = None;
         if message_type.refuses_typos && is_request {
             known_keys.extend(message_type.fields.iter().map(|field| &*field.key));
             names = Some(FieldNames::new(&known_keys));
         }
-        let outer = self.seen.len();
+        // The entries of `seen` before this index belong to the objects around this one.
+        let own_start = self.seen.len();
         let mut next = 0;
         let mut has_variant = false;
         loop {
@@ -128,7 +135,7 @@ impl<'a> Writer<'a> {
                 continue;
             };
             if is_request {
-                if self.seen[outer..].contains(&index) {
+                if self.seen[own_start..].contains(&index) {
                     return Err(A::Error::custom(format_args!("duplicate field `{}`", message_type.fields[index].key)));
                 }
                 self.seen.push(index);
@@ -147,7 +154,7 @@ impl<'a> Writer<'a> {
             }
             next = index + 1;
         }
-        self.seen.truncate(outer);
+        self.seen.truncate(own_start);
         if let Some(names) = names
             && let Some(refusal) =
                 names.refusal(UnknownFields::Typos, |list, name| self.items_have(message_type, list, name))
@@ -182,7 +189,8 @@ impl<'a> Writer<'a> {
         Ok(Some(found))
     }
 
-    /// Writes an object in which the member `tag` names the variant.
+    /// Writes an object in which the member `tag` names the variant: `{"type":"circle","radius":1}` becomes the field
+    /// for `circle`, with a nested message of the other members.
     fn tagged<'de, A: MapAccess<'de>>(
         &mut self,
         message_type: &'a Type,
@@ -194,11 +202,11 @@ impl<'a> Writer<'a> {
         if first != tag {
             // serde writes the tag first, but a layer may have sorted the keys. The object is then written out again,
             // with a placeholder that keeps the first position for the tag.
-            let mut sorted = Map::from_iter([(tag.to_owned(), Value::Null), (first, map.next_value()?)]);
+            let mut tag_first = Map::from_iter([(tag.to_owned(), Value::Null), (first, map.next_value()?)]);
             while let Some((key, value)) = map.next_entry()? {
-                sorted.insert(key, value);
+                tag_first.insert(key, value);
             }
-            let text = Value::Object(sorted).to_string();
+            let text = Value::Object(tag_first).to_string();
             let mut deserializer = serde_json::Deserializer::from_str(&text);
             let seed = MessageSeed { writer: self, message_type };
             return deserializer.deserialize_map(seed).map_err(A::Error::custom);
@@ -335,6 +343,7 @@ impl<'de> Visitor<'de> for FieldSeed<'_, '_> {
         Ok(())
     }
 
+    /// Writes a value that is present. Fields that cannot be null come here directly.
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         let Field { label, element, number, .. } = *self.field;
         match label {
@@ -356,7 +365,7 @@ impl<'de> Visitor<'de> for FieldSeed<'_, '_> {
     }
 }
 
-/// Writes one element: a nested message or a [`Scalar`], which explains the fields.
+/// Writes one element: a nested message or a scalar. [`Scalar`] explains `number` and `skips_zero`.
 struct ElementSeed<'w, 'a> {
     writer: &'w mut Writer<'a>,
     element: Element,

@@ -46,6 +46,8 @@ enum OnUnknown {
 
 type Written = Result<(), Mistake>;
 
+/// The JSON of `input`, a binary message of the type `types[message]`. Fails if the input is invalid, or if the JSON
+/// has more than `max_bytes`.
 pub(super) fn transcode(
     types: &[Type],
     message: usize,
@@ -127,11 +129,12 @@ impl<'a> Reader<'a> {
             return Err(Mistake::invalid(format_args!("messages are nested more than {DEPTH_MAX} deep")));
         }
         self.depth += 1;
-        let known =
+        let find_field =
             |number, found| find(message_type, number).filter(|index| accepts(&message_type.fields[*index], found));
         let refuses_unknown = message_type.denies_unknown && self.role == Role::Request;
         let on_unknown = if refuses_unknown { OnUnknown::Refuse } else { OnUnknown::Skip };
-        let own = self.scan(parts, on_unknown, known)?;
+        // The entries of this message's fields stay on the stack only while it is written.
+        let own = self.scan(parts, on_unknown, find_field)?;
         if message_type.is_oneof {
             self.variant(message_type, own.clone())?;
         } else {
@@ -181,7 +184,8 @@ impl<'a> Reader<'a> {
         self.out.push(b':');
     }
 
-    /// Writes a message with a `oneof`. The last member wins, merged with its occurrences since any other one.
+    /// Writes a message with a `oneof`, whose entries are `own`. As in Protobuf, the last variant wins: of the entries
+    /// `a, b, a, a`, the last two are merged, and the others are ignored.
     fn variant(&mut self, message_type: &'a Type, own: Range<usize>) -> Written {
         let entries = &self.entries[own.clone()];
         let Some(last) = entries.last() else {
@@ -195,14 +199,14 @@ impl<'a> Reader<'a> {
         let field = &message_type.fields[usize::from(last.field)];
         let occurrences = entries.iter().rev().take_while(|entry| entry.field == last.field).count();
         let parts = own.end - occurrences..own.end;
-        let content =
+        let write_content =
             |reader: &mut Self| reader.field(field, parts.clone()).map_err(|mistake| mistake.within(name(field)));
         let begin = self.out.len();
         match &message_type.form {
-            Form::Untagged => content(self)?,
+            Form::Untagged => write_content(self)?,
             Form::Keyed if field.is_bare => {
                 // A unit variant is only its name in JSON. Its content is read to check it, and then discarded.
-                content(self)?;
+                write_content(self)?;
                 self.out.truncate(begin);
                 self.out.extend_from_slice(field.quoted_key.as_bytes());
             }
@@ -211,21 +215,21 @@ impl<'a> Reader<'a> {
                 self.json(tag);
                 self.out.push(b':');
                 self.out.extend_from_slice(field.quoted_key.as_bytes());
-                let object = self.out.len();
-                content(self)?;
+                let content_start = self.out.len();
+                write_content(self)?;
                 // The fields of the content join the tag: `{"type":"a"` and `{"x":1}` become `{"type":"a","x":1}`.
                 // Content without fields leaves only the brace to write.
-                if let [first @ b'{', _, _, ..] = &mut self.out[object..] {
+                if let [first @ b'{', _, _, ..] = &mut self.out[content_start..] {
                     *first = b',';
                 } else {
-                    self.out.truncate(object);
+                    self.out.truncate(content_start);
                     self.out.push(b'}');
                 }
             }
             _ => {
                 self.out.push(b'{');
                 self.key(field);
-                content(self)?;
+                write_content(self)?;
                 self.out.push(b'}');
             }
         }
@@ -286,7 +290,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Writes every pair. Of two with the same key, readers of JSON take the last one too.
+    /// Writes a map as an object, with one member for each entry. Duplicate keys stay: readers of JSON take the last
+    /// one, as Protobuf does.
     fn map(&mut self, key: Element, element: Element, entries: Range<usize>) -> Written {
         // Keys are strings in JSON.
         let key = if let Element::Integer(integer) = key { Element::Quoted(integer) } else { key };
@@ -297,10 +302,10 @@ impl<'a> Reader<'a> {
         for index in entries {
             let pair = self.scan(index..index + 1, OnUnknown::Skip, find_in_pair)?;
             self.entries[pair.clone()].sort_by_key(|entry| entry.field);
-            let middle = pair.start + self.entries[pair.clone()].partition_point(|entry| entry.field == 0);
-            self.element(key, pair.start..middle)?;
+            let value_start = pair.start + self.entries[pair.clone()].partition_point(|entry| entry.field == 0);
+            self.element(key, pair.start..value_start)?;
             self.out.push(b':');
-            self.element(element, middle..pair.end)?;
+            self.element(element, value_start..pair.end)?;
             self.entries.truncate(pair.start);
             self.separate()?;
         }
@@ -335,7 +340,7 @@ fn name(field: &Field) -> &str {
     if field.name.is_empty() { &field.key } else { &field.name }
 }
 
-/// Takes a value that is not delimited by its length.
+/// Reads a varint or a number of fixed width, and advances `bytes` past it. Returns its raw bits.
 fn next_bits(wire_type: WireType, bytes: &mut &[u8]) -> Result<u64, Mistake> {
     let width = match wire_type {
         WireType::ThirtyTwoBit => 4,

@@ -20,7 +20,8 @@ enum NotAnInteger {
 /// The number of digits of the largest integer of all, 2^128 - 1.
 const DIGITS_MAX: usize = 39;
 
-/// Passes the next number to a visitor of integers, exactly.
+/// Reads the next value as text, and passes it to a visitor of integers without rounding. Anything but a whole number
+/// is an error.
 #[cold]
 pub(super) fn deserialize<'de, D, V>(deserializer: D, visitor: V) -> Result<V::Value, D::Error>
 where
@@ -43,6 +44,7 @@ where
     Err(D::Error::invalid_type(unexpected, &visitor))
 }
 
+/// Passes the JSON number `text` to the visitor, as an integer of 64 bits if it fits, and otherwise of 128 bits.
 fn visit_number<'de, V: Visitor<'de>, E: Error>(text: &str, visitor: V) -> Result<V::Value, E> {
     match parse(text) {
         Ok(Integer::Positive(number)) => match u64::try_from(number) {

@@ -58,6 +58,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
         let Self { visitor, known, search } = self;
         let mut object = FieldNames::new(known);
         search.borrow_mut().depth += 1;
+        // `Keys` notes each name in `object` while the struct is decoded as usual.
         let visited = visitor.visit_map(Keys { map, object: &mut object, search });
         let mut search = search.borrow_mut();
         search.depth -= 1;

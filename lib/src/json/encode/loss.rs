@@ -112,7 +112,7 @@ impl<'a> Walk<'a> {
         if self.tally.is_some() { Ok(()) } else { Err(Loss { what, steps: Vec::new() }) }
     }
 
-    /// Visits a value that is written as null.
+    /// Visits a value that is written as null. Directly inside `Some`, that is a loss.
     fn null(self, event: Event) -> Result<(), Loss> {
         self.count(event);
         match self.place {
@@ -123,6 +123,7 @@ impl<'a> Walk<'a> {
         }
     }
 
+    /// Visits a float. One that is not finite is a loss.
     fn float(self, float: f64) -> Result<(), Loss> {
         if float.is_finite() {
             return Ok(());

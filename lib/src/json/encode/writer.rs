@@ -23,8 +23,8 @@ const FIRST_BYTES: usize = 256;
 /// Room for what follows a string, so that the end of a long one does not double the buffer.
 const SPARE_BYTES: usize = 64;
 
-/// The JSON of a message, written to an empty buffer. Also returns whether it has a null in place of a number or of
-/// `Some`.
+/// The JSON of a message, written to an empty buffer. Also returns whether a value may have been lost: NaN, infinity
+/// and `Some(None)` are all written as null.
 #[inline]
 pub(super) fn write<T: Serialize + ?Sized>(message: &T, buffer: String) -> Result<(String, bool)> {
     let mut writer = Writer { out: buffer.into_bytes(), may_have_lost: false, is_verbatim: false };

@@ -20,9 +20,9 @@ pub(super) struct Authorities<'a> {
     pub(super) revoked: Vec<CertificateRevocationListDer<'static>>,
     /// How many certificates these lists revoke.
     pub(super) revoked_count: usize,
-    /// When the first of them expires, or has expired.
+    /// The earliest expiry among all CAs in the file. It may have passed.
     pub(super) expire: Option<UnixTime>,
-    /// When the first of those in `roots` expires.
+    /// The earliest expiry among the CAs in `roots`, which are those that have not expired yet.
     pub(super) trusted_until: Option<UnixTime>,
 }
 
@@ -30,12 +30,12 @@ pub(super) struct Authorities<'a> {
 pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
     let path = file.path;
     let mut roots = RootCertStore::empty();
-    let mut expire = None;
+    let mut earliest_expiry = None;
     let mut trusted_until = None;
     for authority in certificates(file)? {
         let expires = expires(&authority);
-        expire = earlier(expire, expires);
-        // webpki does not look at the dates of a root.
+        earliest_expiry = earlier(earliest_expiry, expires);
+        // webpki does not look at the dates of a root, so an expired CA must be left out here.
         if expires.is_none_or(|expires| expires >= UnixTime::now()) {
             trusted_until = earlier(trusted_until, expires);
             roots.add(authority).map_err(|error| unusable(path, &error))?;
@@ -45,7 +45,7 @@ pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
         return Err(unusable(path, &"the CA has expired"));
     }
     let (revoked, revoked_count) = newest_lists(file)?;
-    Ok(Authorities { path, roots: Arc::new(roots), revoked, revoked_count, expire, trusted_until })
+    Ok(Authorities { path, roots: Arc::new(roots), revoked, revoked_count, expire: earliest_expiry, trusted_until })
 }
 
 /// The earlier of two times; `None` if there is neither.

@@ -18,14 +18,17 @@ const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(DAY_SECS);
 const UNREADABLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const DAY_SECS: u64 = 24 * 60 * 60;
 
-/// Whether two certificates name the same identity. One that several nodes share gains URIs as their cluster grows.
+/// Whether the URIs of a new certificate name the same identity as those of the old one: the first is the same, and
+/// none is missing. More are allowed, because a certificate that several nodes share gains URIs as their cluster grows.
 fn has_same_owner(old: &[String], new: &[String]) -> bool {
     old.first() == new.first() && old.iter().all(|uri| new.contains(uri))
 }
 
-/// Reads the files again and again, as long as somebody uses them. `seen` is what they contained last, whether or not
-/// it could be used.
-pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
+/// Reads the files every second, takes changes into use, and warns before certificates expire. It blocks its thread,
+/// and returns only after the last `Tls` with these files is dropped.
+///
+/// `last_read` is what the files contained last, whether or not it could be used.
+pub(super) fn watch(shared: &Weak<Shared>, mut last_read: Contents) {
     let own_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
     let authority_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
     let unreadable_log = LogThrottle::new(UNREADABLE_LOG_INTERVAL);
@@ -41,10 +44,10 @@ pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
             handled_expiry = passed_expiry;
         }
         match Contents::read(&shared.files) {
-            Ok(contents) if contents == seen && !has_ca_just_expired => was_readable = true,
+            Ok(contents) if contents == last_read && !has_ca_just_expired => was_readable = true,
             Ok(contents) => {
                 reload(&shared, &contents);
-                seen = contents;
+                last_read = contents;
             }
             // The first failure is not reported as an error: the files may be about to be replaced.
             Err(error) if was_readable => {
@@ -89,12 +92,14 @@ fn reload(shared: &Shared, contents: &Contents) {
     }
 }
 
-/// How many days are left, if that is worth a warning.
+/// The whole days until `expires`, or 0 if it has passed. `None` unless less than `EXPIRES_SOON` is left.
 fn days_left(expires: Option<UnixTime>) -> Option<u64> {
     let left = expires?.as_secs().saturating_sub(UnixTime::now().as_secs());
     if left < EXPIRES_SOON.as_secs() { Some(left / DAY_SECS) } else { None }
 }
 
+/// Parses new contents without taking them into use. For a peer, a changed certificate must be one that the CAs in
+/// `contents` accept.
 fn load(shared: &Shared, contents: &Contents) -> Result<Certificates, TlsError> {
     let new = Certificates::new(&shared.files, contents)?;
     // New CAs count even if they refuse the certificate in use: their lists may revoke others too.

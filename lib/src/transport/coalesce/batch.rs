@@ -24,8 +24,8 @@ pub(super) struct QueuedCall {
     pub(super) since: Instant,
 }
 
-/// Whether two calls have the same headers. If they did not, the server would take one caller for the other. Traces may
-/// differ, because each call of a batch carries its own.
+/// Whether two calls have the same headers. If they did not, the server would take one caller for the other. The header
+/// `traceparent` may differ if both values fit into JSON, because each call of a batch then carries its own.
 pub(in crate::transport) fn can_share_request(first: &Call, next: &Call) -> bool {
     if Arc::ptr_eq(&first.headers, &next.headers) {
         return true;
@@ -69,7 +69,7 @@ fn has_textual_trace(call: &Call) -> bool {
     is_only_value && trace.to_str().is_ok()
 }
 
-/// Encodes calls as a JSON-RPC batch. The id of each call is its index.
+/// Encodes calls as a JSON-RPC batch. The id of each call is its index. `deadline` is that of the whole request.
 pub(super) fn encode(batch: &[QueuedCall], deadline: Option<Instant>) -> Bytes {
     let estimated_bytes =
         |QueuedCall { call, .. }: &QueuedCall| call.method.len() + call.arguments.len() + REQUEST_OVERHEAD_BYTES;

@@ -49,8 +49,9 @@ impl PendingReplies {
         }
     }
 
-    /// Waits until replies are missing and nobody wants them. If none is missing, the rest of the body is still read,
-    /// so that the connection can be reused.
+    /// Returns once some calls have no reply and all their callers have given up. Meanwhile it ends calls at their
+    /// deadlines. If every call has its reply, it never returns: the rest of the body is then still read, so that the
+    /// connection can be reused.
     async fn unwanted(&mut self) {
         let batcher = Arc::clone(&self.batcher);
         loop {
@@ -98,7 +99,8 @@ impl PendingReplies {
         }
     }
 
-    /// Distributes the replies that a chunk of a body completes.
+    /// Distributes the replies that a chunk of a body completes. `splitter` keeps an incomplete one for the next chunk.
+    /// An error applies to all calls that have no reply yet.
     pub(super) fn deliver_chunk(&mut self, chunk: Bytes, splitter: &mut Splitter) -> RpcResult<()> {
         // Most bodies arrive in one chunk, which need not be split.
         if splitter.held_bytes() == 0
@@ -116,11 +118,12 @@ impl PendingReplies {
         Ok(())
     }
 
-    /// Passes replies, which are parts of `text`, to their callers. A reply without an id rejects the whole batch.
+    /// Passes replies, which are parts of `text`, to their callers. Fails if the server has rejected the whole batch.
     fn deliver<'a>(&mut self, replies: impl IntoIterator<Item = ReplyObject<'a>>, text: &Bytes) -> RpcResult<()> {
         let table = &mut self.batcher.state().table;
         for reply in replies {
             let Some(index) = reply.id else {
+                // An error without an id is returned, and ends the batch. A result without an id is ignored.
                 reply.into_result(text)?;
                 continue;
             };

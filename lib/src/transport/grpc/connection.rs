@@ -50,6 +50,7 @@ pub(super) struct Connector {
 pub(super) type Responding = BoxFuture<'static, RpcResult<Response<Incoming>>>;
 
 impl Connector {
+    /// Checks the URL. No connection is opened yet.
     pub(super) fn new(url: &str) -> RpcResult<Self> {
         let invalid =
             |why: &str| RpcError::invalid_argument(format!("`{}` is not a valid server URL: {why}", Excerpt(url)));
@@ -88,8 +89,9 @@ impl Connector {
         uri.map_err(|error| RpcError::invalid_argument(format!("`{path}` cannot be part of a URL: {error}")))
     }
 
-    /// Puts a request on the connection. If the request is certainly not executed, as when the server is just closing
-    /// the connection, it is sent once more. A stream of items cannot be sent twice.
+    /// Puts a request on the connection, and returns the future of its response. If the request is certainly not
+    /// executed, as when the server is just closing the connection, that future sends it once more. A stream of items
+    /// cannot be sent twice.
     pub(super) async fn send(self: &Arc<Self>, head: Request<()>, body: RequestBody) -> RpcResult<Responding> {
         let again = match &body {
             RequestBody::Message(message) => Some((head.clone(), RequestBody::Message(message.clone()))),
@@ -107,7 +109,7 @@ impl Connector {
         }))
     }
 
-    /// Puts a request on the current connection, or on a new one if that is closed.
+    /// Puts a request on the current connection, or on a new one if that is closed. Returns the future of its response.
     async fn send_once(&self, head: Request<()>, body: RequestBody) -> RpcResult<Responding> {
         let mut current = self.current.lock().await;
         let open_sender = current.take().filter(|sender| !sender.is_closed());
@@ -133,6 +135,7 @@ impl Connector {
         })))
     }
 
+    /// Opens a TCP connection, with TLS for an `https://` URL, and starts HTTP/2 on it.
     async fn connect(&self) -> Result<SendRequest<RequestBody>, Box<dyn Error + Send + Sync>> {
         let host = self.base.host().unwrap_or_default().trim_matches(['[', ']']);
         let port = self.base.port_u16().unwrap_or(if self.is_secure() { 443 } else { 80 });

@@ -35,7 +35,8 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    /// Waits for the headers of a response.
+    /// Waits for the headers of a response, and copies them to `metadata`. Fails if they already have an error status,
+    /// or if the response is not gRPC. `max_bytes` limits each message.
     pub(super) async fn open(
         response: Responding,
         method: Arc<GrpcMethod>,
@@ -64,6 +65,7 @@ impl Replies {
     /// The reply to a call that has exactly one.
     pub(super) async fn only(mut self) -> RpcResult<Bytes> {
         let reply = self.next().await?.ok_or_else(|| RpcError::internal("the server has sent no reply"))?;
+        // The status follows the reply, and may still be an error.
         match self.next().await? {
             None => Ok(reply),
             Some(_) => Err(RpcError::internal("the server has sent a stream instead of a single reply")),
@@ -113,6 +115,7 @@ impl Replies {
         to_json(&frame::decompress(message, self.max_bytes)?)
     }
 
+    /// The error for a reply that is too large or cannot be decoded.
     fn unreadable(&self, mistake: Mistake) -> RpcError {
         if mistake != Mistake::TooLarge {
             return RpcError::internal(format!("the reply is not of the expected type: {}", brief(mistake)));

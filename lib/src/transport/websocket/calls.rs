@@ -75,7 +75,8 @@ impl Calls {
         Arc::new(Self { state: Mutex::default(), limits })
     }
 
-    /// Adds a call to the next message. `None` if it must go elsewhere.
+    /// Queues a call, and returns the future of its reply, or an error if too many calls wait. `None` if it must go
+    /// over HTTP, because the connection is closed or has too much to send.
     pub(super) fn begin(self: &Arc<Self>, call: &Call, trace: Option<&str>) -> Option<RpcResult<PendingReply<Self>>> {
         let mut guard = self.state();
         let state = &mut *guard;
@@ -114,7 +115,8 @@ impl Calls {
         state.queue.front().is_some_and(|next| !next.is_full(self.wave_calls(&state)))
     }
 
-    /// What to do next. If that is to wait, `connection` is woken when there is something else.
+    /// Takes the next thing to do: cancellations first, then queued messages. A message counts as sent from here on. If
+    /// the answer is to wait, `connection` is woken when there is something else.
     pub(super) fn next_task(&self, connection: &Waker) -> Task {
         let mut state = self.state();
         if !state.cancelled.is_empty() {
@@ -126,6 +128,7 @@ impl Calls {
             state.sent += 1;
             state.queued_bytes -= message.bytes();
             let message = if message.has_withdrawn { state.without_withdrawn(&message) } else { message };
+            // It is empty if all its callers have given up.
             if message.bytes() > 0 {
                 state.silent_since.get_or_insert_with(Instant::now);
                 return Task::Send(message.into_text());
@@ -225,6 +228,7 @@ impl Calls {
         state.is_closed = true;
         for id in state.table.ids() {
             if state.table.is_waiting(id) {
+                // The note of a call is the number of its message.
                 let is_sent = *state.table.note(id) < state.sent;
                 let error = error.clone();
                 // The error may speak of the message that was refused, and not of this call.
@@ -248,8 +252,10 @@ fn wake_connection(mut state: MutexGuard<'_, State>) {
 }
 
 impl State {
-    /// Notes that nobody waits for a call any more. Returns whether the server has got it.
+    /// Notes that nobody waits for a call any more. If it is still queued, it will be left out of its message;
+    /// otherwise the server is asked to cancel it. Returns whether it was sent, and so may have been executed.
     fn withdraw(&mut self, id: usize) -> bool {
+        // The note of a call is the number of its message, and those below `sent` have left the queue.
         let Some(queue_index) = self.table.note(id).checked_sub(self.sent) else {
             self.cancel_sent_call(id);
             return true;
@@ -261,7 +267,8 @@ impl State {
         false
     }
 
-    /// Queues the cancellation of a call that the server has not answered yet.
+    /// Queues the cancellation of a call, unless the server has answered it. If the server has been silent for
+    /// `SILENCE_MAX`, this also refuses further calls.
     fn cancel_sent_call(&mut self, id: usize) {
         if !self.table.is_open(id) {
             return;
@@ -273,7 +280,7 @@ impl State {
         }
     }
 
-    /// A message without the calls for which nobody waits, whose ids are free again.
+    /// Copies a message without the calls for which nobody waits, and closes those in the table.
     fn without_withdrawn(&mut self, message: &Message) -> Message {
         let mut rest = Message::default();
         for (id, request) in message.requests() {

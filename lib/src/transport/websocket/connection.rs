@@ -112,6 +112,8 @@ impl Connection {
         }
     }
 
+    /// Sends calls and delivers their replies. Returns `Ok` once no more calls are accepted and all have their replies,
+    /// and an error if the connection breaks.
     async fn serve(&mut self) -> RpcResult<()> {
         loop {
             match poll_fn(|context| self.poll_event(context)).await? {
@@ -120,6 +122,8 @@ impl Connection {
                     // The library has checked that it is UTF-8.
                     let text = message.as_text().unwrap_or_default();
                     if text == CLOSING {
+                        // The server is about to close. It still answers the calls under way, but new ones go
+                        // elsewhere.
                         self.calls.close();
                     } else {
                         self.calls.deliver(text, &message.clone().into_payload().into())?;
@@ -133,7 +137,8 @@ impl Connection {
 
     /// Sends what is queued and ends expired calls, until a message arrives or the connection has nothing left to do.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Event>> {
-        // The callers of replies that have arrived already may fill the next message.
+        // While the next message has room, replies that have arrived are delivered first: their callers may make
+        // further calls, which then share that message.
         if self.read_ahead < READ_AHEAD_MAX
             && self.calls.is_filling()
             && let Poll::Ready(event) = self.poll_message(context)
@@ -142,6 +147,7 @@ impl Connection {
             return Poll::Ready(event);
         }
         self.read_ahead = 0;
+        // This sends until the socket is full or nothing is queued, and yields the next deadline of a call.
         let deadline = loop {
             if self.poll_sent(context)?.is_pending() {
                 break self.calls.next_deadline(context.waker());

@@ -2,6 +2,9 @@
 //!
 //! Those parts are read here in a third of the time, and any other value is left to serde_json. After anything
 //! unexpected, the whole message is read again the usual way, which finds the error.
+//!
+//! To *take* a value is to read it from the beginning of `json`, and to advance `json` past it. A function that cannot
+//! take its value returns `None`, and may leave partial output behind.
 
 use serde::de::{DeserializeSeed, Visitor};
 use serde_json::Deserializer;

@@ -52,6 +52,7 @@ impl Scalar<'_> {
         }
     }
 
+    /// Writes a whole number as the element's type. Fails if that type cannot hold it.
     fn integer<E: Error>(self, value: i128) -> Result<(), E> {
         let bits = match self.element {
             Element::Integer(integer) | Element::Quoted(integer) => integer_bits(integer, value),
@@ -139,6 +140,7 @@ impl Visitor<'_> for Scalar<'_> {
         self.integer(value.into())
     }
 
+    /// Writes a finite float. For an integer type, only a whole number such as `3.0` is accepted.
     fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
         /// Below 2^53, a double has not been rounded to a whole number.
         const EXACT_END: f64 = (1_u64 << 53) as f64;

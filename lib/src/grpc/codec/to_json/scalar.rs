@@ -34,8 +34,9 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Writes an element that has at most 64 bits.
+    /// Writes an element of at most 64 bits, from its raw `bits` on the wire.
     pub(super) fn number(&mut self, element: Element, bits: u64) -> Written {
+        // The bits as a float. Only the arms for floats use it.
         let real = if element == Element::Float { f32::from_bits(bits as u32).into() } else { f64::from_bits(bits) };
         match element {
             Element::Bool => self.json(&(bits != 0)),
