@@ -263,8 +263,8 @@ impl AppliedState {
     /// Applies a command whose entry was split without a parser, so that its JSON is read only once. Returns `None` if
     /// the split was wrong, and the entry needs the parser.
     ///
-    /// The split takes the whole end of the entry for the command. If further JSON members follow the command, that
-    /// text is not valid JSON, and the state machine cannot have run it.
+    /// The split takes all text after `"command":` for the command. In `{…"command":X,"other":1}` that is
+    /// `X,"other":1`, which is not JSON. The state machine does not run such text, so the parser can take over.
     fn apply_recognized(&mut self, index: Index, run: RunEntry<'_>) -> Result<Option<EntryOutcome>, Halt> {
         let RunEntry { id, stamp, ticket: request_id, key, command } = run;
         let cx = self.enter_entry(index, stamp, id);

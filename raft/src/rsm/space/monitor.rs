@@ -44,8 +44,8 @@ pub(in crate::rsm) struct SpaceMonitor {
     highest_quotas: BTreeMap<NodeId, Option<u64>>,
     /// The index of the last snapshot that was requested, and when.
     last_request: Option<(Index, Instant)>,
-    /// The size of the last command that has found no room, and when.
-    last_refusal: Option<(u64, Instant)>,
+    /// The size of the last command that has had to wait for room, and when.
+    last_demand: Option<(u64, Instant)>,
 }
 
 impl SpaceMonitor {
@@ -60,7 +60,7 @@ impl SpaceMonitor {
             estimate: None,
             highest_quotas: BTreeMap::new(),
             last_request: None,
-            last_refusal: None,
+            last_demand: None,
         }
     }
 
@@ -115,9 +115,9 @@ impl SpaceMonitor {
 
         let waiting_bytes = self.rsm.budget.take_waiting_bytes();
         if waiting_bytes > 0 {
-            self.last_refusal = Some((waiting_bytes, Instant::now()));
+            self.last_demand = Some((waiting_bytes, Instant::now()));
         }
-        let demand = self.last_refusal.map(|(bytes, at)| Demand { bytes, age: at.elapsed() });
+        let demand = self.last_demand.map(|(bytes, at)| Demand { bytes, age: at.elapsed() });
         SpaceMeasurement { size, usage, segment_bytes, own, others, waiting_bytes, demand }
     }
 
@@ -135,13 +135,13 @@ impl SpaceMonitor {
         peeked.is_some()
     }
 
-    /// Takes the size from the best source that the node has. `checkpoint_bytes` is the size of the plain state in the
+    /// Takes the size from the best source that the node has. `saved_plain_bytes` is the size of the plain state in the
     /// last checkpoint, and `None` without stored tables.
-    fn state_size(&self, checkpoint_bytes: Option<u64>, usage: &Usage, unsaved_log_bytes: u64) -> StateSize {
+    fn state_size(&self, saved_plain_bytes: Option<u64>, usage: &Usage, unsaved_log_bytes: u64) -> StateSize {
         let tables = &self.rsm.handles.tables;
         let effects = self.rsm.effects();
         let summary = self.rsm.status.summary().clone();
-        let plain = if let Some(bytes) = checkpoint_bytes {
+        let plain = if let Some(bytes) = saved_plain_bytes {
             PlainSize::Saved { bytes: bytes + effects.timer_bytes(), unsaved_log_bytes }
         } else if let Some(bytes) = self.estimate {
             PlainSize::Estimated(bytes)
@@ -199,7 +199,7 @@ impl SpaceMonitor {
         let SpaceMeasurement { size, usage, own, .. } = *measurement;
         let grant = grant(measurement);
         if !grant.refuses_demand {
-            self.last_refusal = None;
+            self.last_demand = None;
         }
         self.signals.is_disk_low.store(grant.is_disk_low, Ordering::Relaxed);
         let is_snapshot_pending = self.request_snapshot_if_useful(&grant, size.plain);

@@ -93,7 +93,7 @@ pub(super) fn quorum_room(mut rooms: Vec<u64>, voter_count: usize) -> Option<u64
     rooms.into_iter().rev().take(voter_count / 2).min()
 }
 
-/// The largest command that has lately waited for room.
+/// The last command that has had to wait for room. Of several between two measurements, it is the largest.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     pub(super) bytes: u64,

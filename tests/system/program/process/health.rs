@@ -108,7 +108,7 @@ async fn recovery_and_snapshots_are_logged() {
         soon(traitwire::KvClient::put(&client, "k", &"v".repeat(200), version)).await.unwrap();
     }
     node.logged(&["snapshot taken", "index=", "bytes=", "reason=log_size"]).await;
-    let metrics = reqwest::get(format!("{url}/metrics")).await.unwrap().text().await.unwrap();
+    let (_, metrics) = get(&url, "/metrics").await;
     assert!(metrics.contains(r#"traitwire_server_snapshots_taken_total{reason="log_size"}"#), "{metrics}");
     node.signal("KILL").await;
     node.ended().await;
