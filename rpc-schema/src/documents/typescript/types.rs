@@ -13,7 +13,7 @@ const TUPLE_MAX: usize = 8;
 const LINE_MAX: usize = 90;
 
 /// The widest integer that a `number` holds exactly.
-const SAFE_MAX: i64 = (1 << 53) - 1;
+const SAFE_MAX: u64 = (1 << 53) - 1;
 
 /// Writes types. `names` are the TypeScript names of the type documents.
 pub(super) struct Types<'a> {
@@ -200,7 +200,7 @@ fn is_plain_object(schema: &Schema) -> bool {
 fn integer(schema: &Schema) -> &'static str {
     let range = schema.range(true);
     let is_safe = |edge: Option<Edge>| {
-        edge.is_some_and(|edge| matches!(edge.value, Exact::Integer(end) if end.abs() <= i128::from(SAFE_MAX)))
+        edge.is_some_and(|edge| matches!(edge.value, Exact::Integer(end) if end.unsigned_abs() <= u128::from(SAFE_MAX)))
     };
     if is_safe(range.low) && is_safe(range.high) { "number" } else { "WideInteger" }
 }
@@ -222,7 +222,7 @@ fn literal(value: &Value) -> String {
 
 /// Whether `number` is an integer that a `number` of JavaScript does not hold exactly.
 fn is_wide_integer(number: &serde_json::Number) -> bool {
-    let is_safe = number.as_i64().is_some_and(|integer| integer.abs() <= SAFE_MAX);
+    let is_safe = number.as_i64().is_some_and(|integer| integer.unsigned_abs() <= SAFE_MAX);
     !is_safe && !number.is_f64()
 }
 
@@ -296,6 +296,18 @@ pub(super) fn comment_lines(lines: &[String], indent: &str) -> String {
         lines => {
             let line = |line: &String| format!("{indent} * {}", safe(line)).trim_end().to_owned() + "\n";
             format!("{indent}/**\n{}{indent} */\n", lines.iter().map(line).collect::<String>())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_beyond_those_of_javascript_are_wide() {
+        for (integer, is_wide) in [(0, false), (1 - (1 << 53), false), (1 << 53, true), (i64::MIN, true)] {
+            assert_eq!(is_wide_integer(&integer.into()), is_wide, "{integer}");
         }
     }
 }
