@@ -11,7 +11,7 @@ const SHOWN_MAX: usize = 60;
 /// What is wrong with `value`, if anything.
 pub(super) fn refusal(schema: &Schema, value: &Value) -> Option<String> {
     if !schema.types.is_empty() && !schema.types.iter().any(|name| name.allows(value)) {
-        let types: Vec<String> = schema.types.iter().map(|name| with_article(*name, schema)).collect();
+        let types: Vec<String> = schema.types.iter().map(|name| type_with_bounds(*name, schema)).collect();
         return Some(format!("must be {}, not {}", types.join(" or "), short(value)));
     }
     if !schema.values.is_empty() && !schema.values.contains(value) {
@@ -63,7 +63,7 @@ pub(super) fn short(value: &Value) -> String {
 }
 
 /// A type as it reads after "must be": `a string`, or `an integer from 0 to 255`.
-fn with_article(name: Type, schema: &Schema) -> String {
+fn type_with_bounds(name: Type, schema: &Schema) -> String {
     match name {
         Type::Null => "null".to_owned(),
         Type::Boolean => "true or false".to_owned(),
@@ -95,14 +95,16 @@ fn bounds_text(range: Range) -> String {
     if ends.is_empty() { String::new() } else { format!(" of {}", ends.join(" and ")) }
 }
 
-/// What is wrong with `number`, if it is out of bounds or not a multiple of `multipleOf`. The latter is only checked
-/// for integers.
+/// What is wrong with `number`, if anything, such as `must be an integer from 0 to 255, not 500`.
+///
+/// `multipleOf` is checked only if both the number and that step are integers.
 fn number_refusal(schema: &Schema, number: &Number) -> Option<String> {
     let is_integer = schema.types.contains(&Type::Integer);
     let exact = Exact::new(number);
+    // For an integer type, the ends of the range are rounded to the integers inside it.
     if !schema.range(is_integer).contains(exact) {
         let name = if is_integer { Type::Integer } else { Type::Number };
-        return Some(format!("must be {}, not {number}", with_article(name, schema)));
+        return Some(format!("must be {}, not {number}", type_with_bounds(name, schema)));
     }
     let step = Exact::new(schema.number.multiple_of.as_ref()?);
     match (exact, step) {

@@ -139,12 +139,17 @@ fn common_type(one: &Type, other: &Type) -> Option<Type> {
     }
 }
 
-/// Replaces a bound by a tighter one.
+/// Replaces the bound `own` by `other`, if there is none yet or `other` is tighter.
+///
+/// `is_tighter` gets the result of comparing `other` with `own`: `Ordering::is_gt` for a minimum, `is_lt` for a
+/// maximum.
 fn tighten(own: &mut Option<Number>, other: Option<Number>, is_tighter: fn(Ordering) -> bool) {
-    let is_loose = |own: &Number, other: &Number| is_tighter(Exact::new(other).compare(Exact::new(own)));
-    if let Some(other) = other
-        && own.as_ref().is_none_or(|own| is_loose(own, &other))
-    {
+    let Some(other) = other else { return };
+    let replaces = match own {
+        Some(current) => is_tighter(Exact::new(&other).compare(Exact::new(current))),
+        None => true,
+    };
+    if replaces {
         *own = Some(other);
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::marker::AppliedMarker;
 use crate::rows::{Backend, RowStore, TablesHeader, serde_context};
+use crate::rsm::InvalidInput;
 use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
@@ -120,25 +121,36 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
 
 /// Checks that this binary can run the pending timers: those of the state if it was replayed, or else of the snapshot.
 /// The error is a message for the operator.
+///
+/// Two cases pass unchecked: the snapshot cannot be read, or an operator has the node skip an entry that is yet to
+/// come.
 pub(in crate::rsm) fn check_timers(state: &AppliedState, opened: &Opened) -> Result<(), String> {
     let check_timer = state.machine.machine_type().check_timer;
-    let snapshot = opened.restored.snapshot.as_ref();
-    // An operator may be skipping a later entry to get rid of the very timer that cannot run.
-    let checked_index = snapshot.map_or(0, |meta| meta.last_index).max(state.position.index);
-    if state.lookahead.skipped.last().is_some_and(|skipped| *skipped > checked_index) {
+    let is_replayed = state.position.index > 0;
+    let unreplayed_snapshot = if is_replayed { None } else { opened.restored.snapshot.as_ref() };
+    let timers_as_of = unreplayed_snapshot.map_or(state.position.index, |meta| meta.last_index);
+
+    // Skipping that entry may be how the operator gets rid of the very timer that cannot run.
+    let skips_later_entry = state.lookahead.skipped.iter().any(|skipped| *skipped > timers_as_of);
+    if skips_later_entry {
         return Ok(());
     }
-    let is_replayed = state.position.index > 0;
-    match snapshot {
-        Some(meta) if !is_replayed => {
-            let mut snapshot = read_snapshot(opened, meta);
-            // A snapshot that cannot be read stops the node when it is restored.
-            let Ok(header) = SnapshotHeader::read(&mut snapshot) else { return Ok(()) };
-            let Ok(mut body) = header.split(&mut snapshot) else { return Ok(()) };
-            header.effects.check(&mut body.plain, check_timer).unwrap_or(Ok(()))
-        }
-        Some(_) | None => state.handles.effects.check_timers(check_timer),
+    let Some(meta) = unreplayed_snapshot else { return state.handles.effects.check_timers(check_timer) };
+    match check_saved_timers(read_snapshot(opened, meta), check_timer) {
+        Ok(can_run_all) => can_run_all,
+        // The node finds that when it restores the snapshot, and exits with a better message.
+        Err(_unreadable) => Ok(()),
     }
+}
+
+/// Checks each timer in a snapshot. The outer error is one of reading, and the inner one names timers that cannot run.
+fn check_saved_timers(
+    mut snapshot: impl Read,
+    check_timer: fn(&str) -> Result<(), InvalidInput>,
+) -> io::Result<Result<(), String>> {
+    let header = SnapshotHeader::read(&mut snapshot)?;
+    let mut body = header.split(&mut snapshot)?;
+    header.effects.check(&mut body.plain, check_timer)
 }
 
 /// Applies the entries that the node had applied when it last ran, and checks that this binary gives them the same

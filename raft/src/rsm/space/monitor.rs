@@ -156,11 +156,13 @@ impl SpaceMonitor {
     /// The quota of a node that has no stored tables so far, or `None` for no limit. `size` is `None` while its state
     /// is being rebuilt.
     fn quota_without_tables(&mut self, size: Option<SizeRange>, usage: &Usage) -> Option<u64> {
-        // A node that has yet to load its state, from its snapshot or from the leader, cannot tell how much of it is in
-        // tables. If it reported the default quota, that might stop a cluster with many rows.
-        let is_used = self.rsm.status.summary().state.is_used;
-        if !is_used && (usage.snapshot_bytes > 0 || !self.rsm.raft.is_leader()) {
-            return self.quota.with_tables(0);
+        // A node that is still in its initial state gets the real one from its snapshot, or else from the leader. Only
+        // a leader without a snapshot has nothing to load.
+        let is_initial = !self.rsm.status.summary().state.is_used;
+        let has_source = usage.snapshot_bytes > 0 || !self.rsm.raft.is_leader();
+        if is_initial && has_source {
+            // That state may have tables. The default quota, which follows from the memory, would then refuse its rows.
+            return self.quota.configured();
         }
         self.quota.in_memory(size, resident_bytes())
     }

@@ -76,6 +76,14 @@ impl Quota {
         }
     }
 
+    /// The quota that an operator has set, if any.
+    pub(super) fn configured(&self) -> Option<u64> {
+        match self {
+            Self::Fixed(bytes) => Some(*bytes),
+            Self::Unlimited | Self::Default(_) => None,
+        }
+    }
+
     /// The quota of a state with tables. Rows are on disk, so the default applies only once the plain state reaches it.
     pub(super) fn with_tables(&self, plain_bytes: u64) -> Option<u64> {
         match self {
