@@ -75,6 +75,7 @@ impl Routes {
         let services = [&HEALTH_SERVICE, &REFLECTION_SERVICE, &REFLECTION_ALPHA_SERVICE];
         let mut standard = Package::all(&services).expect("all their numbers are explicit and valid");
         standard.retain(|package| self.packages.iter().all(|own| own.name != package.name));
+        // These are the Protobuf descriptors that reflection serves.
         let files = Arc::new(Files::new(self.packages.iter().chain(&standard)));
         let readiness = Readiness { checks: Arc::clone(&self.health), services: files.services() };
         let server = Services::new()

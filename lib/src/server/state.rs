@@ -278,6 +278,7 @@ impl ServerState {
         let Some(method) = method else { return true };
         match method.parameters {
             Parameters::Fields(names) => names.len() == 1,
+            // Only a message that is an object has fields.
             Parameters::Message => self.shared.positional.fields(method).is_none(),
         }
     }

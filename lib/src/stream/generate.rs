@@ -69,9 +69,11 @@ impl<T> Stream for Generated<T> {
         loop {
             match self.items.poll_recv(context) {
                 Poll::Ready(Some(item)) => return Poll::Ready(Some(Ok(item))),
+                // All senders are gone and the producer has returned: its error, if any, comes once, and then the end.
                 Poll::Ready(None) if self.producer.is_none() => return Poll::Ready(self.failed.take().map(Err)),
                 Poll::Ready(None) | Poll::Pending => {}
             }
+            // A clone of the sender may outlive the producer, and still send items.
             let Some(producer) = &mut self.producer else { return Poll::Pending };
             match producer.as_mut().poll(context) {
                 Poll::Ready(result) => {

@@ -35,11 +35,13 @@ impl Tls {
         client.build().expect("the settings of the client are constant")
     }
 
-    /// Like [`Tls::http_client`], for long-running applications: when the files change, later calls use new
-    /// connections. So they present a renewed certificate before the old one is refused, and no longer reach a server
-    /// whose certificate is revoked.
+    /// A source of HTTP clients that present the application's certificate and accept servers by their CAs, for
+    /// long-running applications. Unlike with [`Tls::http_client`], calls use new connections after the files have
+    /// changed. So they present a renewed certificate before the old one is refused, and no longer reach a server whose
+    /// certificate is revoked.
     pub fn renewing_http_client(&self) -> HttpClientSource {
         let tls = self.clone();
+        // With this closure, a user of the source can derive one that also checks the URIs of servers.
         self.renewing(None).with_checks(move |check| tls.renewing(Some(check)))
     }
 
@@ -70,6 +72,7 @@ impl Tls {
     /// Whether the application's certificate has this host name or IP address, so that clients accept it there.
     pub fn is_valid_for(&self, host: &str) -> bool {
         let current = self.current();
+        // `own.cert` is the application's chain, which begins with its own certificate.
         let Some(certificate) = current.own.as_ref().and_then(|own| own.cert.first()) else { return false };
         let Ok(certificate) = EndEntityCert::try_from(certificate) else { return false };
         // A URL has an IPv6 address in brackets.

@@ -46,6 +46,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
         if Arc::ptr_eq(&current, &self.accepted_by) && !is_past(self.expires) {
             return Ok(());
         }
+        // A caller that has presented no certificate has none that could be refused.
         if let Some(verifier) = &current.callers
             && let Some([certificate, intermediates @ ..]) = self.stream.get_ref().1.peer_certificates()
         {

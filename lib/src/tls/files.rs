@@ -269,6 +269,7 @@ impl Certificates {
     /// not given stay empty.
     fn new(files: &TlsFiles, contents: &Contents) -> Result<Self, TlsError> {
         let own = own_certificate(files, contents)?;
+        // `own.cert` is the whole chain.
         let chain_expires = own.as_ref().and_then(|own| own.cert.iter().filter_map(expires).min());
         let mut new = Self {
             own,
@@ -281,6 +282,7 @@ impl Certificates {
             authority_count: 0,
             revoked_count: 0,
         };
+        // This parses the file of CAs and revocation lists, if there is one, and leaves out expired CAs.
         let authorities = File::given(&files.authorities, &contents.authorities).map(authorities).transpose()?;
         // Only an application with a certificate of its own can be a server.
         if let Some(own) = &new.own {
@@ -315,6 +317,7 @@ impl Certificates {
         let (own, intermediates) = self.chain().split_first().ok_or_else(incomplete)?;
         let refused = |error| unusable(path, &format!("{} does not accept it ({error})", authorities.display()));
         verifier.verify_client_cert(own, intermediates, UnixTime::now()).map_err(refused)?;
+        // The chain is accepted, so for a server only the certificate's extended key usage is left to check.
         if is_for_servers(own) {
             Ok(())
         } else {

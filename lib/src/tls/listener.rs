@@ -90,6 +90,7 @@ impl Tls {
         }
         let thread = HandshakeThread::start().map_err(TlsError::Thread)?;
         let handshakes = Handshakes { thread, running: JoinSet::new(), oldest: VecDeque::new() };
+        // With nothing reserved, `for_connections` is the limit on open files.
         let max_handshakes = (descriptors::for_connections(0) / DESCRIPTORS_PER_HANDSHAKE).clamp(1, HANDSHAKES_MAX);
         Ok(TlsListener { inner: listener, tls: self.clone(), max_handshakes, handshakes: Mutex::new(handshakes) })
     }
@@ -126,6 +127,7 @@ impl<L: Listener> Listener for TlsListener<L> {
                 () = sleep_until(full_until.unwrap_or_else(Instant::now)), if full_until.is_some() => {
                     handshakes.give_up_oldest();
                 }
+                // The outer result is that of the task, and the inner one that of its handshake.
                 Some(ended) = handshakes.running.join_next() => match ended {
                     Ok(Ok(accepted)) => return Ok(accepted),
                     // Health checks of load balancers, and clients that exit while they probe a node.
@@ -183,11 +185,13 @@ where
     // The connection remembers these files, so that it notices a revocation that arrives during the handshake.
     let current = tls.current();
     let config = current.server.clone().ok_or_else(|| io::Error::other("there is no certificate any more"))?;
+    // The outer error is the timeout, and the inner one a failed handshake.
     let accepted = match timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(socket)).await {
         // This is how rustls reports plain HTTP, which its own message would not tell an operator.
         Ok(Err(error)) if error.to_string().contains("InvalidContentType") => {
             Err(io::Error::other("the caller does not speak TLS: it needs an https:// URL"))
         }
+        // rustls does not check the expiry of the caller's certificate when it resumes a session.
         Ok(accepted) => accepted.and_then(refuse_expired),
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake takes too long")),
     };

@@ -100,6 +100,7 @@ pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
         // Files that are joined without a line end have the end of a block and the next beginning on one line.
         loop {
             rest = rest.trim_start_matches(|character: char| character.is_whitespace() || character == BYTE_ORDER_MARK);
+            // Inside a block, the text is either its end or more of its base64.
             if let Some(mut block) = open.take() {
                 if marker(rest, BEGIN).is_some() {
                     return Err(block.error("has no end"));
@@ -112,6 +113,7 @@ pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
                     rest = after;
                     continue;
                 }
+                // This header marks a key in OpenSSL's older encrypted format.
                 if rest.starts_with("Proc-Type:") {
                     return Err(block.error("is encrypted: write it without a password, with `openssl pkey`"));
                 }

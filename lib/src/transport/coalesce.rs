@@ -109,6 +109,7 @@ impl Batcher {
     /// and not that of a whole HTTP request.
     pub(super) fn send(self: &Arc<Self>, call: Call) -> BoxFuture<'_, RpcResult<Bytes>> {
         let deadline = call.deadline;
+        // Batches are switched off, or this call alone would fill one.
         if self.limits.max_batch_calls <= 1 || call.arguments.len() >= self.limits.max_batch_bytes {
             return with_timer(deadline, Box::pin(self.send_alone(call, None)));
         }
@@ -135,6 +136,7 @@ impl Batcher {
     fn admit(self: &Arc<Self>, call: Call) -> RpcResult<Admission> {
         let mut state = self.state();
         let has_room = self.has_room(&state);
+        // After a batch of several calls, more are likely to follow this one, so it is queued to travel with them.
         if has_room && state.last_batch_calls <= 1 && state.queue.is_empty() {
             return Ok(Admission::SendNow(call, self.start_batch(&mut state, 1)));
         }
@@ -157,6 +159,7 @@ impl Batcher {
         let may_expire_in_queue = |deadline: Instant| deadline.duration_since(now) <= self.limits.linger;
         let needs_own_timer = is_sent_by_other_runtime || call.deadline.is_some_and(may_expire_in_queue);
         let own_timer = if needs_own_timer { call.deadline } else { None };
+        // This makes the entry in which the caller waits for its reply.
         let id = state.table.open(call.deadline, ());
         state.queue.push_back(QueuedCall { call, id, since: now });
         drop(state);
@@ -221,6 +224,7 @@ impl Batcher {
             // headers, so it is enough to check the second call of a batch.
             let has_key = batch.len() == 1 && next.call.headers.contains_key(&IDEMPOTENCY_KEY);
             let can_join = fits && is_compatible && !has_key;
+            // The first call is always taken, whatever its size.
             if !batch.is_empty() && !can_join {
                 break;
             }
@@ -263,6 +267,8 @@ impl Batcher {
             if batch.len() > 1 {
                 return self.send_batch(pending, batch, Some(inflight)).await;
             }
+            // A single call needs no batch. `while_wanted` cancels the request and yields `None` if its caller gives
+            // up.
             let sent = self.send_alone(batch.swap_remove(0).call, Some(inflight));
             if let Some(result) = pending.while_wanted(sent).await {
                 pending.finish(&result);
@@ -289,6 +295,7 @@ impl Batcher {
                 Some(error) => error,
             },
         };
+        // Only the calls that still have no reply get this error.
         pending.finish(&Err(error));
     }
 
@@ -316,6 +323,7 @@ impl Batcher {
             }
             // The first replies are here: the next batch may leave.
             drop(inflight.take());
+            // The splitter holds the reply that is not complete yet, which must not grow without a limit.
             if let Err(error) = check_reply_bytes(splitter.held_bytes(), self.limits.max_reply_bytes) {
                 return Some(error);
             }

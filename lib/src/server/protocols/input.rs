@@ -39,6 +39,7 @@ impl Input {
     ) -> RpcResult<Self> {
         // The handler may answer before the body has ended.
         if let Some(connection) = source.connection {
+            // The socket then goes on reading for a moment before it closes, so that the answer is not lost.
             connection.set_unread_body();
         }
         // A stream of replies finds out by itself whether its caller is still there.
@@ -71,6 +72,7 @@ impl Input {
                 // The last line needs no line break, so it does not matter whether one was found.
                 let (line, _) = input.take(0, |chunk, _| memchr::memchr(b'\n', chunk).map(|at| at + 1)).await?;
                 if !line.trim_ascii().is_empty() {
+                    // `text` removes a byte order mark, and refuses UTF-16.
                     return Ok(Some((content::text(line)?, input)));
                 }
                 tokio::task::coop::consume_budget().await;
@@ -92,6 +94,7 @@ impl Input {
         }
         let (flags, length) = {
             let head = self.take_exactly(crate::envelope::HEAD_BYTES).await?;
+            // `head` has the full length, so the default is never used.
             crate::envelope::head(&head).unwrap_or_default()
         };
         Ok(Some((flags, self.take_exactly(length).await?)))
@@ -124,6 +127,7 @@ impl Input {
             let silent =
                 |_| RpcError::deadline_exceeded(format!("no item came for {silence:?}, the limit of this server"));
             let Some(frame) = frame.map_err(silent)? else { return Ok(false) };
+            // A frame of trailers has no data, and is skipped.
             self.chunk = frame.map_err(|_| cut_off())?.into_data().unwrap_or_default();
         }
         Ok(true)
@@ -151,6 +155,8 @@ impl Input {
             check(length)?;
             return Ok((chunk.split_to(length), true));
         }
+        // A longer item is collected in the server's budget for bodies. Its reservation begins empty and grows with
+        // each part. If the budget is full, `bodies` may give up a slow item for others: `push` or `finish` then fails.
         let bodies = state.client_bodies();
         let since = Instant::now();
         let reservation = bodies.reserve(0).ok_or_else(|| bodies.no_room())?;
@@ -173,6 +179,7 @@ impl Input {
             *chunk = frame.map_err(|_| cut_off())?.into_data().unwrap_or_default();
         };
         let item = buffer.finish().ok_or_else(|| bodies.no_room())?;
+        // The item also counts against the quota of the caller's address, until it is dropped.
         Ok((state.count_body(item)?, is_whole))
     }
 }

@@ -43,6 +43,7 @@ pub(super) fn refuse(rejection: Rejection) -> Response<Body> {
     Failure::from(rejection).into_response(None)
 }
 
+/// Reads and answers a request to `/mcp`. Every failure becomes a JSON-RPC error, with the request's id if it is known.
 pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head: Parts, body: Body) -> Response<Body> {
     let is_gzip = match check(&head) {
         Ok(is_gzip) => is_gzip,
@@ -67,6 +68,7 @@ fn check(head: &Parts) -> Result<bool, Rejection> {
         let error = RpcError::unimplemented("this MCP server only accepts POST: it has no event stream or sessions");
         return Err(Rejection::new(StatusCode::METHOD_NOT_ALLOWED, error).accepts(header::ALLOW, "POST"));
     }
+    // This checks the content type and the compression. `false` refuses the envelopes of Connect.
     content::check(&head.headers, false)
 }
 
@@ -79,6 +81,7 @@ async fn serve(
     request: &Request<'_>,
     body: &Bytes,
 ) -> Result<Response<Body>, Failure> {
+    // This fails if the revision is not supported, or if the headers disagree with the body.
     let is_stateless = request.check_revision(&head.headers)?;
     let Some(id) = request.id else {
         // A notification has no reply, and this server acts on none.
@@ -104,6 +107,7 @@ async fn serve(
         return call_tool(state, call, &request.params, body, reply).await;
     }
     let result = describe(state, request, &listed(state, &call)?, is_stateless)?;
+    // `count_reply` holds the reply against the budget for unread replies, and fails if it does not fit.
     Ok(json(StatusCode::OK, state.count_reply(reply.result(&result))?))
 }
 
@@ -127,6 +131,7 @@ fn to_tool(call: Call, tool: &Tool) -> Call {
 /// the revision without the `initialize` handshake.
 fn describe(state: &ServerState, request: &Request<'_>, tools: &[&Tool], is_stateless: bool) -> Result<Value, Failure> {
     let mut services: Vec<_> = tools.iter().map(|tool| tool.service_docs).filter(|docs| !docs.is_empty()).collect();
+    // The tools of one service are adjacent, so this leaves the docs of each service once.
     services.dedup();
     let instructions = services.join("\n\n");
     let capabilities = json!({ "tools": {} });
@@ -177,6 +182,7 @@ async fn call_tool(
         let hint = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
         return Err(invalid(format!("there is no tool `{}`{hint}", Excerpt(name))));
     };
+    // The handler and the layers put their response headers here.
     let added = ReplyHeaders::default();
     let mut call = Call { reply_headers: Some(added.clone()), ..to_tool(call, tool) };
     match params.arguments.map(|arguments| arguments.get()) {
@@ -209,6 +215,7 @@ async fn call_tool(
         Err(error) => {
             // A typed error can be as large as a reply, so it counts like one.
             let counted = state.count_reply(reply.error(tool, &error, has_key));
+            // If it does not fit, that refusal is sent instead, and still says whether the call has run.
             counted.unwrap_or_else(|refused| reply.error(tool, &refused.with_executed_of(&error), has_key))
         }
     };

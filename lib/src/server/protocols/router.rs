@@ -43,6 +43,8 @@ pub(in crate::server) async fn respond(
     state.on_request();
     let (head, body) = request.into_parts();
     let grpc = GrpcRequest::recognize(state, &head);
+    // This checks the host and the origin, against calls from foreign web pages, and yields the CORS headers for the
+    // response. Native gRPC, unlike gRPC-Web and Connect, is only checked if it may come from a browser.
     let access = match &grpc {
         Some(grpc) if grpc.is_native() => state.access().check_grpc(source.address, &head),
         Some(_) | None => state.access().check(source.address, &head),
@@ -54,6 +56,7 @@ pub(in crate::server) async fn respond(
             let mut response = if let Some(response) = access::preflight(&head) {
                 response
             } else if let Err(error) = state.check_request(&head.headers) {
+                // `leave_unread` returns the response, and has the connection closed if the body is still arriving.
                 source.leave_unread(&body, refuse(state, &head, error.into()))
             } else if let Some(grpc) = grpc {
                 Box::pin(grpc.answer(state, source, head, body)).await
@@ -61,6 +64,7 @@ pub(in crate::server) async fn respond(
                 route(state, source, head, body).await.unwrap_or_else(Rejection::into_response)
             };
             if accepts_gzip && is_large(state, &response) {
+                // This is not only for gRPC: gzip merely comes with that feature.
                 response = Box::pin(grpc::compress_reply(state, response)).await;
             }
             cors.apply(&mut response);
@@ -107,6 +111,7 @@ async fn route(
     }
     let target = Target::at(state, path);
     let descriptor = target.descriptor;
+    // A read-only method can also be called by GET, with its arguments in the query.
     if head.method == Method::GET
         && descriptor.is_some_and(MethodDescriptor::is_read_only)
         && let Some(query) = head.uri.query()
@@ -124,6 +129,7 @@ async fn route(
         Method::GET | Method::HEAD => return Box::pin(get(state, &target.name, &head)).await,
         _ => return Err(not_allowed(descriptor)),
     }
+    // A caller that sends a stream writes one item on each line. The handler reads them as they arrive.
     if let Some(method) = descriptor
         && state.takes_stream(method)
         && content::is_lines(&head.headers)
@@ -132,6 +138,7 @@ async fn route(
         // Lines are in the method's own JSON, even at a path of Connect.
         return call(state, source, Target { connect: None, ..target }, Payload::Stream(input), head).await;
     }
+    // This checks the content type and the compression. Only a method with a stream accepts Connect's envelopes.
     let is_gzip = match content::check(&head.headers, descriptor.is_some_and(MethodDescriptor::is_stream)) {
         Ok(is_gzip) => is_gzip,
         Err(rejection) => return Ok(source.leave_unread(&body, rejection.into_response())),
@@ -250,6 +257,7 @@ async fn call(
         Some(stream) => Box::pin(streams::answer(state, is_event_source, stream, call, connect)).await,
         None => single_reply(state, call, connect).await,
     };
+    // The handler of a stream has not ended yet, so only a single reply can carry its trailers as headers.
     if descriptor.is_some_and(MethodDescriptor::is_stream) {
         add_headers(&mut response, &reply_headers);
     } else {
@@ -271,6 +279,8 @@ async fn single_reply(state: &ServerState, mut call: Call, connect: Option<Conne
             state.call(call).await.map(|reply| connect.write_reply(reply))
         }
     };
+    // `count_reply` fails if the reply does not fit into the budget for unread replies. `for_method` adjusts what that
+    // error says about execution: a read-only method has no effect in any case.
     let result = result.and_then(|reply| state.count_reply(reply).map_err(|error| error.for_method(descriptor)));
     match result {
         Ok(reply) => json(StatusCode::OK, reply),
@@ -278,6 +288,7 @@ async fn single_reply(state: &ServerState, mut call: Call, connect: Option<Conne
         Err(error) => match state.count_reply(error_json(&error).into()) {
             Ok(body) if is_unknown_path && error.code() == Code::Unimplemented => json(StatusCode::NOT_FOUND, body),
             Ok(body) => json(error.http_status(), body),
+            // The error does not fit, so the refusal is sent instead, and still says whether the call has run.
             Err(refused) => Rejection::from(refused.with_executed_of(&error)).into_response(),
         },
     }
@@ -288,6 +299,7 @@ async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<B
     if let Some(response) = monitor(state, path, head) {
         return Ok(response);
     }
+    // These are the paths that the application has added.
     if let Some(response) = state.endpoint(path) {
         return Ok(response);
     }
@@ -311,6 +323,7 @@ fn nothing_at(path: &str) -> Rejection {
     RpcError::new(Code::NotFound, message).not_executed().into()
 }
 
+/// Rejects a request whose HTTP method is wrong. `method` is the RPC method at its path, if there is one.
 fn not_allowed(method: Option<&MethodDescriptor>) -> Rejection {
     let message = match method {
         Some(method) if method.is_read_only() => {

@@ -88,6 +88,7 @@ pub(super) async fn answer(
 ) -> Response<Body> {
     let encoding = Encoding::from_headers(&call.headers);
     let opened = async {
+        // This takes the arguments out of Connect's envelope, if they are in one.
         call.arguments = encoding.message(call.arguments)?;
         if let Some(connect) = &connect {
             call.arguments = connect.read_arguments(call.arguments);
@@ -128,6 +129,7 @@ pub(super) async fn open(
 ) -> RpcResult<Body> {
     let method = call.descriptor;
     let deadline = call.deadline;
+    // `for_method` adjusts what the error says about execution: nothing, if the method is read-only.
     let permit = state.stream_permit().map_err(|error| error.for_method(method))?;
     // The handler puts its stream into this slot, instead of returning it.
     let slot = StreamSlot::default();
@@ -278,6 +280,8 @@ impl StreamBody {
         if out.len() <= UNCOUNTED_BYTES {
             return out.into();
         }
+        // `poll_room` has found room, so the chunk is counted even if it exceeds the budget. `attach_to` keeps the
+        // reservation until the bytes are dropped.
         if room == Room::Granted && out.len() <= self.state.limits().reply_bytes {
             return self.state.reserve_reply_unchecked(out.len()).attach_to(out.into());
         }
@@ -318,6 +322,7 @@ impl hyper::body::Body for StreamBody {
         let mut out = Vec::with_capacity(if self.was_full { FULL_CHUNK_BYTES } else { 0 });
         self.poll_write(context, room, &mut out);
         self.was_full = out.len() >= CHUNK_BYTES;
+        // A chunk is counted by its length, so a buffer that is mostly unused is shrunk.
         let out = without_spare_room(out);
         if out.is_empty() {
             // A stream that has just ended may still have trailers to send.

@@ -130,6 +130,7 @@ async fn serve(
     connection: Option<Weak<Connection>>,
     is_stub: bool,
 ) {
+    // `Incoming` limits the memory and the time of messages that are still arriving. `Socket` reads whole ones.
     let socket = Incoming::new(socket, state.clone(), state.unfinished_messages(context.is_peer).clone());
     let socket = Socket::new(socket, state.clone(), is_stub);
     let mut keep_alive = interval_at(Instant::now() + KEEP_ALIVE_INTERVAL, KEEP_ALIVE_INTERVAL);
@@ -184,6 +185,7 @@ impl Session {
             if reply_bytes >= RESULT_CHUNK_BYTES {
                 tokio::task::yield_now().await;
             }
+            // This yields only if the task has used up Tokio's cooperative budget.
             renew_budget().await;
         }
     }
@@ -235,6 +237,7 @@ impl Session {
         // Reading goes on however many calls are under way, because the next message may cancel one. The server's limit
         // bounds those calls, but not the ones that wait in batches, so batches have a limit here.
         let takes_requests = is_stub || (!self.is_closing && batches.len() < BATCHES_MAX);
+        // An item for a handler whose queue is full blocks the reading, until `unblock` below has passed it on.
         let is_reading = takes_requests && !inputs.is_blocked();
         let is_sending = socket.unsent_bytes() > 0;
         let awaits_close = self.is_closing && is_idle && !is_sending;
@@ -294,6 +297,7 @@ impl Session {
             Event::KeepAlive => self.check_alive(),
             Event::Shutdown => {
                 self.is_closing = true;
+                // The streams that the caller sends end with an error.
                 self.inputs.cut_off();
                 // A stub ends the connection itself, so that no call of it is lost.
                 if self.is_stub() { self.socket.send(Bytes::from_static(CLOSING.as_bytes())) } else { Ok(()) }
@@ -322,6 +326,7 @@ impl Session {
         self.state.on_request();
         self.context.arrived = Instant::now();
         self.set_quiet(false);
+        // These are the same bytes as `text`, in a form that the calls can keep parts of.
         let body = Bytes::from(message.clone().into_payload());
         // A message without room is still parsed, so that each of its calls gets the error under its own id.
         let (body, refusal) = match self.count(body.clone()) {
@@ -337,6 +342,7 @@ impl Session {
         if self.is_stub() {
             return self.start_all(&body, text, refusal.as_ref()).await;
         }
+        // This starts the batch on a task of its own. `gathered` gets all its replies after the last call has ended.
         match batch::gather(&self.state, &body, self.context.clone(), refusal) {
             Ok(gathered) => {
                 self.batches.push(gathered);
@@ -354,6 +360,7 @@ impl Session {
         let bodies = self.state.bodies(self.context.is_peer);
         let reservation = bodies.reserve(text.len()).ok_or_else(|| bodies.no_room())?;
         let counted = reservation.attach_to(text);
+        // A client's message also counts against the quota of its address. Peers have no quota.
         if self.context.is_peer { Ok(counted) } else { self.state.count_body(counted) }
     }
 
@@ -366,16 +373,19 @@ impl Session {
         mut refusal: Option<RpcError>,
     ) -> Result<(), Disconnect> {
         match &item {
+            // This is `rpc.item` or `rpc.end`, which goes to the handler of a running call.
             BatchItem::Parsed(request) if Inputs::is_continued_by(request) => {
                 return match self.inputs.receive(&self.state, body, request, refusal) {
                     Ok(is_open) => self.confirm(request, is_open),
                     Err(error) => self.refuse(error.into()),
                 };
             }
+            // `input` is `None` unless the request opens a stream of the caller.
             BatchItem::Parsed(request) => match self.inputs.open(&self.state, request) {
                 Ok(input) => self.context.input = input,
                 Err(error) => refusal = Some(error),
             },
+            // This is JSON that could not be read as a request, so it opens no stream.
             BatchItem::Unparsed(_) => {}
         }
         // The context passes a new stream to this call only.
@@ -403,6 +413,8 @@ impl Session {
             };
             return self.confirm(request, is_open);
         }
+        // This is the free function that batches use too. `Accepted` allows methods whose reply is a stream. It fails
+        // only if the request is not valid JSON-RPC.
         match start(&self.state, body, item, &self.context, StreamReplies::Accepted, refusal) {
             Err(error) => self.refuse(error),
             Ok(mut call) => match (&mut call).now_or_never() {

@@ -130,6 +130,7 @@ impl Files {
     pub(super) fn new<'a>(packages: impl Iterator<Item = &'a Package>) -> Self {
         let mut files =
             Self { encoded: Vec::new(), by_path: HashMap::new(), by_symbol: HashMap::new(), services: Vec::new() };
+        // Google's standard files come first, because the others may import them.
         files.add(&descriptors::struct_file());
         files.add(&descriptors::error_info_file());
         for package in packages {
@@ -142,6 +143,7 @@ impl Files {
     /// been added before.
     fn add(&mut self, file: &FileDescriptorProto) {
         let place = self.encoded.len();
+        // The first entry of a file is its own encoding.
         let imports = file.dependency.iter().map(|path| self.encoded[self.by_path[path]][0].clone());
         self.encoded.push([file.encode_to_vec().into()].into_iter().chain(imports).collect());
         self.by_path.insert(file.name().to_owned(), place);

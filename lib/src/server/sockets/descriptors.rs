@@ -35,6 +35,7 @@ pub(crate) fn for_connections(reserved: usize) -> usize {
 pub(in crate::server) fn preallocate(count: usize) {
     /// A larger table would take megabytes.
     const PREALLOCATED_MAX: usize = 65_536;
+    // With nothing reserved, `for_connections` is the limit of the process.
     let highest = count.min(for_connections(0)).min(PREALLOCATED_MAX).saturating_sub(1);
     // A copy of any descriptor at a high number grows the table, which stays large when the copy is closed.
     #[cfg(target_os = "linux")]

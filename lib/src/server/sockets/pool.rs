@@ -58,6 +58,7 @@ impl Pool {
         }
         let first = self.turn.fetch_add(1, Ordering::Relaxed) % self.threads.len();
         let workers = self.threads[first..].iter().chain(&self.threads[..first]);
+        // Each connection holds a clone of its thread's handle.
         let least_busy = workers.min_by_key(|worker| Arc::strong_count(&worker.handle.0))?;
         Some(least_busy.handle.clone())
     }
@@ -81,6 +82,7 @@ impl Worker {
             }
         };
         std::thread::Builder::new().name(format!("connections-{number}")).stack_size(STACK_BYTES).spawn(run)?;
+        // The outer error means that the thread has died, and the inner one that it could not build its runtime.
         let runtime = started.recv().map_err(io::Error::other)??;
         Ok(Self { handle: WorkerHandle(Arc::new(runtime)), _running: running })
     }

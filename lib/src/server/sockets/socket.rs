@@ -201,6 +201,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     /// Closes the sending half. If the caller may still be sending a body, discards that for up to [`LINGER`].
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let lingers = self.connection.has_unread_body();
+        // With a timer, an earlier poll has closed the sending half already.
         if self.linger.is_none() {
             ready!(Pin::new(&mut self.socket).poll_shutdown(context))?;
             if !lingers {

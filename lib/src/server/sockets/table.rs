@@ -22,7 +22,8 @@ use crate::sync::Mutex;
 /// to make room for others.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
-/// The same for a caller that reads, but slowly. The system tells about its progress only in large steps.
+/// How long a caller that reads, but slowly, may hold up its connection. The system tells about its progress only in
+/// large steps.
 const SLOW_READER_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// A caller that goes on after this time is reading. Quicker progress may be the buffers of the system filling up.

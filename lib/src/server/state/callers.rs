@@ -39,6 +39,7 @@ impl Quota {
             streams: Arc::new(Semaphore::new(part(limits.streams.min(Semaphore::MAX_PERMITS)))),
             client_streams: Arc::new(Semaphore::new(part(limits.client_streams.min(Semaphore::MAX_PERMITS)))),
             bodies: Budget::new(bytes(limits.total_body_bytes, limits.body_bytes)),
+            // What is reserved in this budget counts in that of the server too.
             unread_replies: unread_replies.part(bytes(limits.unread_reply_bytes, limits.reply_bytes)),
         }
     }
@@ -89,6 +90,7 @@ impl ServerState {
         let Shared { callers, limits, unread_replies, peer_check, .. } = &*self.shared;
         Self {
             quota: callers.quota(extensions, limits, unread_replies),
+            // Without a check, any caller may claim to be a peer.
             may_be_peer: peer_check.as_ref().is_none_or(|is_peer| is_peer(extensions)),
             has_succeeded: Some(Arc::clone(&connection.has_succeeded)),
             ..self.clone()

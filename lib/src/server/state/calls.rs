@@ -90,6 +90,7 @@ impl ServerState {
     /// Starts the handler of a call, which holds the call's permits until it ends. If the call is refused, the result
     /// is a handler that has failed already.
     fn admit(&self, mut call: Call) -> RunningHandler {
+        // `for_method` adjusts what the error says about execution: nothing, if the method is read-only.
         let refuse = |error: RpcError| RunningHandler::failed(error.for_method(call.descriptor));
         if call.method.starts_with('_') || call.method.starts_with("rpc.") {
             let name = Excerpt(&call.method);
@@ -100,6 +101,7 @@ impl ServerState {
         if self.is_shutting_down() {
             return refuse(shutting_down());
         }
+        // A caller without a deadline gets the timeout that the method declares, if any.
         if let Some(method) = call.descriptor
             && call.deadline.is_none()
         {
@@ -126,6 +128,7 @@ impl ServerState {
         // Peers have their own limits, so no quota applies to them.
         if !is_for_peers && let Some(quota) = &self.quota {
             own = Arc::clone(&quota.calls).try_acquire_owned().ok();
+            // During a shutdown the call goes on to the checks below, which can report the shutdown instead.
             if own.is_none() && !self.is_shutting_down() {
                 return Err(quota_exceeded("calls").not_executed());
             }
@@ -167,6 +170,7 @@ impl ServerState {
                 (result, handler)
             });
             match begun.await {
+                // The handler has ended at its first poll. Otherwise, in the next arm, it continues on this thread.
                 Ok((Some(result), _)) => result,
                 Ok((None, handler)) => handler.await,
                 // The blocking task has ended without a result, so the call may have run.

@@ -36,6 +36,7 @@ impl PositionalArguments {
                 _ => Err(wrong_count(method, 1, values.len())),
             };
         };
+        // Fewer values are allowed here, because the last fields may have defaults.
         if values.len() > names.len() {
             return Err(wrong_count(method, names.len(), values.len()));
         }

@@ -68,6 +68,7 @@ fn newest_lists(file: File<'_>) -> Result<(Vec<CertificateRevocationListDer<'sta
         let refused =
             |why: &str| unusable(file.path, &format!("its list of revoked certificates no. {} {why}", place + 1));
         let (_, list) = parse_x509_crl(&der).map_err(|_| refused("is damaged"))?;
+        // The number of a list is an extension, and only version 2 has extensions.
         if list.extensions().is_empty() {
             return Err(refused("has no number: issue it as version 2, in OpenSSL with `crlnumber`"));
         }

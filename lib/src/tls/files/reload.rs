@@ -61,6 +61,7 @@ pub(super) fn watch(shared: &Weak<Shared>, mut last_read: Contents) {
             }
         }
         let Certificates { expires, authorities_expire, .. } = **shared.current.read();
+        // `days_left` is `None` while the expiry is far off, and `permit` allows one warning a day.
         if let Some(days) = days_left(expires)
             && own_log.permit().is_some()
         {

@@ -58,6 +58,7 @@ pub(super) fn latest_deadline(batch: &[QueuedCall]) -> Option<Instant> {
 /// The trace of a call, if it fits into JSON: a single value that is text.
 pub(in crate::transport) fn textual_trace(call: &Call) -> Option<&str> {
     let trace = call.headers.get(&TRACEPARENT)?;
+    // Several values would not fit into the one member of the JSON.
     if has_textual_trace(call) { trace.to_str().ok() } else { None }
 }
 

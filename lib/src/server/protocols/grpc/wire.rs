@@ -94,6 +94,7 @@ impl Wire {
 
     /// When the caller stops waiting.
     pub(super) fn deadline(self, headers: &HeaderMap) -> RpcResult<Option<Instant>> {
+        // Connect has no `grpc-timeout`. It uses `connect-timeout-ms`, as plain HTTP calls do.
         if !self.protocol.has_status() {
             return content::deadline(headers);
         }
@@ -104,6 +105,7 @@ impl Wire {
 
     /// Whether the request announces gzip for its messages. Fails if it names another compression.
     pub(super) fn is_gzip(self, head: &Parts) -> RpcResult<bool> {
+        // A value that is not text gets a placeholder, so that it is refused below as an unknown compression.
         let named = |name: &HeaderName| head.headers.get(name).map(|value| value.to_str().unwrap_or("\u{fffd}"));
         let encoding = match self.protocol {
             Protocol::Connect if head.method == Method::GET => {

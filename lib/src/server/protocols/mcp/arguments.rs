@@ -14,8 +14,11 @@ use crate::idempotency::{IDEMPOTENCY_KEY, header_value};
 use crate::jsonrpc::write_json;
 use crate::log::{Excerpt, brief};
 
-/// Unwraps the message of a call, and moves its idempotency key to the header. Returns whether it has a key.
+/// Replaces the tool's arguments in `call` with the message of its method, and moves an idempotency key among them to
+/// the header. Returns whether there was such a key.
 pub(super) fn translate(tool: &Tool, call: &mut Call) -> RpcResult<bool> {
+    // A tool can differ from its method in two ways: by an extra argument for the idempotency key (`takes_key`), and by
+    // having the whole message in the one argument `Tool::VALUE` (`wraps_arguments`).
     if !tool.takes_key && !tool.wraps_arguments {
         return Ok(false);
     }
@@ -68,6 +71,7 @@ impl<'de> Visitor<'de> for Split<'_> {
                     return Err(M::Error::custom(format_args!("expected one `{}`, found `{found}`", Tool::VALUE)));
                 }
             } else {
+                // Any other member is copied into a new object, which is closed after the loop.
                 message.push(if message.is_empty() { b'{' } else { b',' });
                 write_json(&mut message, &name);
                 message.push(b':');

@@ -38,6 +38,7 @@ impl Reply<'_> {
     /// The reply to a tool call whose method has returned the JSON `value`.
     pub(super) fn success(self, tool: &Tool, value: &[u8], is_replayed: bool) -> Bytes {
         let mut value = String::from_utf8_lossy(value);
+        // `structuredContent` must be an object, so a tool may wrap its reply in the field `result` of one.
         if tool.wraps_reply {
             value = [r#"{"result":"#, &value, "}"].concat().into();
         }
@@ -103,12 +104,14 @@ impl Failure {
         Self::Protocol(status, json!({ "code": code, "message": message.into() }))
     }
 
+    /// The response with a JSON-RPC error. `id` is the raw JSON of the request's id, if that is known.
     pub(super) fn into_response(self, id: Option<&str>) -> Response<Body> {
         let id = id.map(|id| format!(r#""id":{id},"#)).unwrap_or_default();
         let body = |error: Value| format!(r#"{{"jsonrpc":"2.0",{id}"error":{error}}}"#).into_bytes();
         let mut response = match self {
             Self::Protocol(status, error) => json(status, body(error)),
             Self::Rejected(rejection) => rejection.into_response_with(|error| {
+                // Whether the server is at fault, and not the request.
                 let is_ours = matches!(error.code(), Code::Internal | Code::Unavailable);
                 let code = if is_ours { INTERNAL_ERROR } else { INVALID_REQUEST };
                 body(json!({ "code": code, "message": error.wire_message(), "data": { "code": error.code() } }))

@@ -87,6 +87,7 @@ type Unreadable<'a> = (Option<&'a str>, Failure);
 impl<'a, P> Request<'a, P> {
     /// Checks all but the parameters.
     fn check_envelope(self) -> Result<Self, Unreadable<'a>> {
+        // `id` is raw JSON, so a string still has its quotes.
         let is_id = |id: &str| id.len() <= ID_BYTES_MAX && (id.starts_with('"') || id.parse::<i128>().is_ok());
         if self.id.is_some_and(|id| !is_id(id)) {
             let message = format!("`id` must be an integer, or a string of at most {ID_BYTES_MAX} bytes");
@@ -121,6 +122,7 @@ impl<'a> Request<'a> {
     pub(super) fn check_revision(&self, headers: &HeaderMap) -> Result<bool, Failure> {
         let Meta { revision: in_body, capabilities, .. } = &self.params.meta;
         if let Some(revision) = in_body {
+            // A request must repeat the revision in the header. A notification, which has no id, may leave it out.
             check_header(headers, &REVISION, revision, self.id.is_some())?;
         }
         let revision = match in_body {

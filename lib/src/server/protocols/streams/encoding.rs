@@ -52,6 +52,7 @@ impl Encoding {
             return Ok(body);
         }
         let not_plain = "the flags of the envelope are not 0: send the message uncompressed";
+        // The body must be exactly one envelope, which consists of flags and a message.
         match envelope::only(&body)? {
             (MESSAGE, message) => Ok(message),
             (COMPRESSED, _) => Err(RpcError::unimplemented(not_plain)),

@@ -49,12 +49,15 @@ pub(in crate::server) fn upgrade(
         return Err(invalid("`Connection: Upgrade` is missing"));
     }
     let accept = HeaderValue::from_str(&accept_key(key.as_bytes())).expect("base64 can be sent in a header");
+    // Traitwire's own clients ask for a subprotocol that makes calls cheaper.
     let is_stub = list_items(&head.headers, &header::SEC_WEBSOCKET_PROTOCOL).any(|name| name == STUB_PROTOCOL);
 
+    // This future yields the socket once the response has been sent.
     let upgraded = hyper::upgrade::on(Request::from_parts(head.clone(), ()));
     let extensions = source.extensions(std::mem::take(&mut head.extensions));
     let is_peer = state.reserves_for_peers() && head.headers.contains_key(&PEER);
     if is_peer && let Some(connection) = source.connection {
+        // A full server spares the connections of peers when it closes some to make room.
         connection.set_peer();
     }
     let context = RequestContext {
@@ -65,6 +68,7 @@ pub(in crate::server) fn upgrade(
         is_peer,
         reply_headers: None,
         shares_headers: true,
+        // This gives calls tasks of their own after a handler has kept the thread busy.
         busy: state.busy(is_peer),
         input: None,
     };
@@ -77,6 +81,7 @@ pub(in crate::server) fn upgrade(
         }
     });
     if let Some(connection) = source.connection {
+        // The task of the connection runs the session after it has sent the response.
         connection.continue_with(session);
     } else {
         // An application owns the connection.

@@ -71,6 +71,7 @@ impl Incoming {
         let large = match &mut self.large {
             Some(large) => large,
             None => {
+                // The reservation begins empty, and grows below to what has arrived.
                 let reservation = self.budget.reserve(0).ok_or_else(no_room)?;
                 let since = Instant::now();
                 self.large.insert(LargeMessage { reservation, since, end: Box::pin(sleep_until(since + time)) })

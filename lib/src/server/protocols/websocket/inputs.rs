@@ -82,6 +82,7 @@ impl Inputs {
         // `None` once the stream has ended.
         let mut permit = Some(state.client_stream_permit()?);
         let (sender, mut receiver) = mpsc::channel::<Sent>(WAITING_ITEMS_MAX);
+        // The streams that their handlers have dropped are forgotten here.
         self.open.retain(|_, sender| !sender.is_closed());
         self.open.insert(id.to_owned(), sender);
         let items = stream::poll_fn(move |context| {
@@ -132,6 +133,7 @@ impl Inputs {
         if is_last(&sent) {
             self.open.remove(call.get());
         }
+        // An error must say that the call may have run: the handler may have acted on earlier items.
         match sender.try_send(sent.map_err(RpcError::maybe_executed)) {
             Ok(()) => {}
             Err(TrySendError::Closed(_)) => return Ok(false),

@@ -11,6 +11,7 @@ impl Session {
     pub(super) fn refuse(&mut self, error: ErrorObject) -> Result<(), Disconnect> {
         // It may have been an item, and a stream with a gap must not pass for complete.
         self.inputs.cut_off();
+        // A stub gets the error together with its next replies. The id is null because that of the request is unknown.
         if let Some(stub_replies) = &mut self.stub_replies {
             stub_replies.write_error(&RequestId::null(), error);
             return Ok(());
@@ -24,6 +25,7 @@ impl Session {
     pub(super) fn send(&mut self, mut replies: ReplyWriter) -> Result<(), Disconnect> {
         let mut chunks = replies.take_chunks();
         let Some(first) = chunks.next() else { return Ok(()) };
+        // A single chunk needs no copy, and the writer has counted it among the unread replies already.
         if chunks.as_slice().is_empty() {
             return self.socket.send_counted(first);
         }

@@ -77,6 +77,7 @@ impl Socket {
         ready!(self.poll_sent(context))?;
         let message = ready!(self.inner.poll_next_unpin(context)).transpose()?;
         match &message {
+            // `Incoming` counts the bytes of the unfinished message, and must be told where a message ends.
             Some(message) if message.is_text() || message.is_binary() => self.inner.get_mut().end_message(),
             // These may arrive between the parts of others.
             Some(message) => {

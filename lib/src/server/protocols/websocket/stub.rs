@@ -34,6 +34,8 @@ impl Session {
         // A wave is a message with enough calls to be answered at once, without waiting for the next message.
         let is_wave = items.left() >= WAVE_CALLS_MIN;
         let was_idle = self.calls.is_empty();
+        // `turns` adds up the bytes of requests and replies, and yields to other tasks after each share of work. A long
+        // batch holds one of the server's few permits for such work, which it must release before it waits.
         let mut turns = Turns::new(&self.state);
         for item in items {
             turns.add(item.bytes());
@@ -78,6 +80,7 @@ impl Session {
         if !self.calls.iter().any(is_meant) {
             return Ok(false);
         }
+        // `FuturesUnordered` cannot remove single entries, so all are taken out and the others are put back.
         for call in std::mem::take(&mut self.calls) {
             let method = call.method;
             match call.id {
@@ -99,6 +102,7 @@ impl Session {
             return Ok(());
         }
         let mut replies = std::mem::replace(stub_replies, ReplyWriter::for_batch(&self.state));
+        // This ends the JSON array.
         replies.close();
         self.send(replies)
     }
