@@ -150,6 +150,7 @@ impl Core {
     /// If `restored` contradicts itself, such as by a log that ends before the snapshot: see [`Restored`].
     pub fn new(config: RaftConfig, restored: Restored, now: Time) -> Self {
         let mut node = Node::new(config, restored, now);
+        // The 0 is the time that votes still need to reach the disks, which only a candidate allows for.
         let election_at = now.after_us(node.draw_election_timeout_us(0));
         Self {
             node,
@@ -190,6 +191,7 @@ impl Core {
             Input::Found(membership) => self.on_bootstrap(membership),
         }
         // A leader cannot step down while it processes an input, so it only notes that it must.
+        // `has_left` says so for a leader that is no longer a voter.
         if matches!(&self.state, State::Leader(leadership) if leadership.reconfiguration.has_left) {
             self.step_down();
         }
@@ -198,6 +200,7 @@ impl Core {
         }
         assert!(self.node.commit >= commit_before, "the commit index fell");
         if self.node.commit != commit_before {
+            // This adds the events for the new commit index, and for a membership that is committed with it.
             self.node.note_commit_after(commit_before);
         }
         let effects = self.node.take_effects();
@@ -282,6 +285,7 @@ impl Core {
     /// harmless. It is, since all messages of the algorithm are idempotent (Raft, 5.5).
     fn on_failed(&mut self, to: NodeId, sent: Sent) {
         self.node.links.get_mut(to).on_failure();
+        // Only a seeded bug switches this rule off.
         if !self.node.rules().repeat_failed_messages() {
             return;
         }
@@ -328,6 +332,8 @@ impl Core {
             return;
         };
         // A leader keeps entries that other nodes still need.
+        // They need those after `sent`, the last index of a snapshot in transfer, and after `behind`, the last entry of
+        // the slowest node that can still catch up from the log.
         let sent = leadership.oldest_sent_snapshot();
         let behind = leadership.furthest_behind(&self.node, snapshot.last_index);
         self.node.compact(snapshot, sent, behind);
@@ -337,6 +343,7 @@ impl Core {
     /// entries.
     fn on_durable(&mut self, position: Position) {
         let vote_was_durable = self.node.vote_is_durable();
+        // This releases the messages that waited for the disk, and returns the terms of the votes for this node itself.
         let own_votes = self.node.confirm(position);
         if !vote_was_durable && self.node.vote_is_durable() {
             self.on_vote_durable();
@@ -358,6 +365,7 @@ impl Core {
             // The disk may not have kept the last piece of a snapshot, so the transfer starts over.
             self.receiving = None;
             // A node that can still write makes a better leader.
+            // So a leader hands over, to the node with the longest matching log.
             self.on_transfer(None);
         }
     }
@@ -369,6 +377,7 @@ impl Core {
             self.node.enter_term(term);
             self.leader_heard_at = None;
             self.receiving = None;
+            // Appends of the former leader may still wait in `early`. They are answered as outdated.
             self.refuse_early();
         }
         self.step_down();
@@ -393,6 +402,7 @@ impl Core {
     /// Draws a new random timeout each time, so that two nodes that have split the votes rarely do so again
     /// (Raft, 5.2).
     fn restart_election_timer(&mut self) {
+        // The 0 is the time that votes still need to reach the disks, which only a candidate allows for.
         self.election_at = self.node.now.after_us(self.node.draw_election_timeout_us(0));
     }
 

@@ -16,6 +16,7 @@ const ABOUT_VARIABLES: &str = "Every option has an environment variable, which t
 pub(super) fn command() -> Command {
     let application = application();
     let built_in = with_name(super::Command::augment_subcommands(Command::new(program_name())));
+    // The application's own options join the commands that start nodes.
     let built_in = application.add_settings(built_in);
     let all = (application.add_commands)(built_in).mut_subcommands(with_extras);
     all.version(super::version::version_text())
@@ -68,6 +69,7 @@ fn named_styled(text: &StyledStr) -> StyledStr {
 fn with_extras(command: Command) -> Command {
     let extras = &application().extras;
     command.mut_subcommands(with_extras).mut_args(|option| match (option.get_id().as_str(), &extras.foreign) {
+        // `urls` is the id of `--endpoints`, and `foreign` describes the other kind of server.
         ("urls", Some(foreign)) => {
             let help = format!("{}. {}", option.get_help().map(ToString::to_string).unwrap_or_default(), foreign.help);
             option.help(help)

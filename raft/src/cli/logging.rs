@@ -140,6 +140,7 @@ impl Write for Destination {
 /// Sends log lines to standard error, filtered by `--log-level` or else by `RUST_LOG`. Call it once per process.
 pub(super) fn start(options: LogOptions) {
     let (filter, problem) = match options.log_level {
+        // `own_filter` would still let the warnings of other crates through.
         Some(LogLevel::Error) => (EnvFilter::new("error"), None),
         Some(level) => (own_filter(&name(level)), None),
         None => filter(std::env::var_os("RUST_LOG").as_deref()),

@@ -168,6 +168,7 @@ impl Member {
 }
 
 impl Options {
+    /// Prints the members. Fails after that if no leader is known.
     async fn list(&self) -> Result<u8, Failure> {
         let list = self.calls().await?.list().await.map_err(|error| match error {
             // A list changes nothing, whether it was answered or not.
@@ -212,6 +213,7 @@ impl Options {
 
     async fn remove(&self, id: NodeId) -> Result<u8, Failure> {
         let mut calls = self.calls().await?;
+        // `call` tries one node after another, and repeats a request that gets no answer.
         let removed = calls.call(|stub| async move { stub.remove(MemberIdArgs { id }).await }).await;
         let index = match removed {
             Ok(reply) => reply.index,
@@ -227,6 +229,7 @@ impl Options {
         Ok(0)
     }
 
+    /// Hands the leadership to node `id`, or to one that the leader chooses, and prints who leads afterwards.
     async fn transfer(&self, id: Option<NodeId>) -> Result<u8, Failure> {
         let mut calls = self.calls().await?;
         let transferred = calls.call(|stub| async move { stub.transfer(TransferArgs::to(id)).await }).await;
@@ -259,6 +262,7 @@ impl Options {
         Ok(0)
     }
 
+    /// Prepares the calls to the nodes of `--endpoints`. Fails if those belong to several clusters.
     async fn calls(&self) -> Result<Calls, Failure> {
         Ok(Calls::new(&self.endpoints.in_one_cluster().await?, self.timeout))
     }

@@ -164,6 +164,7 @@ impl<R: Replicated> Program<R> {
         F: Future<Output = Result<u8, Failure>> + 'static,
     {
         self.application.add_commands = C::augment_subcommands;
+        // This is called only later, with the parsed arguments. It returns the future that runs the command.
         self.read_own = Some(Box::new(|matches| {
             let command = C::from_arg_matches(matches)?;
             Ok(Box::pin(async { run(command).await }))
@@ -183,6 +184,7 @@ impl<R: Replicated> Program<R> {
     /// Runs the command that the arguments of the process name, and returns its exit code. It starts a tokio runtime of
     /// its own.
     pub fn run(self) -> ExitCode {
+        // This stores the application in a global, where all commands find it.
         self.application.install(self.name.unwrap_or_else(file_name));
         super::run(Box::new(self.parts), self.read_own)
     }

@@ -51,6 +51,7 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) fn run(mut self, service: &dyn Service) -> Result<u8, Failure> {
+        // `STANDARD` is `-`, which stands for standard input.
         if self.file == Path::new(STANDARD) {
             let input = io::stdin();
             if input.is_terminal() {
@@ -60,6 +61,7 @@ impl Restore {
         }
         // Listing succeeds only for a directory.
         if let Ok(mut backups) = super::backup::series::list(&self.file) {
+            // The list has the oldest backup first.
             let Some(newest) = backups.pop() else {
                 let directory = self.file.display();
                 return Err(Failure::new(format!("{directory} has no backup of `backup --keep`: name a file")));
@@ -81,6 +83,7 @@ impl Restore {
         let header = backup.header().clone();
         let cluster = self.cluster.clone().unwrap_or_else(|| header.cluster.clone());
         let node = NewNode { id: self.id, cluster: cluster.clone() };
+        // If root runs this, `keeping_owner` gives the new files to the owner of the directory.
         let restored = keeping_owner(&self.data, || service.restore(&self.data, &mut backup, &node))
             .map_err(|error| Failure::new(format!("{name}: {error}")))?;
         progress.finish_and_clear();
@@ -98,6 +101,7 @@ impl Restore {
             }))?;
         } else {
             let mut command = format!("{} serve --id {} --data {}", program_name(), self.id, quoted(&self.data));
+            // The name of the program is the default of `--cluster`.
             if cluster != program_name() {
                 command += &format!(" --cluster {}", quoted(&cluster));
             }

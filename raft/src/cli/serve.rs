@@ -152,6 +152,7 @@ impl Serve {
         // connect only to a node whose data is usable.
         let socket = bind(&self.listen, &addresses)?;
         let monitoring = self.monitoring().await?;
+        // Other nodes reach this one at this URL. It is known only now, because `--listen` may have port 0.
         config.url = socket.local_addr().ok().and_then(|address| self.own_url(address, tls.as_ref()));
         let node_config = if self.memory { None } else { Some(config.clone()) };
         let Started { mut server, node } = service.start(node_config).map_err(Failure::new)?;
@@ -159,6 +160,7 @@ impl Serve {
         if self.memory && tls.is_some() {
             server = server.outer_layer(RequireCaller::new(&config.cluster));
         }
+        // `allow` applies `--allow-origin`, `--allow-host` and `--mcp`. The console is the web page at `/`.
         server = console::add(self.options.allow(server).threads(self.options.threads()));
         server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
         server = server.metrics(|registry| metrics::register(registry, tls.clone()));
@@ -167,6 +169,7 @@ impl Serve {
         let info = document_info();
         server = match tokens {
             Some(tokens) => server.outer_layer(RecognizeTokens(tokens)).document_info(info.bearer_security()),
+            // Without `--tokens`, a token would be ignored, and the call would have all permissions of its certificate.
             None if tls.is_some() => server.check_requests(refuse_token).document_info(info),
             None => server.document_info(info),
         };
@@ -226,6 +229,7 @@ impl Serve {
         config.join = join;
         config.holds_version = self.options.hold_version;
         config.quota_bytes = self.options.quota_bytes;
+        // The client for calls to other nodes, which uses a renewed certificate without a restart.
         config.http = tls.map(Tls::renewing_http_client);
         config.check().map_err(|error| {
             let argument = match &error {
@@ -339,6 +343,7 @@ async fn serve<S>(
 where
     S: Future<Output = ()> + Send,
 {
+    // Awaiting `stop` stops the node. `failed` completes with the error if the node fails by itself.
     let Some(RunningNode { stop, failed, .. }) = node else {
         tracing::warn!("the state is only in memory, and is lost when this process exits");
         return server.serve(listener, shutdown).await.map_err(Failure::new);

@@ -46,6 +46,7 @@ pub(super) struct Status {
 
 impl Status {
     pub(super) async fn run(self) -> Result<u8, Failure> {
+        // Some commands also accept the URLs of other kinds of servers. This one needs nodes.
         self.endpoints.refuse_foreign()?;
         let survey = self.survey().await;
         if self.json {
@@ -59,6 +60,7 @@ impl Status {
                 note(sizes(space));
             }
         }
+        // Partial means that nodes have answered, but none has listed the members.
         if survey.is_partial() {
             note("warning: no node has listed the members in time, so some may be missing here");
         }
@@ -73,6 +75,7 @@ impl Status {
         let fail = |code: &str, message: &str| Err(Failure::new(message).with("code", code));
         let clusters: BTreeSet<_> = survey.nodes().filter_map(|node| node.status.cluster_id).collect();
         let is_memory = survey.answers.iter().any(|(_, answer)| matches!(answer, Ok(Answer::Memory)));
+        // A server with its state in memory serves without a leader.
         if !is_memory && survey.nodes().all(|node| node.status.leader.is_none()) {
             return fail("no_leader", &why_no_leader(survey));
         }
@@ -81,6 +84,7 @@ impl Status {
             return fail("several_clusters", message);
         }
         let leader = survey.leader();
+        // The leader is not among the nodes that have answered, and without a list of the members it cannot be found.
         if leader.is_none() && survey.is_partial() {
             return fail("leader_unreachable", "the leader cannot be reached");
         }
@@ -99,6 +103,7 @@ impl Status {
 fn needs_attention(node: &OverviewReply, survey: &Survey) -> bool {
     let is_cut_off = node.status.leader.is_none() || !node.unreachable.is_empty();
     let has_warning = !warning(&node.status).is_empty();
+    // An outsider is a node that the list of the members lacks.
     is_cut_off || has_warning || survey.is_outsider(&node.status)
 }
 
@@ -227,9 +232,11 @@ fn describe_version(current: &VersionInfo, survey: &Survey) -> String {
     let mut holding = Vec::new();
     for node in survey.nodes() {
         let Some(reply) = &node.versions else { continue };
+        // `version` is the one that the cluster runs, and `newest` the highest that this node's binary supports.
         if reply.versions.iter().any(|known| known.name == *name && known.newest > *version) {
             ready.push(node.status.id.to_string());
         }
+        // The node runs with `--hold-version`.
         if reply.holds_version {
             holding.push(node.status.id.to_string());
         }

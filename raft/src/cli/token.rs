@@ -305,6 +305,7 @@ impl Add {
             let path = file.path.display();
             return Err(Failure::new(format!("{path} has a token for `{name}`: remove it first")));
         }
+        // Such a prefix is valid, but was probably meant as a list or a pattern.
         for prefix in read.iter().chain(&write).filter(|prefix| prefix.contains([',', '*'])) {
             note(format_args!(
                 "warning: {prefix:?} is one prefix, and `,` and `*` stand for themselves in it; repeat the option for \
@@ -324,6 +325,7 @@ impl Add {
 pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(), Failure> {
     let mut tokens = Tokens::read_or_default(file)?;
     let is_known = |token: String| tokens.tokens.iter().any(|entry| entry.sha256 == to_hex(&hash(token.trim())));
+    // A file that cannot be read counts like an unknown token.
     if traitwire_schema::text::read(secret).is_ok_and(is_known) {
         return Ok(());
     }

@@ -48,6 +48,7 @@ pub(super) fn parse<T>(
     // These options get their values from variables.
     let in_effect = in_effect(&command, arguments);
     let json = wants_json(arguments) || in_effect.iter().any(|set| set.option == "--json");
+    // This corrects variables that end with a carriage return, by adding options that override them.
     let arguments = with_trimmed_variables(&command, arguments, &in_effect);
     let matches = command.try_get_matches_from_mut(arguments);
     match matches.and_then(|matches| read(&matches).map_err(|error| error.format(&mut command))) {
@@ -57,6 +58,7 @@ pub(super) fn parse<T>(
         }
         Err(error) => {
             let code = print_usage(&error, json);
+            // clap also returns help and version texts as errors. Only real errors go to standard error.
             if error.use_stderr() && !json {
                 name_variables(&error.to_string(), &in_effect);
             }
@@ -80,6 +82,7 @@ fn add_variable(option: Arg, prefix: &str) -> Arg {
     let has_choices = option.get_action().takes_values() && !option.get_possible_values().is_empty();
     let option = option.ignore_case(has_choices);
     let Some(long) = option.get_long() else { return option };
+    // An option that declares a shared variable keeps it, with the prefix of this binary.
     let variable = match option.get_env().map(|shared| shared.to_string_lossy()) {
         Some(shared) => shared.replacen("TRAITWIRE", &variable_prefix(), 1),
         None => join(prefix, long),

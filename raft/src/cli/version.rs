@@ -52,6 +52,7 @@ impl Version {
             print_line(format_args!("{} {}", program_name(), version_text()))?;
             return Ok(0);
         }
+        // A hash of the descriptions of all services, by which two binaries can be compared.
         let fingerprint = Catalogue::new(&application().services[..]).map_err(Failure::new)?.fingerprint();
         let range = |info: VersionInfo| json!({ "name": info.name, "oldest": info.oldest, "newest": info.newest });
         let versions: Vec<_> = service.versions().into_iter().map(range).collect();

@@ -120,6 +120,7 @@ impl Pause {
         self.attempts += 1;
         let attempt_time = if error.code() == Code::ResourceExhausted { REFUSAL_TIME } else { Duration::ZERO };
         let time_needed = pause.max(self.least) + attempt_time;
+        // This gives up with `error` if less than `time_needed` is left.
         deadline.check(Instant::now() + time_needed, error).map_err(GivenUp::Missed)?;
         Box::pin(tokio::time::sleep(pause)).await;
         Ok(())
@@ -144,6 +145,7 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
     deadline: Option<Instant>,
     submit: impl Fn() -> F,
 ) -> RpcResult<Bytes> {
+    // `submit` has retries of its own, which these pauses allow for.
     let mut pause = Pause::after_others();
     let mut result = submit().await;
     for _ in 0..KEYED_REPEATS_MAX {

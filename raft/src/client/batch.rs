@@ -121,7 +121,8 @@ impl Attempt<'_> {
         Ok(self.stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
     }
 
-    /// Like `submit`, for a command that a follower forwards to the leader. The inner result is that of the command.
+    /// Sends a command from a follower to the leader, in a batch if possible. Sets `maybe_executed` if it sends a
+    /// second copy after one that may have taken effect. The inner result is that of the command.
     /// The outer error says that the call of `rsm.forward` itself has failed, as it does at a node without that method.
     pub(crate) async fn forward(
         &self,
@@ -135,6 +136,7 @@ impl Attempt<'_> {
             return Ok(result);
         }
         let command = ForwardedCommand { ticket, origin: origin.cloned().map(Box::new), command: command.to_owned() };
+        // Sent alone, the command is a batch of one, with a single outcome.
         let outcome = self.stub.forward(ForwardArgs { commands: vec![command] }).await?.outcomes.pop();
         match outcome.and_then(BatchOutcome::into_result) {
             Some(result) => Ok(result),
@@ -148,6 +150,7 @@ impl Attempt<'_> {
         if let Some(result) = self.in_batch(None, None, question, &mut false).await {
             return result.map(bytes_of);
         }
+        // This writes `{"question":..}` around the JSON of the query, without parsing it again.
         let arguments = member("question", question.get()).into_bytes();
         answer_in(&self.stub.client().invoke_undecoded::<ReplyErr>(RsmStub::QUERY, arguments).await?)
     }
@@ -169,6 +172,7 @@ impl Attempt<'_> {
         match batched.await.unwrap_or(Batched::Answered(BatchOutcome::Omitted)) {
             Batched::Answered(outcome) => match outcome.into_result() {
                 Some(result) => return Some(result),
+                // The node has omitted the outcome, so the item may have run.
                 None => *maybe_executed = true,
             },
             Batched::Refused => {}

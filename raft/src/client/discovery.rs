@@ -177,6 +177,7 @@ impl Discovery {
         let (settled, running) = watch::channel(None);
         let discovery = self.clone();
         tokio::spawn(async move {
+            // This asks the endpoints what they are, looking for no node in particular, and compares their clusters.
             let identified = discovery.identify(None, FIRST_ANSWER_TIME, Endpoint::is_confirmed).await;
             let has_answer = identified == Ok(true);
             if has_answer {
@@ -201,6 +202,7 @@ impl Discovery {
     /// load balancer, it also gets new connections.
     pub(super) fn move_on(&self, from: &Arc<Endpoint>) {
         from.reconnect(self.now_ms());
+        // This is false if another call has switched away from the endpoint already.
         if self.write().move_on(from, self.now_ms()) {
             self.schedule.expire();
         }
@@ -257,9 +259,11 @@ impl Discovery {
         let look = async {
             let _finding = self.finding.lock().await;
             if with_id().is_none() {
+                // First the caller's other URLs are asked for their ids.
                 self.identify(Some(id), time(), |other| other.is_given && !std::ptr::eq(other, from)).await?;
             }
             if with_id().is_none() && search == Search::Members {
+                // Then the members' own URLs, which `follow` adds to the endpoints.
                 if let Some(list) = self.list(from).await {
                     self.follow(&list);
                 }
@@ -303,6 +307,7 @@ impl Discovery {
                 break;
             }
         }
+        // This records the ids. If it finds several clusters, later calls must compare them again.
         self.write().identified(&found).map_err(|several| {
             self.is_settled.store(false, Ordering::Relaxed);
             RpcError::new(Code::FailedPrecondition, several.to_string()).not_executed()
@@ -330,6 +335,7 @@ impl Discovery {
         if !self.schedule.begin(now_ms) {
             return;
         }
+        // The leader is not known before the list arrives.
         self.probe(None);
         if self.connect.is_none() {
             return;
@@ -344,6 +350,7 @@ impl Discovery {
             if identified.is_ok()
                 && let Some(list) = list
             {
+                // `follow` adds the URLs of new members. Calls avoid those until they have answered a probe.
                 discovery.follow(&list);
                 discovery.probe(list.leader);
             }
@@ -353,6 +360,7 @@ impl Discovery {
     /// Probes the endpoints that calls avoid. Calls are no longer forwarded once `leader` has answered.
     fn probe(self: &Arc<Self>, leader: Option<NodeId>) {
         for endpoint in self.read().all() {
+            // This is false for an endpoint that calls do not avoid, or that was probed a moment ago.
             let is_due = endpoint.begin_probe(self.now_ms());
             if !is_due {
                 continue;
@@ -386,6 +394,7 @@ impl Discovery {
         }
     }
 
+    /// Updates the endpoints from a list of the members, unless the client keeps to those that the caller has named.
     fn follow(&self, list: &MemberList) {
         if let Some(connect) = &self.connect {
             self.write().follow(list, connect, self.now_ms());

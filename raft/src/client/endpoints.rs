@@ -98,6 +98,7 @@ impl Endpoints {
     /// If the client knows of several clusters, and has used none of them yet.
     pub(super) fn identified(&mut self, found: &[(Arc<Endpoint>, Server)]) -> Result<(), SeveralClusters> {
         if self.cluster_id.is_none() {
+            // This also adds their clusters to `seen`.
             self.compare(found)?;
         }
         for (endpoint, server) in found {
@@ -113,6 +114,7 @@ impl Endpoints {
         if self.cluster_id.is_none()
             && let Some(&Some(cluster_id)) = self.seen.values().next()
         {
+            // Calls go first to the leader, if it is among `found`, and from now on only to this cluster.
             self.begin_with(found);
             self.keep_to(cluster_id);
         }
@@ -177,6 +179,7 @@ impl Endpoints {
         let following = || (1..=count).map(|step| (self.current + step) % count);
         let usable = following().find(|position| self.is_usable(&self.all[*position], now_ms));
         // Without a usable endpoint, try them all: another node may have taken over the URL of one that has left.
+        // That leaves out only the learned URLs that have never answered.
         let confirmed = || following().find(|position| self.all[*position].is_confirmed());
         if let Some(next) = usable.or_else(confirmed) {
             self.current = next;

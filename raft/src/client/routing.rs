@@ -133,6 +133,7 @@ impl Tries {
         // A last attempt that the deadline has cut short says less than the one before it, unless that named a leader.
         let is_cut_short = matches!(error, ReplyErr::NoAnswer { .. }) && end.is_some_and(|end| Instant::now() >= end);
         let names_leader = |error: &ReplyErr| matches!(error, ReplyErr::WrongLeader { leader: Some(_), .. });
+        // `for_cluster` turns any failure to get an answer into `unavailable`, since another node may answer.
         let error = match self.last.take() {
             Some(previous) if is_cut_short && !names_leader(&previous) => previous.for_cluster(),
             Some(_) | None => error.for_cluster(),
@@ -209,6 +210,7 @@ impl Router {
     pub fn route(&self, call: &Call, options: Option<&CallOptions>, tries: &mut Tries) -> (Arc<Endpoint>, Route) {
         let endpoint = self.discovery.current();
         // Without a descriptor, only the nodes know whether this is a command.
+        // `forwarding` is `None` in the usual case, in which the endpoint is taken for the leader's.
         let forwarding =
             if call.descriptor.is_some() { self.discovery.forwarding(&endpoint) } else { Some(Forwarding::ByName) };
         tries.is_forwarded = forwarding == Some(Forwarding::WithRequestIds) && !call.is_read_only();
@@ -248,6 +250,7 @@ impl Router {
         let until = end.map_or(attempt_end, |end| end.min(attempt_end));
         // At the same time as the call: after it, the node may be gone, and with it the only way to learn where the
         // others are.
+        // So if it is due, this refreshes the list of the members in the background.
         self.discovery.keep_up(endpoint, began);
         let result = within(Some(until), call).await;
         match &result {
@@ -262,6 +265,7 @@ impl Router {
             Err(ReplyErr::WrongLeader { leader, submitted }) => {
                 // A node that has accepted the command may since have been elected again.
                 if !submitted && let Some(leader) = leader {
+                    // Otherwise the node that has answered is not `leader`, even if the endpoint was taken for it.
                     endpoint.note_other_than(*leader);
                 }
                 tries.unanswered = 0;
@@ -269,6 +273,7 @@ impl Router {
             }
             // Another server has taken over the URL of a node.
             Err(ReplyErr::Unimplemented(_)) if endpoint.is_in_cluster() => self.move_on(tries, endpoint),
+            // A server without a cluster lacks the `rsm` methods, and is called by those of the service.
             Err(ReplyErr::Unimplemented(_)) => self.let_forward(tries, endpoint, Forwarding::ByName),
             Err(ReplyErr::NoAnswer { .. }) => self.on_no_answer(tries, endpoint, attempt_end),
             Ok(_) => {}
@@ -294,6 +299,7 @@ impl Router {
         if has_timed_out {
             tries.note_slow(endpoint);
         }
+        // This call has just given up on the same node, and others have sent it back there: see `SUSPECT_TIME`.
         let is_suspect =
             tries.given_up.is_some_and(|(node, since)| endpoint.id() == Some(node) && since.elapsed() < SUSPECT_TIME);
         let gives_up = is_suspect || has_timed_out || tries.unanswered >= TRIES_PER_NODE;
@@ -328,6 +334,7 @@ impl Router {
             (Search::Given, Forwarding::WithRequestIds)
         };
         match self.discovery.find(leader, endpoint, search, now + left.min(TRY_TIME)).await {
+            // The leader is within reach, so calls go there directly, and no node needs to forward them.
             Some(found) if !Arc::ptr_eq(&found, endpoint) => {
                 endpoint.stop_forwarding();
                 found.stop_forwarding();
@@ -360,6 +367,7 @@ impl Router {
         tries: &mut Tries,
         end: Option<Instant>,
     ) -> Result<Arc<Session>, ReplyErr> {
+        // This is the lock of the session, which another command may hold while it opens one.
         let mut current = within(end, async { Ok::<_, ReplyErr>(self.sessions.current().await) })
             .await
             .map_err(ReplyErr::not_submitted)?;

@@ -162,11 +162,13 @@ impl ClusterTransport {
     async fn query(&self, call: &Call, options: Option<&CallOptions>, logged: &RawValue) -> RpcResult<Bytes> {
         let mut tries = Tries::default();
         loop {
+            // This waits until the given URLs are known to lead to one cluster, which is usually so already.
             self.router.settle(call.deadline).await?;
             // Only retries take a permit, which limits how many of them are under way.
             let permit = if tries.is_first() { None } else { self.retry_permit(call.deadline).await };
             let (endpoint, route) = self.router.route(call, options, &mut tries);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
+            // The outer error is that of the node, and leads to another attempt. The inner result is that of the query.
             let asked = pin!(async {
                 match route {
                     Route::Wrapped(stub) => match (Attempt { stub, batcher }).ask(logged).await {
@@ -182,6 +184,8 @@ impl ClusterTransport {
                 Ok(outcome) => return outcome,
                 Err(error) => {
                     drop(permit);
+                    // `reason` picks the error to report. `pause` fails with it if it is permanent, or if the time is
+                    // up.
                     let error = tries.reason(error, call.deadline);
                     tries.pause(error.into(), call.deadline).await?;
                 }
@@ -193,8 +197,10 @@ impl ClusterTransport {
     async fn ask_any_node(&self, mut call: Call) -> RpcResult<Bytes> {
         let mut tries = Tries::default();
         loop {
+            // This waits until the given URLs are known to lead to one cluster.
             self.router.settle(call.deadline).await?;
             let endpoint = self.router.any();
+            // A temporary failure of the node becomes the outer error, and only that leads to another attempt.
             let asked = pin!(endpoint.forward(call.clone()).map(split_node_failure));
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
@@ -213,13 +219,15 @@ impl ClusterTransport {
         let mut tries = Tries::with_more_time(time_for(logged.get().len()));
         let mut sent: Option<SentCommand> = None;
         loop {
-            // The error of `settle` says "not executed", which is wrong once a copy may have taken effect.
+            // `settle` waits until the given URLs are known to lead to one cluster. Its error says "not executed",
+            // which is wrong once a copy may have taken effect.
             if !may_be_executed(&sent) {
                 self.router.settle(call.deadline).await?;
             }
             // A call without a request id takes no permit. It may have to wait for older commands, which need them.
             let permit = if sent.is_some() { self.retry_permit(call.deadline).await } else { None };
             let (endpoint, route) = self.router.route(call, options, &mut tries);
+            // The inner result is that of the method. The outer error says that the node has given none.
             let replied = match route {
                 Route::Wrapped(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
@@ -230,11 +238,13 @@ impl ClusterTransport {
                     return Err(uncertain("its leader is out of reach"));
                 }
                 Route::ByName(mut client) => {
+                    // If an earlier attempt has taken a request id, this copy carries it in a header.
                     if let Some(sent) = &sent {
                         client = client.with(ticket_header::write(*sent.ticket));
                     }
                     let mut forwarded = Box::pin(forward(&client, call));
                     match self.router.call(&endpoint, &mut tries, call.deadline, forwarded.as_mut()).await {
+                        // For the same reason, no copy may follow one that may have taken effect.
                         Err(error) if error.may_be_submitted() => {
                             return Err(RpcError::from(tries.reason(error, call.deadline)).maybe_executed());
                         }
@@ -269,6 +279,7 @@ impl ClusterTransport {
                     Err(late) => error = late,
                 }
             }
+            // `reason` picks the error to report. `pause` fails with it if it is permanent, or if the time is up.
             let error = RpcError::from(tries.reason(error, call.deadline));
             let error = if may_be_executed(&sent) { error.maybe_executed() } else { error };
             tries.pause(error, call.deadline).await?;
@@ -307,6 +318,7 @@ impl ClusterTransport {
         let command = match sent {
             Some(command) => command,
             None => {
+                // The session and the request id are usually at hand. Only otherwise does this wait, in a boxed future.
                 let session = match self.router.sessions.try_current() {
                     Some(session) => session,
                     None => Box::pin(self.router.session(endpoint, &attempt.stub, tries, deadline)).await?,
@@ -359,6 +371,7 @@ async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, Re
     let arguments: &RawValue = serde_json::from_slice(&call.arguments)
         .map_err(|error| ReplyErr::Invalid(format!("the arguments are not JSON: {error}")))?;
     match split_node_failure(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of)) {
+        // The session of the request id in the header has ended. By name, that arrives as a general error.
         Err(error) if ticket_header::is_refused(&error) => Err(ReplyErr::NoSession),
         replied => replied,
     }
@@ -376,6 +389,7 @@ impl Transport for ClusterTransport {
         if is_stale || call.wants_stream() {
             return Box::pin(self.ask_any_node(call)).await;
         }
+        // The headers and extensions to pass on to the node, or `None` if the call has none.
         let options = CallOptions::from_call(&call).map(Box::new);
         // This is the call in the form of the log. A method without a descriptor is never sent in that form, so its
         // name stays empty, and only the size matters.
@@ -390,9 +404,11 @@ impl Transport for ClusterTransport {
             return self.query(&call, options.as_deref(), &logged).await;
         }
         let is_large = bytes >= LARGE_COMMAND_BYTES;
+        // A large command holds its share of `WINDOW_BYTES` until it returns.
         let _room = if is_large { Some(Box::pin(self.room(bytes, call.deadline)).await?) } else { None };
         // Most calls have no options, and so need no look at their headers.
         let has_key = options.is_some() && call.headers.contains_key(&IDEMPOTENCY_KEY);
+        // With an idempotency key, a command can be repeated even where `submit` gives up with an unknown outcome.
         if has_key && call.descriptor.is_some() {
             return Box::pin(repeat_with_key(call.deadline, || self.submit(&call, options.as_deref(), &logged))).await;
         }

@@ -41,9 +41,11 @@ impl Membership {
             MembershipChange::Promote(node) => self.with_goal_vote(*node)?,
             MembershipChange::Remove(node) => self.without(*node)?,
             MembershipChange::Rejoin(member) if rules.rejoin_as_learner() => self.with_rejoined(member, own)?,
+            // Only a seeded bug gets here: the member would keep its vote, although it has lost its data.
             MembershipChange::Rejoin(member) => Step::next(self.with_record(member.clone())),
             MembershipChange::Describe { cluster_id, members } => {
                 let mut next = self.clone();
+                // A cluster that has an id keeps it.
                 next.cluster_id = self.cluster_id.or(*cluster_id);
                 for member in members {
                     next.describe(member)?;
@@ -82,6 +84,7 @@ impl Membership {
                 displaced.url.clear();
             }
         }
+        // No other member may have the same URL or incarnation.
         next.check_record(member)?;
         let mut next = next.with_record(member.clone());
         insert(&mut next.learners, member.id);
@@ -146,6 +149,7 @@ impl Membership {
         }
         self.check_record(member)?;
         if self.voters.contains(&id) {
+            // It becomes a learner, with the goal to vote again once it has caught up.
             return self.with_demoted(Member { goal: Goal::Vote, ..member.clone() }).map(Step::next);
         }
         // A learner keeps its goal.
@@ -177,6 +181,7 @@ impl Membership {
     /// The configuration that follows a joint one: only the new voters remain, and a demoted voter becomes a learner.
     pub(super) fn left(&self) -> Self {
         let mut next = Self { outgoing: Vec::new(), incoming: None, ..self.clone() };
+        // `incoming` is the new record of the demoted voter.
         if let Some(incoming) = self.incoming.as_deref() {
             insert(&mut next.learners, incoming.id);
             next = next.with_record(incoming.clone());
@@ -222,6 +227,7 @@ impl Membership {
     /// The learners that will become voters.
     pub(super) fn candidates(&self) -> impl Iterator<Item = NodeId> {
         let is_candidate = |node: &NodeId| match self.goal(*node) {
+            // A learner cannot catch up before the leader knows its incarnation.
             Goal::Vote | Goal::Replace(_) => self.is_bound(*node),
             Goal::Learn => false,
         };
@@ -264,6 +270,7 @@ impl Membership {
             return Err(ChangeRefusal::NoMember(id));
         }
         let known = self.member(id).cloned().unwrap_or_else(|| unknown(id));
+        // Another incarnation is a node with another data directory, which must rejoin instead.
         if known.incarnation.is_some() && member.incarnation.is_some() && known.incarnation != member.incarnation {
             return Err(ChangeRefusal::Exists(id));
         }

@@ -43,6 +43,7 @@ pub(super) struct Calls {
 impl Calls {
     pub(super) fn new(endpoints: &Endpoints, time: Duration) -> Self {
         // On a new connection, a load balancer may choose another node.
+        // `None` gives the clients no deadline, since `limit` bounds the calls.
         let given = endpoints.clients(None).map(|(_, client)| MembersStub::new(client.with(closing()))).collect();
         Self {
             endpoints: endpoints.clone(),
@@ -135,6 +136,7 @@ impl Calls {
                 return best.map_err(|error| self.in_doubt(error));
             };
             match answer {
+                // A learned URL is believed only if it leads to the cluster that it was learned from.
                 Ok(list) if source == Source::Given || list.cluster_id == self.cluster_id => {
                     for new_member in self.learn(&list) {
                         asked.push(ask(new_member, Source::Learned, PAUSE));
@@ -158,6 +160,7 @@ impl Calls {
                 // A learned URL has led to another cluster, or nowhere.
                 Ok(_) | Err(_) => {}
             }
+            // No leader is known yet, so this node is asked again after a pause.
             asked.push(ask(stub, source, PAUSE));
         }
     }

@@ -89,6 +89,7 @@ impl Wait {
         // In a joint configuration, the change of the voters is still under way.
         let votes = matches!(member.role, MemberRole::Leader | MemberRole::Voter) && !list.joint;
         match self.awaited {
+            // `member` comes from the list, which is all that this waits for.
             Awaited::Member => true,
             Awaited::Voter => votes,
             Awaited::Replaced(old) => votes && list.members.iter().all(|member| member.id != old),

@@ -50,6 +50,7 @@ fn give(data: &Path, owner: &Metadata) -> io::Result<()> {
         if metadata.is_dir() {
             for entry in fs::read_dir(path)? {
                 let entry = entry?;
+                // `lost+found` belongs to the file system, if the directory is a mount point, and must stay root's.
                 if entry.file_name() != "lost+found" && !entry.file_type()?.is_symlink() {
                     let child = File::from(openat(file, entry.file_name(), FLAGS, Mode::empty())?);
                     give_tree(&child, &entry.path(), owner)?;

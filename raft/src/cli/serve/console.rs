@@ -38,6 +38,7 @@ pub(super) fn add(server: HttpServer) -> HttpServer {
     let Console { main, side, dialogs, script } = application().extras.console.unwrap_or(ANY_SERVICE);
     let script = [SCRIPT, script].concat();
     // Names on the wire have no characters that HTML cares about.
+    // The page gets the names of the methods that stream events.
     let streams = event_streams_of(application().services.iter().copied()).collect::<Vec<_>>().join(" ");
     // `{` is escaped too, so that the title cannot contain a placeholder.
     let title = title().replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;");

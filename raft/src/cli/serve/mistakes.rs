@@ -22,8 +22,10 @@ impl Serve {
     fn refuse_misspelled_variables(&self) -> Result<(), Failure> {
         let is_alone = self.peers.is_empty() && self.join.is_none();
         for unknown in variables::unknown() {
+            // `meant` is the known variable, without its prefix, that the unknown one resembles.
             let is_missed = match unknown.meant.as_deref() {
                 Some("PEERS" | "JOIN") => is_alone,
+                // `named` puts the name of this binary into the default path.
                 Some("DATA") => self.data == Path::new(&named(DEFAULT_DATA)),
                 Some(_) | None => false,
             };

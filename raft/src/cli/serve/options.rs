@@ -96,6 +96,7 @@ impl NodeOptions {
         if self.hold_version {
             arguments.push("--hold-version".into());
         }
+        // `own_option` gives `node-threads` or `node-mcp` if a setting of the application has the plain name.
         if let Some(threads) = self.threads {
             arguments.push(format!("--{}={threads}", application().own_option("threads")).into());
         }

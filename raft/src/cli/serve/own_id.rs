@@ -22,6 +22,7 @@ pub(super) fn among_peers<'a>(
     peers: impl Iterator<Item = &'a (u64, ServerUrl)>,
 ) -> Result<Option<u64>, String> {
     let peers: Vec<_> = peers.filter_map(|(id, url)| Some((*id, Url::parse(url.as_str()).ok()?))).collect();
+    // A sibling has this host's name with another number, so it is never this host.
     let all_are_siblings = peers.iter().all(|(_, url)| url.domain().is_some_and(|name| is_sibling(host, name)));
     if !peers.is_empty() && all_are_siblings {
         let host = Excerpt(host);

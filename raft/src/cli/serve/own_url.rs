@@ -53,6 +53,7 @@ impl Serve {
         let id = config.id;
         let Some(host) = self.own_host(config, addresses, tls) else { return Ok(()) };
         let has_remote_peers = config.peers.values().filter_map(|url| host_of(url)).any(|host| !is_local(&host));
+        // A local host is one such as `localhost`, which each machine takes for itself.
         if has_remote_peers && is_local(&host) {
             tracing::warn!("--peers: other machines cannot reach node {id} at {host}: name this machine there");
         } else if has_remote_peers && addresses.iter().all(|address| address.ip().is_loopback()) {

@@ -38,10 +38,12 @@ impl MethodPermissions {
                 read::<SubmitBatchArgs>(call)?.commands.into_iter().map(|submitted| submitted.command).collect()
             }
             "rsm.query_batch" => read::<QueryBatchArgs>(call)?.questions,
+            // Any token that may call some method also needs these. One without such permissions gets none of them.
             _ if FOR_ALL.contains(&method) && !self.is_empty() => return Ok(()),
             _ => return require(method),
         };
         for inner in &inner_calls {
+            // An inner call is `{"METHOD":ARGUMENTS}`, and these two are its parts.
             let parts = LoggedCall::parts(inner.get()).map_err(|error| RpcError::invalid_argument(error.0))?;
             let inner_method = parts.0;
             require(inner_method)?;
@@ -58,6 +60,7 @@ impl MethodPermissions {
         if service.is_internal || is_for_operators {
             return false;
         }
+        // `command` allows all methods, and `query` those that only read.
         let is_allowed_by_kind = self.command || (self.query && method.is_read_only());
         if is_allowed_by_kind || self.lists(name, services) {
             return true;

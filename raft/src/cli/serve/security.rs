@@ -48,6 +48,7 @@ pub(super) fn watch_expiry(server: HttpServer, tls: Option<Tls>, raft: Option<Ar
         let check = check.clone();
         tokio::spawn(async move {
             loop {
+                // `Some` reports the problem, and `None` clears it.
                 raft.problems().set_named(raft.id(), "certificate", check().err());
                 tokio::time::sleep(EXPIRY_INTERVAL).await;
             }
@@ -61,6 +62,7 @@ impl Serve {
     pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
         let CertificateFiles { cert, key, ca } = self.certificates.clone();
         if cert.is_some() != ca.is_some() {
+            // `named` replaces `traitwire` with the name of this binary.
             return Err(Failure::usage(named("--cert, --key and --ca are needed together: see `traitwire cert`")));
         }
         if cert.is_none() {
@@ -72,6 +74,7 @@ impl Serve {
         let requires_certificates = self.client_auth() == ClientAuth::Required;
         let tls = Tls::open_peer(TlsFiles { certificate: cert, key, authorities: ca, requires_certificates });
         let tls = tls.map_err(|error| self.unusable(&error))?;
+        // With `--check`, these numbers are printed among the settings instead.
         if !self.check {
             tracing::info!(authorities = tls.authority_count(), revoked = tls.revoked_count(), "uses certificates");
         }
@@ -128,6 +131,7 @@ pub(super) fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
 pub(super) struct RequireToken;
 
 impl RequireToken {
+    /// Passes a call that has an `Authorization` header, or a certificate that names no client and no admin.
     fn check(call: &Call) -> RpcResult<()> {
         static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
         let is_node = |certificate: &ClientCertificate| {

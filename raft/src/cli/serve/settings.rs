@@ -34,7 +34,9 @@ pub(super) fn owner(data: &Path) -> Result<Option<(u64, String)>, Failure> {
     let disk = RealDisk::view(data);
     match IdentityFile::read(&disk) {
         Ok(Some(found)) => Ok(Some((found.node, found.cluster))),
+        // Without an identity file, the log decides. If that cannot be read either, the directory counts as new.
         Ok(None) => Ok(wal::owner(&disk).ok().flatten().map(|owner| (owner.node, owner.cluster))),
+        // A damaged file shows that the directory is not new, so it is an error unless the log names the owner.
         Err(damage @ StorageError::Damaged { .. }) => {
             let owner = wal::owner(&disk).ok().flatten().ok_or_else(|| Failure::new(damage))?;
             Ok(Some((owner.node, owner.cluster)))

@@ -63,6 +63,7 @@ impl Recognized {
     fn new(entry: Entry) -> Self {
         let name = entry.name.clone();
         let caller = if entry.admin { Caller::Admin(name) } else { Caller::Client(name) };
+        // `read` and `write` are the prefixes of the keys that the token may use, and `allow` has its methods.
         let names_keys = !entry.read.is_empty() || !entry.write.is_empty();
         let names_only_methods = !entry.allow.is_empty() && !names_keys;
         let keys = match application().extras.key_permissions {
@@ -76,6 +77,7 @@ impl Recognized {
     /// it is shown; `check` decides about each call.
     fn may_try(&self, call: &Call) -> bool {
         let Entry { name, allow, admin, read, write, .. } = &self.entry;
+        // `read` and `write` are prefixes of keys. One for writing also allows reading.
         let has_fitting_prefix = !write.is_empty() || (call.is_read_only() && !read.is_empty());
         let may_use_keys = self.keys.is_some() && has_fitting_prefix;
         *admin || may_use_keys || allow.check(name, call, &application().services).is_ok()
@@ -90,6 +92,7 @@ impl Recognized {
             check_method()?;
             return Ok(call.arguments.clone());
         };
+        // `allow` is empty if the token has no permissions for methods.
         if !allow.is_empty() && check_method().is_ok() {
             return Ok(call.arguments.clone());
         }
@@ -213,6 +216,7 @@ impl Layer for RecognizeTokens {
     async fn call(&self, mut call: Call, next: Next<'_>) -> RpcResult<Bytes> {
         if let Some(recognized) = self.0.recognize(&mut call)? {
             if !recognized.entry.admin {
+                // This refuses a forbidden call. For an allowed one, it returns the arguments to go on with.
                 call.arguments = recognized.check(&call).await?;
             }
             if call.wants_stream() {

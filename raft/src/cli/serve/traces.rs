@@ -62,6 +62,7 @@ impl Traces {
             .map_err(|error| Failure::usage(format!("{}: {error}", VARIABLES[0])))?;
         let node = KeyValue::new("service.instance.id", node.to_string());
         let mut resource = Resource::builder().with_attribute(node);
+        // The library reads these variables itself. The name of the program is only the default.
         if setting("OTEL_SERVICE_NAME").is_empty() && !setting("OTEL_RESOURCE_ATTRIBUTES").contains("service.name=") {
             resource = resource.with_service_name(program_name());
         }
@@ -79,6 +80,7 @@ impl Traces {
     pub(super) async fn finish(self) {
         // This waits for a task of the runtime, so it must not block one.
         let flushed = tokio::task::spawn_blocking(move || self.0.shutdown_with_timeout(FLUSH_TIME)).await;
+        // The outer result is that of the task, and the inner one that of the sending.
         if !matches!(flushed, Ok(Ok(()))) {
             tracing::warn!("the last spans have not reached the collector");
         }
@@ -94,6 +96,7 @@ impl Layer for TraceCalls {
         let is_routine = |name: &str| {
             name.starts_with("raft.") || matches!(name, "rsm.status" | "rsm.versions" | "rsm.space" | "rsm.overview")
         };
+        // Unknown methods, which have no descriptor, and routine calls get no span.
         let Some(method) = call.descriptor.filter(|method| !is_routine(method.name)) else {
             return next.run(call).await;
         };
@@ -139,6 +142,7 @@ impl HttpClient for Collector {
             let headers = response.headers().clone();
             Ok::<_, reqwest::Error>((status, headers, response.bytes().await?))
         });
+        // The outer error is that of the task, and the inner one that of the request.
         let (status, headers, body) = sent.await??;
         let mut response = Response::new(body);
         *response.status_mut() = status;

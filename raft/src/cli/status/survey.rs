@@ -84,6 +84,8 @@ fn was_asked(answers: &[(String, RpcResult<Answer>)], id: NodeId, url: &str) -> 
 impl Status {
     /// Asks the given servers, lets one of them list the members, and then asks the members that are still missing.
     pub(super) async fn survey(&self) -> Survey {
+        // The clients get no deadline, since `best` limits the time. `closing` gives each request a new connection, on
+        // which a load balancer may pick another node.
         let given: Vec<_> = self.endpoints.clients(None).map(|(url, client)| (url, client.with(closing()))).collect();
         let asked = given.iter().map(|(url, client)| async move {
             let answer = self.best(|| self.ask(client), is_conclusive).await;
@@ -97,6 +99,7 @@ impl Status {
                 nodes.push((client, &node.status));
             }
         }
+        // `relay` is the server that has listed the members. It can ask those that are out of reach from here.
         let Some((relay, list)) = self.list(nodes).await else { return Survey { answers, list: None } };
 
         let mut asked = Vec::new();
@@ -156,6 +159,7 @@ impl Status {
             let node = relay.overview(OverviewArgs { id: Some(id), probe_ms: self.probe_ms() }).await?;
             Ok(Answer::Node(Box::new(node)))
         };
+        // Any answer is good enough, so the first one that is not an error counts.
         let relayed = pin!(self.best(relayed, |_| true));
         // From this machine, the member's URL may lead to another server.
         let is_from_member = |answer: &RpcResult<Answer>| {

@@ -32,6 +32,7 @@ pub(in crate::cli) fn unknown() -> Vec<Unknown> {
     if names.peek().is_none() {
         return Vec::new();
     }
+    // These are the variables that the application reads itself, without an option.
     let mut known = application().extras.variables.iter().map(|name| (*name).to_owned()).collect();
     collect(&command(), &mut known);
     names.filter_map(|name| judge(name, &known)).collect()
@@ -58,6 +59,7 @@ fn judge(name: String, known: &BTreeSet<String>) -> Option<Unknown> {
     if known.contains(&name) || is_of_kubernetes {
         return None;
     }
+    // `resembles` accepts more distant names than `nearest`, since missing one of these variables does most harm.
     let vital = || VITAL.into_iter().find(|vital| resembles(&name, vital));
     let meant = nearest(&name.to_uppercase(), known.iter().map(String::as_str)).or_else(vital).map(str::to_owned);
     Some(Unknown { name, meant })
