@@ -107,6 +107,7 @@ impl Chosen {
 /// Runs the command that the arguments name.
 fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
+    // `json` says whether failures are reported as JSON. After `Err`, a help text or a usage error is printed already.
     let (chosen, json) = match variables::parse(&arguments, |matches| Chosen::read(matches, read_own)) {
         Ok(parsed) => parsed,
         Err(code) => return code,
@@ -140,9 +141,11 @@ fn start_logging(chosen: &Chosen) {
     logging::start(options);
     let is_node = matches!(chosen.built_in(), Some(Command::Serve(_)));
     if is_node {
+        // Gives the log a thread of its own, so that a node never waits for standard error.
         if let Err(error) = logging::stop_blocking() {
             tracing::warn!(%error, "the log has no thread of its own, so the node waits whenever it is not read");
         }
+        // This is set only in a binary that was built for tests.
         if let Some(notice) = version::TEST_BUILD {
             tracing::warn!("this is a {notice}");
         }
@@ -156,6 +159,7 @@ fn start_logging(chosen: &Chosen) {
 }
 
 impl Command {
+    /// Runs a built-in command, and returns its exit code.
     async fn run(self, service: Box<dyn Service>) -> Result<ExitCode, Failure> {
         let code = match self {
             Self::Serve(command) => Box::pin(command.run(service)).await,
@@ -164,6 +168,7 @@ impl Command {
             Self::Member(command) => command.run().await,
             Self::Call(command) => command.run().await,
             Self::Schema(command) => return Ok(command.run(&application().services[..], application().version)),
+            // A signal drops the command, which removes its unfinished file.
             Self::Backup(command) => signals::or_signal(command.run()).await,
             Self::Restore(command) => command.run(&*service),
             Self::Cert(command) => command.run(),

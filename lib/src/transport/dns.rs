@@ -81,6 +81,7 @@ impl Host {
         if let Some(host) = hosts.get(name).and_then(Weak::upgrade) {
             return host;
         }
+        // The lookup needs a port. The HTTP client replaces 0 by that of the URL.
         let host = Self::new(name, Box::new(|name| Ok((name, 0).to_socket_addrs()?.collect())));
         hosts.retain(|_, host| host.strong_count() > 0);
         hosts.insert(name.to_owned(), Arc::downgrade(&host));
@@ -162,6 +163,7 @@ impl Host {
         state.error = found.as_ref().err().map(ToString::to_string);
         match found {
             Ok(addresses) => {
+                // Only a lost address is a move: open connections may still lead to it. An added one does no harm.
                 if state.is_kept && state.addresses.iter().any(|old| !addresses.contains(old)) {
                     state.moves += 1;
                     tracing::info!(host = %Excerpt(&self.name), addresses = list(&addresses), "DNS has a new address");

@@ -65,6 +65,7 @@ impl Target {
         let packages = method::packages(services).map_err(|error| RpcError::invalid_argument(error.to_string()))?;
         let mut methods = HashMap::new();
         for method in GrpcMethod::all(&packages) {
+            // The first path is the method's own. The others are those of its aliases.
             let uri = connector.uri(&method.paths().next().unwrap_or_default())?;
             methods.insert(method.descriptor().name, (uri, method));
         }
@@ -142,6 +143,7 @@ impl Transport for GrpcTransport {
             move |out: &mut Vec<u8>, json: &[u8]| write_message(&method, out, json).map_err(unsendable)
         };
         // Dropping `cancel` ends the caller's own stream, so it is kept for as long as replies are read.
+        // `call.input` holds that stream, if the call sends one instead of a single message.
         let (body, cancel) = match &call.input {
             Some(slot) => RequestBody::items(ItemsBody::new(slot.clone(), Box::new(write))),
             None => {
@@ -151,12 +153,15 @@ impl Transport for GrpcTransport {
             }
         };
         let response = target.connector.send(self.head(uri, &call), body).await?;
+        // A caller that wants the headers and trailers of the response has left a place for them in the call.
         let metadata = call.extensions.get::<ReplyMetadata>().cloned();
         let opening = Replies::open(response, Arc::clone(method), self.max_reply_bytes, metadata, cancel);
+        // `call.stream` is there only if the caller expects a stream of replies.
         let Some(slot) = &call.stream else { return opening.await?.only().await };
         let items = if waits_for_headers(method) {
             opening.await?.into_items()
         } else {
+            // The headers are awaited only when the caller asks for the first item.
             stream::once(opening).map_ok(Replies::into_items).try_flatten().boxed()
         };
         // Only a `grpc-timeout` that the caller has set itself limits the whole stream.
@@ -184,7 +189,7 @@ fn write_plain(method: &GrpcMethod, out: &mut Vec<u8>, json: &[u8]) -> Result<()
     })
 }
 
-/// Does the same, and compresses the message with gzip.
+/// Appends a request, which is given as JSON, as a gRPC message that is compressed with gzip.
 fn write_compressed(method: &GrpcMethod, out: &mut Vec<u8>, json: &[u8]) -> Result<(), Mistake> {
     let mut binary = Vec::new();
     method.codec().to_binary(method.mapped.request, json, Role::Request, &mut binary)?;

@@ -57,6 +57,7 @@ impl Transport for HttpTransport {
         Self: 'call,
     {
         if call.wants_stream() || call.sends_stream() {
+            // A call with a stream gets a request of its own. No batch watches its deadline, so it needs a timer.
             return with_timer(call.deadline, Box::pin(self.batcher.open(call)));
         }
         self.batcher.send(call)

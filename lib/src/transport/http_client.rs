@@ -71,6 +71,7 @@ impl HttpClient {
     }
 
     /// A client that sends its requests with `client`.
+    /// Fails each call if `url` is invalid or names a Unix socket, which cannot be added to a finished `client`.
     pub(super) fn with_client(url: &str, client: Client) -> Self {
         let target = parse(url).and_then(|address| match address.socket {
             None => Ok((Connector::Sockets(client), address.base)),
@@ -110,6 +111,7 @@ impl HttpClient {
         call.set_header(header::ACCEPT, HeaderValue::from_static(lines::JSON_LINES));
         // The deadline only covers opening a stream of replies, but a server would apply it to the whole stream.
         let deadline = if call.wants_stream() { None } else { call.deadline };
+        // The content type and the body: the caller's stream of items if it sends one, or else its arguments.
         let body = match call.input {
             Some(slot) => (lines::JSON_LINES, Body::wrap(ItemsBody::new(slot, Box::new(lines::write_line)))),
             None => (JSON, call.arguments.into()),
@@ -136,7 +138,8 @@ impl HttpClient {
         self.post_as(path, (JSON, body.into()), headers, deadline).await
     }
 
-    /// Like [`Self::post`], for a body of any content type.
+    /// Posts a body of the given content type to `path`, and tells the server how much time is left until `deadline`.
+    /// Returns the response, whatever its status, as soon as its headers have arrived.
     async fn post_as(
         &self,
         path: &str,

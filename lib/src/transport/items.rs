@@ -43,6 +43,7 @@ impl ItemsBody {
         while !self.has_ended && chunk.len() < CHUNK_BYTES {
             match items.as_mut().poll_next(context) {
                 Poll::Ready(Some(item)) => {
+                    // An item without JSON has only a position, so there is nothing to send.
                     if let Some(json) = item?.json {
                         (self.write)(&mut chunk, &json)?;
                     }

@@ -36,6 +36,7 @@ pub(super) fn items(response: Response, heartbeat: Duration, max_item_bytes: usi
     let silence_max = heartbeat.saturating_mul(MISSED_HEARTBEATS_MAX);
     let chunks = stream::try_unfold(response, move |mut response| async move {
         let silent = |_| RpcError::unavailable(format!("the server was silent for {silence_max:?}"));
+        // The first `?` is for the silence, and the second for a broken connection.
         let chunk = timeout(silence_max, next_chunk(&mut response)).await.map_err(silent)??;
         Ok(chunk.map(|chunk| (chunk, response)))
     });
@@ -68,6 +69,7 @@ impl Lines {
     /// The next item; `None` at the end of the stream.
     fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Option<StreamItem>>> {
         while let Some(chunks) = &mut self.chunks {
+            // The length of the next line in this chunk, with its line break. Without one, more must be read.
             let Some(length) = memchr::memchr(b'\n', &self.chunk).map(|at| at + 1) else {
                 self.begun.extend_from_slice(&take(&mut self.chunk));
                 // Checked before each read, so that a line without an end cannot fill the memory.
@@ -114,6 +116,7 @@ fn read_line(bytes: &Bytes, length: usize) -> RpcResult<LineContent> {
             None => Ok(LineContent::End),
         };
     }
+    // `id` is the position from which the stream can resume. A line may have one without an item.
     if id.is_none() && item.is_none() {
         return Ok(LineContent::Heartbeat);
     }

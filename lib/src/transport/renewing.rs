@@ -82,6 +82,7 @@ impl HttpClientSource {
     /// client is the application's own.
     #[doc(hidden)]
     pub fn keeping_addresses(source: Option<&Self>, url: &str) -> Option<Self> {
+        // The source of an application's own client has no `reopen`.
         let reopen: Arc<dyn Fn() -> Self + Send + Sync> = match source {
             Some(source) => source.reopen.clone()?,
             None => Arc::new(|| http_client_builder().build().expect("the settings are constant").into()),
@@ -90,6 +91,7 @@ impl HttpClientSource {
         let opened = Mutex::new(Opened { moves: host.note_call(), latest: reopen().into_latest() });
         Some(Self::renewing(move || {
             let mut opened = opened.lock();
+            // This refreshes old addresses in the background, and counts how often the host has lost one.
             let moves = host.note_call();
             if moves != opened.moves {
                 *opened = Opened { moves, latest: reopen().into_latest() };

@@ -97,6 +97,7 @@ impl<T> CallTable<T> {
         }
         match self.take_caller(id) {
             Caller::Answered(result) => Poll::Ready(result),
+            // Neither occurs: a waiting caller has returned above, and one that is gone does not poll.
             Caller::Waiting { .. } | Caller::Gone => Poll::Pending,
         }
     }

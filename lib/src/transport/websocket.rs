@@ -70,6 +70,7 @@ impl WebSocketTransport {
         let limits = &self.http.batcher.limits;
         let has_stream = call.wants_stream() || call.sends_stream();
         let is_large = call.arguments.len() >= limits.max_batch_bytes.min(limits.max_websocket_call_bytes);
+        // `can_share_request` compares the headers: a WebSocket sends them only once, for all its calls.
         if has_stream || is_large || !can_share_request(&self.template, call) {
             return None;
         }
@@ -80,9 +81,10 @@ impl WebSocketTransport {
     }
 
     /// Begins a call on the connection whose turn it is. If that is not open, it is opened for later calls.
-    /// `None` if the call must go over HTTP.
+    /// `None` if the call must go over HTTP, and an error if too many calls wait on the connection.
     fn begin(&self, call: &Call) -> Option<RpcResult<PendingReply<Calls>>> {
         let turn = match self.links.len() {
+            // A single connection needs no shared counter.
             1 => 0,
             // There may be no connections at all, hence `checked_rem`.
             count => self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(count)?,
@@ -95,6 +97,7 @@ impl WebSocketTransport {
             SocketState::Up(calls, _) => match calls.begin(call, textual_trace(call)) {
                 // A closed connection is replaced below.
                 None if calls.is_closed() => {}
+                // Queued, refused, or `None` because the open connection has too much to send.
                 begun => return begun,
             },
             SocketState::Opening => return None,
@@ -139,6 +142,7 @@ impl Opening {
             *link.lock() = SocketState::Up(Arc::clone(&calls), Handle::current().id());
             Connection::new(socket, calls, max_reply_bytes)
         };
+        // The link is up, so this does not mark it as down.
         drop(self);
         connection.run().await;
     }

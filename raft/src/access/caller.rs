@@ -81,6 +81,7 @@ impl Caller {
 
     /// Whether the current caller may act as this node. Nodes can share a certificate that names them all.
     pub(crate) fn is_current_node(cluster: &str, id: NodeId) -> bool {
+        // `current` yields only the first name in a certificate. The others are searched below.
         let Some(Self::Node(first)) = Self::current(cluster) else { return false };
         if first == id {
             return true;
@@ -142,6 +143,7 @@ impl RequireCaller {
     /// Logs that a caller was refused as unknown. Anybody can cause that, so it writes at most one line a second.
     fn log_unknown(&self, call: &Call) {
         static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
+        // `suppressed` is the number of lines that were left out since the last one.
         let Some(suppressed) = THROTTLE.permit() else { return };
         match call.extensions.get::<ClientCertificate>() {
             Some(certificate) => {
@@ -185,6 +187,8 @@ impl Layer for RequireCaller {
         next.run(call).await
     }
 
+    /// Whether the caller sees the method of `call` in a list of MCP tools: only if it may call it. An unknown caller
+    /// is refused the whole list.
     fn lists_tool(&self, call: &mut Call) -> RpcResult<bool> {
         match self.check(call) {
             Err(error) if error.code() == Code::PermissionDenied => Ok(false),
@@ -204,7 +208,8 @@ impl Layer for RequireCaller {
 pub struct WatchPermit(pub watch::Receiver<()>);
 
 impl WatchPermit {
-    /// Like [`stream::generate`], but the stream ends with the permit of the current call, if it has one.
+    /// A stream of the items that `produce` sends, as from [`stream::generate`]. If the current call has a permit, the
+    /// stream fails with `unavailable` once that is revoked.
     pub fn generate<T, F>(produce: impl FnOnce(ItemSender<T>) -> F) -> RpcStream<T>
     where
         T: Send + 'static,

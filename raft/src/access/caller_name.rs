@@ -21,6 +21,7 @@ pub const CALLER_BYTES_MAX: usize = 1_024;
 pub(crate) fn current(cluster: &str) -> Option<String> {
     let context = CallContext::current()?;
     // The header counts only if a node has sent it. Otherwise any client could act in the name of another one.
+    // The seeded bug, which only tests can switch on, breaks that rule.
     if EffectBug::CallerIsForged.is_seeded() && context.headers.contains_key(&CALLER) {
         return name_in_header(&context.headers);
     }

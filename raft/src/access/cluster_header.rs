@@ -44,6 +44,7 @@ pub(crate) fn check(headers: &HeaderMap, own: impl FnOnce() -> Option<ClusterId>
         "this node belongs to {what}, and the client has used the cluster {wanted}. If its data was replaced on \
          purpose, restart the client"
     );
+    // With this code, a client may try another node, which may be of the right cluster.
     Err(RpcError::unavailable(message).not_executed())
 }
 

@@ -22,6 +22,7 @@ pub(crate) async fn send_chunks(
     let mut writer = Writer::new(Vec::new(), &head.header).map_err(failed)?;
     send(Some(head), Vec::new()).await?;
     loop {
+        // The size and the checksum of the state so far. Each piece has the node's checksum up to its own end.
         let (offset, _) = writer.progress();
         let piece = node.read(ReadBackupArgs { backup, offset }).await?;
         writer.write(&piece.data.0).map_err(failed)?;
@@ -36,6 +37,7 @@ pub(crate) async fn send_chunks(
             let (rest_of_file, _) = writer.finish().map_err(failed)?;
             return send(None, rest_of_file).await;
         }
+        // The writer writes to a buffer. This takes what it has added to the file since the last chunk.
         send(None, std::mem::take(writer.output())).await?;
     }
 }

@@ -43,8 +43,8 @@ impl<T> Contents<T> {
         Self::read_with_head(path, |state| rsm::inspect_state(state, inspect))
     }
 
-    /// Like `read`, but `inspect` gets the raw bytes of the snapshot, including its header before the state. The first
-    /// bytes of the file decide whether it is a snapshot or a backup.
+    /// Reads a file and checks all of it. `inspect` gets the raw bytes of the snapshot in it, including the header
+    /// before the state. The first bytes of the file decide whether it is a snapshot or a backup.
     pub(crate) fn read_with_head(
         path: &Path,
         inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>,
@@ -62,10 +62,12 @@ impl<T> Contents<T> {
         if magic.is_empty() || !file::MAGIC.starts_with(&magic) {
             return Err(BackupError::NeitherKind);
         }
+        // The reader needs the signature too, which was taken from the file above.
         let whole = io::Cursor::new(magic).chain(io::BufReader::new(file));
         Self::read_backup(whole, inspect)
     }
 
+    /// Reads and checks a snapshot file, and lets `inspect` read its state on the way.
     fn read_snapshot(path: &Path, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, BackupError> {
         let mut view = SnapshotView::open(path)?;
         let state = read_state(&mut view, inspect);
@@ -74,9 +76,11 @@ impl<T> Contents<T> {
             return Err(BackupError::Storage(error));
         }
         let state = state.map_err(BackupError::State)?;
+        // The state was read to its end, so the offset in it is its size.
         Ok(Self { kind: Kind::Snapshot(view.meta().clone()), state_bytes: view.offset(), state })
     }
 
+    /// Reads and checks a backup file, and lets `inspect` read its state on the way.
     fn read_backup(file: impl Read, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, BackupError> {
         let mut reader = Reader::open(file)?;
         let state = read_state(&mut reader, inspect);

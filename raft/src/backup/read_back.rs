@@ -63,6 +63,7 @@ impl<R: Read> Read for ReadBack<R> {
             self.checking = Some(checking);
             return Ok(count);
         }
+        // The state has ended. This waits for the check, and words its error as a state that cannot be read back.
         checking.finish().map_err(not_read_back)?;
         self.is_accepted = true;
         Ok(0)
@@ -81,6 +82,7 @@ impl Read for Received {
         if count > 0 || buffer.is_empty() {
             return Ok(count);
         }
+        // This blocks for the next piece. Once the sender is gone, the piece is empty, which reads as the end.
         self.piece = io::Cursor::new(self.received.recv().unwrap_or_default());
         self.piece.read(buffer)
     }

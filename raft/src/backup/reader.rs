@@ -77,6 +77,8 @@ impl<R: Read> Reader<R> {
             return Err(cut_off(read as u64));
         }
         let damaged = |offset, what: &str| Err(BackupError::Damaged { offset, what: what.to_owned() });
+        // After the signature, the header has four numbers: the version at byte 8, the checksum so far at 12, the
+        // length of the text at 16, and the checksum of all that and the text at 20.
         if u32_at(&fixed, 12) != crc32fast::hash(&fixed[..12]) {
             return damaged(0, "the checksum of the first bytes is wrong");
         }
@@ -97,6 +99,7 @@ impl<R: Read> Reader<R> {
         if seed != u32_at(&fixed, 20) {
             return damaged(16, "the checksum of the header is wrong");
         }
+        // The text is JSON, whose newest known format is 1. Unknown fields are refused.
         let header = crate::storage::format::read(&text, 1).map_err(|error| BackupError::Damaged {
             offset: HEADER_FIXED as u64,
             what: format!("the header {error}"),
@@ -156,6 +159,7 @@ impl<R: Read> Reader<R> {
         self.fill(&mut head, "the trailer is missing")?;
         let length = u32_at(&head, 0) as usize;
         let crc = u32_at(&head, 4);
+        // The trailer begins like a block without data.
         if length == 0 {
             return self.trailer(at, crc);
         }
@@ -183,6 +187,7 @@ impl<R: Read> Reader<R> {
 
     /// Reads and checks the rest of the trailer, which begins at byte `at` and has the checksum `crc`.
     fn trailer(&mut self, at: u64, crc: u32) -> Result<(), BackupError> {
+        // The size of the state in 8 bytes, and then its checksum in 4.
         let mut sums = [0; TRAILER_BYTES - BLOCK_HEAD];
         self.fill(&mut sums, "the trailer is incomplete")?;
         let state_crc = self.state_crc.clone().finalize();
@@ -214,7 +219,8 @@ impl<R: Read> Reader<R> {
 }
 
 impl<R: Read> Read for Reader<R> {
-    /// [`Reader::failure`] returns the error with its type.
+    /// Reads the next bytes of the state, from blocks that have passed their check. An error has only the text of the
+    /// failure; [`Reader::failure`] returns it with its type.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.given == self.block.len() && self.summary.is_none() {
             if self.failed.is_some() {

@@ -52,12 +52,14 @@ pub fn skip_entry(directory: &Path, index: Index) -> Result<String, BackupError>
         Some((found, Entry { payload: Payload::Command(command), .. })) if found == index => Some(command),
         Some(_) | None => None,
     };
+    // Only a call of the state machine or a timer can be skipped, not a decision or the opening of a session.
     let Some(command) = command.filter(runs_command) else {
         let first = opened.restored.base_index + 1;
         let last = opened.restored.last_index();
         return Err(BackupError::NoCommand { path: directory.to_owned(), index, first, last });
     };
     let mut identity = IdentityFile::read(&*disk)?.ok_or_else(|| BackupError::NoLog { path: directory.to_owned() })?;
+    // The log stays as it is. The identity file lists what the node must skip, and `create` replaces that file.
     identity.skipped.insert(index);
     IdentityFile::create(disk, identity)?;
     Ok(command.json().to_owned())
@@ -81,6 +83,7 @@ fn recover_dyn(directory: &Path, machine: Box<dyn DynMachine>) -> Result<Recover
         return Err(BackupError::UnfinishedRestore { path: directory.to_owned() });
     }
     let opened = Wal::open_with(disk.clone(), owner.clone(), WalConfig::for_disk(&*disk), Arc::default())?;
+    // What the directory holds: the term and the vote, the newest snapshot (`before`), and the log after it.
     let restored = &opened.restored;
     let snapshots = opened.storage.snapshots();
     let before = restored.snapshot.as_ref();
@@ -90,12 +93,14 @@ fn recover_dyn(directory: &Path, machine: Box<dyn DynMachine>) -> Result<Recover
     let memberships = restored.memberships().rev().map(|(_, membership)| membership);
     let memberships: Vec<_> = memberships.chain(before.map(|meta| &*meta.membership)).collect();
     let skipped = IdentityFile::read(&*disk)?.map(|identity| identity.skipped).unwrap_or_default();
+    // The state after all entries except those that an operator has skipped, in the format of a snapshot.
     let mut state = replay(machine, skipped, &opened)?;
 
     let identity = new_cluster_identity(owner.node, owner.cluster.clone());
     // The directory has no snapshot of this index yet. The term need not be new, because the new cluster has no other
     // nodes.
     let snapshot = SnapshotMeta {
+        // Far above the old log, so that no revision is used again. This may sleep for some seconds.
         last_index: claim_first_index(last_index),
         last_term: restored.term.max(1),
         membership: membership(&identity).into(),
@@ -124,7 +129,9 @@ fn recover_dyn(directory: &Path, machine: Box<dyn DynMachine>) -> Result<Recover
     }
     let term = restored.term.max(1);
     let voted_for = restored.voted_for;
+    // The log keeps its term and its vote. The snapshot replaces all of its entries.
     let ops = [Op::Vote { term, voted_for }, Op::Install { snapshot, keep_suffix: false }];
+    // The closure runs once the log is synced. Removing the marker comes last, and lets the node start again.
     start_log(opened.storage, &ops, || {
         IdentityFile::create(disk.clone(), identity)?;
         Unfinished::done(&*disk)

@@ -93,6 +93,7 @@ fn foreign_entry(directory: &Path, entries: fs::ReadDir) -> io::Result<Option<St
     let mut names = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
+        // A restore creates the lock file and a temporary marker before its marker, so a crash may leave them.
         let precedes_marker = name.to_str().is_some_and(Unfinished::precedes_marker);
         if name != LOST_AND_FOUND && !precedes_marker {
             names.push(name);
@@ -115,6 +116,7 @@ fn restore_into(
     machine_type: &MachineType,
 ) -> Result<RestoredNode, BackupError> {
     {
+        // The lock keeps this from clearing a directory in use. It ends with the block: the log takes it again.
         let _lock = lock(&**disk)?;
         Unfinished::Restore.mark(&**disk)?;
         clear_except_marker(&**disk)?;
@@ -135,6 +137,7 @@ fn restore_into(
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
     machine_type.check_for(Use::Restore, &mut state).map_err(BackupError::State)?;
+    // The new log has only the term and the snapshot. Once it is synced, the closure removes the marker.
     let vote = Op::Vote { term: last_term, voted_for: None };
     let install = Op::Install { snapshot: snapshot.clone(), keep_suffix: false };
     start_log(opened.storage, &[vote, install], || {
@@ -152,6 +155,7 @@ pub(super) fn start_log(
 ) -> Result<(), StorageError> {
     storage.append(ops)?;
     storage.sync()?;
+    // This records that the last write was synced, so that damage to it is not taken for an incomplete write.
     storage.idle()?;
     finish()
 }
@@ -194,10 +198,12 @@ fn clear(disk: &dyn Disk) -> Result<(), StorageError> {
 fn clear_except_marker(disk: &dyn Disk) -> Result<(), StorageError> {
     let remove = || {
         for name in disk.list()? {
+            // The marker and the lock file stay.
             if !Unfinished::is_needed(&name) {
                 disk.remove(&name)?;
             }
         }
+        // Syncs the directory, so that the files stay removed after a crash.
         disk.sync_names()
     };
     remove().map_err(|error| io_error(disk, error))

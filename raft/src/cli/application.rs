@@ -99,6 +99,7 @@ impl Application {
                 return subcommand;
             }
             let settings = self.settings.iter().map(|(name, help)| Arg::new(*name).long(*name).help(*help));
+            // A built-in option that has the name of a setting gives way, and gets the prefix `node-`.
             subcommand.mut_args(|option| self.rename_if_taken(option)).args(settings)
         })
     }

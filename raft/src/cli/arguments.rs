@@ -73,7 +73,8 @@ impl Endpoints {
         items(&self.lists)
     }
 
-    /// Refuses other servers for a command that needs nodes. Their URLs may contain a password, so none is shown.
+    /// Refuses the URLs of foreign servers (those that are not nodes), for a command that needs nodes. Such a URL may
+    /// contain a password, so none is shown.
     pub(super) fn refuse_foreign(&self) -> Result<(), Failure> {
         match self.urls().find_map(|url| foreign(url)) {
             Some(foreign) => Err(Failure::usage(format_args!("--endpoints: {}", foreign.refusal))),
@@ -124,6 +125,7 @@ impl Endpoints {
 /// connections.
 pub(super) fn attempts(clients: Vec<(String, RpcClient)>) -> Vec<(String, RpcClient)> {
     match &clients[..] {
+        // `closing` ends the connection after each call, so that a load balancer can pick another node.
         [(url, client)] => vec![(url.clone(), client.with(closing())); SINGLE_URL_ATTEMPTS],
         _ => clients,
     }

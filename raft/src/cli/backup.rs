@@ -194,6 +194,7 @@ impl Backup {
     ) -> Result<Written, Failure> {
         // Nodes that do not answer come last, so the first failure says most.
         let mut first_failure = None;
+        // Each node is tried once. A single URL, which may be a load balancer, is tried several times.
         for (url, client) in attempts(self.nodes().await?) {
             if first_failure.is_some() {
                 sleep(RETRY_PAUSE).await;
@@ -201,6 +202,7 @@ impl Backup {
             let error = match Download::begin(client).await {
                 Ok((head, download)) => {
                     warn_if_inconsistent(&head);
+                    // `output` opens the output anew. If that cannot be written, another node would not help.
                     match download.copy_to(output()?).await {
                         Ok(summary) => return Ok(Written { url, header: head.header, summary }),
                         Err(Interrupted::Output(failure)) => return Err(failure),
@@ -223,6 +225,7 @@ impl Backup {
     /// Asks all nodes for their status at once, and returns them in the order of their [`Preference`].
     async fn nodes(&self) -> Result<Vec<(String, RpcClient)>, Failure> {
         let mut asked = Vec::new();
+        // This fails if the nodes belong to several clusters. The clients have no deadline.
         for (url, client) in self.endpoints.in_one_cluster().await?.clients(None) {
             let stub = RsmStub::new(client.clone());
             let status = tokio::spawn(async move { timeout(STATUS_TIME, stub.status()).await });
@@ -242,6 +245,7 @@ impl Backup {
     }
 }
 
+/// The failure of a backup from the node at `url`, with a hint for the codes that have a known cause.
 fn failed(url: &str, error: &RpcError) -> Failure {
     let hint = match error.code() {
         Code::Unimplemented => ": the server keeps its state in memory, or runs an earlier version",

@@ -157,6 +157,7 @@ impl Call {
             Ok(result) => result,
             Err(_) => {
                 let error = RpcError::deadline_exceeded(format!("no reply within {:?}", self.timeout));
+                // `Failure::write` adds that the change may or may not have been applied, and has its own exit code.
                 if may_change.get() { Err(Failure::write(&error)) } else { Err(Failure::rpc(&error.not_executed())) }
             }
         }
@@ -177,9 +178,11 @@ impl Call {
         let began = Instant::now();
         loop {
             let mut reasons = Vec::new();
+            // Each node is tried once in a round. A single URL, which may be a load balancer, is tried several times.
             for (url, client) in attempts(endpoints.clients(deadline).collect()) {
                 // Whether an earlier attempt may have been executed.
                 let is_uncertain = may_change.get();
+                // Both checks go by what this node publishes: the schema of the arguments, and whether it keeps keys.
                 let checked = self.check(&url, request.arguments).await;
                 let kind = match checked.and_then(|checked| self.check_key(&url, checked)) {
                     Ok(Checked::Good(kind)) => kind,
@@ -210,10 +213,12 @@ impl Call {
                     _ if kind.is_read_only => return Err(Failure::rpc(&error)),
                     // The outcome is unknown, and the key makes another attempt safe.
                     Code::Unavailable | Code::DeadlineExceeded if self.idempotency_key.is_some() => {}
+                    // If the outcome is unknown, this failure says that the change may have been applied.
                     _ => return Err(Failure::write(&error)),
                 }
                 reasons.push(error.to_string());
             }
+            // No node has answered. Another round follows only if a command with a key may have been executed.
             if !may_change.get() {
                 reasons.sort();
                 reasons.dedup();
@@ -288,6 +293,7 @@ impl Call {
         };
         let value: Value = serde_json::from_str(arguments.get())
             .map_err(|error| not_sent(format!("the arguments are not JSON: {error}")))?;
+        // This validates the arguments against the schema. `Err` means that the schema cannot be used.
         match check(&document, &value) {
             Ok(violations) if violations.is_empty() => {}
             Ok(violations) => {
@@ -323,6 +329,7 @@ impl Call {
         let Some(method) = methods.iter().find(is_requested) else {
             return Err(not_sent(self.unknown_method(url, &methods)));
         };
+        // The index links to the schema of the arguments. Only a link below this server's `_schema/` is followed.
         let document = method["arguments"]["href"].as_str().filter(|href| href.starts_with("_schema/"));
         let schema = match document {
             Some(href) if !self.no_check => fetch(self.endpoints.http(), &format!("{url}/{href}"), document_time).await,
@@ -357,6 +364,7 @@ impl Resume {
     /// Reads the description of one of a server's methods. `None` unless it is a stream that can continue.
     fn for_method(method: &Value, methods: &[Value]) -> Option<Self> {
         let name = method["name"].as_str()?;
+        // A stream that can resume names the field of its items that holds their position.
         if let Some(field) = method["stream"]["resume"]["item"].as_str() {
             return Some(Self::After(field.to_owned()));
         }

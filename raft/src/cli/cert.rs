@@ -191,6 +191,7 @@ impl Cert {
                 common.print_created(&files)?;
             }
             Self::Revoke(Revoke { certificate, common }) => {
+                // `list` is the path of the file that now lists the certificate as revoked.
                 let list = Authority::read(&common.dir)?.revoke(&certificate)?;
                 common.print_revoked(&certificate, &list)?;
             }
@@ -302,6 +303,7 @@ fn issue(
     }
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;
     let certificate = params.signed_by(&key, &authority.issuer).map_err(Failure::new)?;
+    // Fails if the certificate does not name its issuer exactly as the CA does, because nobody would accept it.
     authority.check_issued(certificate.der())?;
     write(&files, &certificate.pem(), &key)?;
     Ok(files)

@@ -100,6 +100,7 @@ impl Child {
             .await
             .map_err(|_| self.failed(&format!("has not started within {START_TIME:?}")))?
             .map_err(|error| self.failed(&format!("has output that cannot be read: {error}")))?;
+        // The output has closed without a line, so the process is probably exiting. Its status says why.
         if line.is_empty() {
             let how = match timeout(STOP_TIME, self.process.wait()).await {
                 Ok(status) => describe(status.ok()),

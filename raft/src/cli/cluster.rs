@@ -68,16 +68,19 @@ impl Cluster {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let ports = self.ports()?;
         let mut signals = Signals::new().map_err(Failure::new)?;
+        // Without `--stop-with-stdin`, this future never completes.
         let closed = stdin_closed(self.stop_with_stdin).map_err(Failure::new)?;
         let directory = self.data.join(CERTIFICATES);
         // A cluster that had certificates goes on with them.
         let is_secure = self.secure || directory.exists();
         let credentials = if is_secure { Some(Credentials::create(&directory, self.nodes)?) } else { None };
+        // Every node gets the node options and the application's settings that this command was given.
         let arguments = self.node.arguments().into_iter().chain(settings_as_arguments()).collect();
         let mut nodes = tokio::select! {
             nodes = Nodes::start(&ports, &self.data, arguments, credentials.clone()) => nodes?,
             signal = signals.next() => return Ok(signal.exit_code()),
         };
+        // Lines for a shell, which set the variables with the admin's certificate.
         let exports = credentials.as_ref().map(Credentials::exports).unwrap_or_default();
         // The cluster runs even if nobody reads these lines.
         let _ = print_text(format_args!("export {}_ENDPOINTS={}\n{exports}", variable_prefix(), nodes.endpoints()));
@@ -90,6 +93,7 @@ impl Cluster {
             note(credentials.instructions(&url));
         }
         tokio::select! {
+            // This ends only if all nodes have exited. The other two go on to stop the nodes gracefully.
             down = self.supervise(&mut nodes) => return Err(down),
             _ = signals.next() => {}
             () = closed => {}
@@ -127,6 +131,7 @@ impl Cluster {
                         restarts.schedule(nodes, id);
                     }
                 }
+                // A restart has ended, with the running process or with the reason why it has not started.
                 Some(Ok((id, child))) = restarts.starting.join_next() => match child {
                     Ok(child) => {
                         note(started(nodes, id, &child));
@@ -162,6 +167,7 @@ impl Restarts {
         };
         self.last.insert(id, (now + delay, delay));
         note(format_args!("node {id} restarts in {delay:?}"));
+        // The process starts only when this future is awaited.
         let start = nodes.start_node(id);
         self.starting.spawn(async move {
             sleep(delay).await;

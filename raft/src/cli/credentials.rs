@@ -35,6 +35,7 @@ impl Credentials {
             cert::create(&directory, program_name(), &Caller::Node(id), &hosts, cert::DAYS)?;
         }
         cert::create(&directory, program_name(), &Caller::Admin(ADMIN.to_owned()), &[], cert::DAYS)?;
+        // Creates the admin's token, unless its file has one that the list of tokens knows.
         token::ensure_admin(&directory.join(TOKENS), ADMIN, &directory.join(ADMIN_TOKEN))?;
         Ok(Self { directory })
     }
@@ -58,6 +59,8 @@ impl Credentials {
         let token = quoted(self.directory.join(ADMIN_TOKEN));
         let program = program_name();
         let prefix = variable_prefix();
+        // The examples for an application without its own: a command, the path and the arguments of a call, and the
+        // options of a token.
         let general = ["status", "member.list", "{}", "--command"];
         let [command, path, arguments, permissions] = application().extras.examples.unwrap_or(general);
         [

@@ -89,6 +89,7 @@ fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failure> {
             Format::Json => writeln!(out, "{}", identity_json(identity)),
         };
     }
+    // The closure gets each record of the log. `last` below has the index and the term of the last entry.
     let inspected = inspect_to_last_entry(&disk, &mut |line| {
         has_records = true;
         if written.is_ok() {
@@ -111,6 +112,7 @@ fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failure> {
         inspection.verdict = Verdict::Refused(error);
         refusal = "the node could not read all of its rows";
     }
+    // A directory without a log has no damage either, but its path is probably wrong.
     if !has_records && matches!(inspection.verdict, Verdict::Sound) {
         return Err(Failure::new(format!("{} contains no log: give a node's data directory", directory.display())));
     }
@@ -131,17 +133,20 @@ fn check_other_files(
     disk: &RealDisk,
     identity: Result<Option<NodeIdentity>, StorageError>,
 ) -> Result<(), StorageError> {
-    // The identity file may be absent only as long as no membership in the directory has a cluster id.
+    // The identity file may be absent only as long as no membership in the directory has a cluster id. `remains`
+    // reads whatever is intact.
     if identity?.is_none()
         && let Some(cluster_id) = remains(disk).membership.and_then(|membership| membership.cluster_id)
     {
         return Err(IdentityFile::missing(disk, cluster_id));
     }
+    // Checks every byte of the snapshot, if there is one.
     SnapshotScan::all(disk)
 }
 
 /// Checks the files of the tables. A node may start although they are damaged, because it does not read all rows then.
 fn check_rows(disk: &RealDisk) -> Result<(), StorageError> {
+    // The header of the newest snapshot lists the tables, and names the base whose files are checked.
     let tables = newest_state(disk)?.and_then(crate::rsm::read_tables_header).unwrap_or_default();
     let backend = crate::rows::Backend::Directory { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 };
     backend.check(&tables)
@@ -222,6 +227,7 @@ fn result_json(inspection: &Inspection, last: Option<(u64, u64)>) -> serde_json:
         result["last_index"] = index.into();
         result["last_term"] = term.into();
     }
+    // Whether nothing proves yet that the last frame was synced, so that damage to it would look like a torn write.
     result["unproven"] = inspection.needs_sentinel.into();
     result
 }

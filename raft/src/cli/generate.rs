@@ -40,6 +40,7 @@ pub(super) enum Generate {
 
 impl Generate {
     pub(super) fn run(self) -> Result<u8, Failure> {
+        // The definition of the whole command line, from which completions and man pages are made.
         let mut command = variables::command();
         match self {
             Self::Completions { shell } => {

@@ -92,6 +92,8 @@ impl PendingReplies {
         self.next_deadline = None;
         let table = &mut self.batcher.state().table;
         for &id in self.ids.iter().flatten() {
+            // Only a caller that still waits has a deadline. `answer` wakes it, and keeps the id reserved for the late
+            // reply.
             match table.deadline(id) {
                 Some(deadline) if deadline <= now => table.answer(id, Err(no_reply_in_time())),
                 deadline => self.next_deadline = earlier(self.next_deadline, deadline),
@@ -103,6 +105,7 @@ impl PendingReplies {
     /// An error applies to all calls that have no reply yet.
     pub(super) fn deliver_chunk(&mut self, chunk: Bytes, splitter: &mut Splitter) -> RpcResult<()> {
         // Most bodies arrive in one chunk, which need not be split.
+        // If `chunk` is not a whole array of replies after all, `jsonrpc::replies` returns `None`.
         if splitter.held_bytes() == 0
             && chunk.ends_with(b"]")
             && let Some(replies) = std::str::from_utf8(&chunk).ok().and_then(jsonrpc::replies)
@@ -122,6 +125,7 @@ impl PendingReplies {
     fn deliver<'a>(&mut self, replies: impl IntoIterator<Item = ReplyObject<'a>>, text: &Bytes) -> RpcResult<()> {
         let table = &mut self.batcher.state().table;
         for reply in replies {
+            // The id on the wire is the position of the call in the batch, not its id in the table.
             let Some(index) = reply.id else {
                 // An error without an id is returned, and ends the batch. A result without an id is ignored.
                 reply.into_result(text)?;

@@ -102,6 +102,7 @@ impl Connector {
         Ok(Box::pin(async move {
             match (first.await, again) {
                 (Err(error), Some((head, body))) if error.executed() == Executed::No => {
+                    // The first `await` sends the request, and the second waits for its response.
                     connector.send_once(head, body).await?.await
                 }
                 (result, _) => result,
@@ -119,6 +120,7 @@ impl Connector {
                 let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect())).await;
                 let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
                 connected.map_err(|error| {
+                    // The error and its causes as text, with advice for common mistakes in TLS or the URL.
                     let why = advised(with_causes(&*error));
                     RpcError::unavailable(format!("cannot connect to {}: {why}", self.base)).not_executed()
                 })?
@@ -171,6 +173,7 @@ async fn handshake(
 pub(super) fn stream_error(error: &hyper::Error) -> RpcError {
     let cause = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
     let text = advised(with_causes(error));
+    // Only a reason that the server has sent says more about the call than that its connection broke.
     let Some(remote) = cause.filter(|cause| cause.is_remote()) else { return RpcError::unavailable(text) };
     let Some(reason) = remote.reason() else { return RpcError::unavailable(text) };
     // Only streams that a server has not looked at end with a graceful GOAWAY or with REFUSED_STREAM (RFC 9113, 8.7).
@@ -178,6 +181,7 @@ pub(super) fn stream_error(error: &hyper::Error) -> RpcError {
         let error = RpcError::unavailable(text);
         return if reason == h2::Reason::NO_ERROR { error.not_executed() } else { error };
     }
+    // The server has reset this stream. The codes are those that the gRPC protocol assigns to the reasons.
     match reason {
         h2::Reason::REFUSED_STREAM => RpcError::unavailable(text).not_executed(),
         h2::Reason::CANCEL => RpcError::new(Code::Canceled, text),
@@ -207,6 +211,8 @@ impl hyper::body::Body for RequestBody {
     type Data = Bytes;
     type Error = h2::Error;
 
+    /// The next bytes of the request. If the caller has given up or its stream has failed, the error resets the HTTP/2
+    /// stream, so that the server does not take the items so far for all of them.
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let chunk = match self.get_mut() {
             Self::Message(message) => message.take(),

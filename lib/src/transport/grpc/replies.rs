@@ -72,6 +72,7 @@ impl Replies {
         }
     }
 
+    /// The remaining messages as a stream. Its items have no id, because gRPC messages carry no position.
     pub(super) fn into_items(self) -> Items {
         Box::pin(stream::try_unfold(Box::new(self), async |mut replies| {
             let Some(json) = replies.next().await? else { return Ok(None) };
@@ -83,6 +84,7 @@ impl Replies {
     /// The next message as JSON; `None` after a status of success.
     async fn next(&mut self) -> RpcResult<Option<Bytes>> {
         loop {
+            // Each message has a head with its flags and its length. It is returned once all of it has arrived.
             if let Some((flags, length)) = envelope::head(&self.received) {
                 if length > self.max_bytes {
                     return Err(self.unreadable(Mistake::TooLarge));
@@ -132,6 +134,7 @@ impl Replies {
         if let Some(metadata) = &self.metadata {
             metadata.set_trailers(trailers);
         }
+        // `None` if the trailers have no status, and otherwise the outcome of the call that they report.
         match status::read(trailers, &self.method) {
             None => Err(RpcError::unavailable("the response has no status")),
             Some(Err(error)) => Err(error),

@@ -96,6 +96,7 @@ impl Calls {
         // Messages are numbered from 0. After 5 were sent, the last of 2 in the queue has the number 6.
         let message_number = state.sent + state.queue.len() as u64 - 1;
         let id = state.table.open(call.deadline, message_number);
+        // The queue is not empty here. `push` writes the request, and returns how many bytes that has added.
         state.queued_bytes += state.queue.back_mut()?.push(id, call, trace);
         state.next_deadline = earlier(state.next_deadline, call.deadline);
         wake_connection(guard);
@@ -105,6 +106,7 @@ impl Calls {
     /// How many calls a message takes: a part of those under way, so that the server works on one wave of calls while
     /// the client works on another.
     fn wave_calls(&self, state: &State) -> usize {
+        // The server does not treat a message with fewer than `WAVE_CALLS_MIN` calls as a wave.
         let least = self.limits.min_batch_calls.max(WAVE_CALLS_MIN);
         state.table.len().div_ceil(WAVES).max(least).min(self.limits.max_batch_calls)
     }
@@ -127,6 +129,7 @@ impl Calls {
         while let Some(message) = state.queue.pop_front() {
             state.sent += 1;
             state.queued_bytes -= message.bytes();
+            // If callers have given up while it was queued, their calls are left out.
             let message = if message.has_withdrawn { state.without_withdrawn(&message) } else { message };
             // It is empty if all its callers have given up.
             if message.bytes() > 0 {
@@ -134,6 +137,7 @@ impl Calls {
                 return Task::Send(message.into_text());
             }
         }
+        // A call is open in the table until the server has replied, even if its caller has given up.
         if state.is_closed && !state.table.ids().any(|id| state.table.is_open(id)) {
             return Task::End;
         }
@@ -167,6 +171,7 @@ impl Calls {
                 // An error without an id rejects a whole message. A result without an id belongs to no call.
                 return Err(result.err().unwrap_or_else(invalid));
             };
+            // A reply that no call expects breaks the protocol. An id that is too large matches no call either.
             let id = usize::try_from(id).unwrap_or(usize::MAX);
             if !state.table.is_open(id) {
                 return Err(invalid());
@@ -186,6 +191,7 @@ impl Calls {
         }
         state.next_deadline = None;
         for id in state.table.ids() {
+            // Only a caller that still waits has a deadline.
             let Some(deadline) = state.table.deadline(id) else { continue };
             if deadline <= now {
                 let error = no_reply_in_time();
@@ -301,6 +307,7 @@ impl HasCalls for Calls {
 
     fn abandon(&self, id: usize) {
         let mut state = self.state();
+        // If the caller had no result yet, the call must be taken out of the queue or cancelled at the server.
         if state.table.abandon(id) {
             state.withdraw(id);
             wake_connection(state);

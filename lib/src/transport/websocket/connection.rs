@@ -38,6 +38,7 @@ const ENVELOPE_BYTES_MAX: usize = 1 << 20;
 /// Asks the server for a WebSocket. All calls on it have these headers.
 pub(super) async fn open(client: &HttpClient, mut headers: HeaderMap) -> RpcResult<Upgraded> {
     let key = STANDARD.encode(fastrand::u128(..).to_ne_bytes());
+    // What the server must answer to this random key, to prove that it speaks WebSocket.
     let accept = accept_key(key.as_bytes());
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
@@ -126,6 +127,7 @@ impl Connection {
                         // elsewhere.
                         self.calls.close();
                     } else {
+                        // The second argument is the buffer of `text`, which the replies share.
                         self.calls.deliver(text, &message.clone().into_payload().into())?;
                     }
                 }
@@ -150,6 +152,7 @@ impl Connection {
         // This sends until the socket is full or nothing is queued, and yields the next deadline of a call.
         let deadline = loop {
             if self.poll_sent(context)?.is_pending() {
+                // The socket is full. Calls must still expire, so this also asks to be woken for a new deadline.
                 break self.calls.next_deadline(context.waker());
             }
             match self.calls.next_task(context.waker()) {
@@ -202,11 +205,13 @@ impl Connection {
 
     /// Ends expired calls, closes the connection if it is idle, and sets the timer again.
     fn on_timer(&mut self) {
+        // The earliest deadline of the calls that still wait.
         let deadline = self.calls.expire();
         let now = Instant::now();
         if self.idle_check_at <= now {
             let sent = self.calls.sent();
             if sent == self.sent_at_last_check {
+                // Nothing was sent for a whole interval. Unless a call is still under way, the connection ends.
                 self.calls.close_if_idle();
             }
             self.sent_at_last_check = sent;
@@ -226,6 +231,7 @@ impl Drop for Connection {
     }
 }
 
+/// The error for the calls of a connection whose WebSocket has failed.
 fn broken(error: tokio_websockets::Error) -> RpcError {
     match error {
         tokio_websockets::Error::PayloadTooLong { max_len, .. } => RpcError::new(

@@ -49,6 +49,8 @@ impl Download {
                 // Behind a TCP load balancer, all pieces must use one connection.
                 let stub =
                     stub.with(CallOptions::new().header(header::CONNECTION, HeaderValue::from_static("keep-alive")));
+                // `send_chunks` fetches the pieces with single calls, and turns them into the stream that `download`
+                // would send.
                 let head = stub.begin().await?;
                 let in_pieces = Some((stub.clone(), head.backup));
                 let chunks = stream::generate(|sender| async move { send_chunks(&stub, head, sender).await });
@@ -78,6 +80,7 @@ impl Download {
             // If this fails, the node forgets the backup by itself later.
             let _ = stub.end(EndBackupArgs { backup }).await;
         }
+        // The outer error is a panic of the task. The inner result is that of the copy.
         copied.map_err(|error| Interrupted::Output(Failure::new(error)))?
     }
 }
@@ -108,6 +111,7 @@ impl<W: Write> Tee<W> {
             Ok(summary) => return Ok(summary),
             Err(error) => error,
         };
+        // The reader has failed because the stream or the output has, or else because the file is damaged.
         if let Some(interrupted) = self.interrupted {
             return Err(interrupted);
         }
@@ -120,6 +124,7 @@ impl<W: Write> Tee<W> {
     fn receive(&mut self) -> Result<(), Interrupted> {
         while self.unread.is_empty() {
             let chunk = Handle::current().block_on(next(&mut self.chunks));
+            // A node gives up if it is not read for long. So after a slow write, the error counts against the output.
             let Some(chunk) = chunk.map_err(|error| blame(error, self.longest_write))? else { break };
             self.unread = chunk.data.0;
             self.progress.inc(self.unread.len() as u64);

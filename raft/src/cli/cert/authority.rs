@@ -38,6 +38,7 @@ impl Authority {
         let key = key.ok_or_else(|| unusable(&files.key, "there is no private key in PEM format"))?;
         let path = files.certificate;
         let blocks = read(&path)?;
+        // `name` is the subject of the certificate that has the public half of this key.
         let Some((block, name)) = blocks.iter().find_map(|block| Some((block, subject_with_key(block, &key)?))) else {
             let key = files.key.display();
             return Err(unusable(&path, format!("it has no certificate for {key}: use both files of one CA")));
@@ -75,6 +76,7 @@ impl Authority {
         let list = CertificateRevocationListParams {
             this_update: now.into(),
             next_update: (now + DAY * AUTHORITY_DAYS).into(),
+            // Each list needs a higher number than the one before, which the time provides.
             crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
             issuing_distribution_point: None,
             revoked_certs: serials.into_iter().map(|serial| revocation(serial, now)).collect(),

@@ -62,6 +62,8 @@ impl Recover {
                  start them instead. To continue, add --force-new-cluster",
             ));
         }
+        // If root runs this, `keeping_owner` gives the new files to the owner of the directory, so that the node can
+        // use them.
         if self.truncate_log {
             keeping_owner(&self.directory, || self.truncate())?;
         }
@@ -113,6 +115,7 @@ impl Recover {
         // A log is of no use without its snapshot, so this checks the snapshot before anything is changed.
         SnapshotScan::all(&disk).map_err(Failure::new)?;
         let copies = self.directory.join(format!("damaged-log-{:08x}", fastrand::u32(..)));
+        // `truncate_at_damage` calls this for each file before it changes it, and returns where it has cut, if at all.
         let keep = |name: &str| copy_once(&self.directory.join(name), &copies);
         if let Some((file, offset)) = truncate_at_damage(&disk, keep).map_err(Failure::new)? {
             note(format_args!("dropped the log from byte {offset} of {} on", file.display()));
@@ -123,6 +126,7 @@ impl Recover {
 
     /// Runs `--skip-entry`: makes the node pass over the command at `index`, and prints that command.
     fn skip(&self, index: u64) -> Result<u8, Failure> {
+        // If root runs this, `keeping_owner` gives the rewritten file to the owner of the directory.
         let command = keeping_owner(&self.directory, || skip_entry(&self.directory, index)).map_err(Failure::new)?;
         if self.json {
             print_line(json!({ "data": self.directory.display().to_string(), "skipped": index, "command": command }))?;

@@ -24,6 +24,7 @@ impl Request {
                 Err(error) => error,
             };
             failure = Failure::new(format!("{url}: {error}"));
+            // Any other error is an answer, which another node would only repeat.
             if !matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
                 break;
             }

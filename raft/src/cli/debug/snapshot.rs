@@ -40,6 +40,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
+    /// Checks the file, and prints its description as JSON or as text. Damage is a failure, with its offset if known.
     pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
         let Contents { kind, state_bytes, state: Counted { keys, tables } } = self.read(service).map_err(|error| {
             let failure = Failure::new(format!("{}: {error}", self.file.display()));
@@ -61,6 +62,7 @@ impl Snapshot {
                 line["keys"] = json!(keys);
             }
             if let Some(tables) = &tables {
+                // A checkpoint is not whole: it has only the changes that the base of its node lacks.
                 line["tables"] = json!({ "rows": tables.totals().rows, "whole": tables.is_full() });
             }
             if let Kind::Backup(header) = &kind {
@@ -93,6 +95,8 @@ impl Snapshot {
 
     /// Checks the file, and counts its keys if the application has any.
     fn read(&self, service: &dyn Service) -> Result<Contents<Counted>, BackupError> {
+        // Only the key-value store has `count_keys`, which reads and checks the file itself. Any other service checks
+        // the state, and reports its tables.
         let Some(count_keys) = application().extras.count_keys else {
             return Contents::read_with_head(&self.file, |state| {
                 service.check_state(state).map(|tables| Counted { keys: None, tables })

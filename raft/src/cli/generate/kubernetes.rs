@@ -136,6 +136,7 @@ impl Kubernetes {
     pub(super) fn manifests(&self) -> Result<String, Failure> {
         let mut values = self.values();
         if let Some(file) = &self.restore {
+            // Without a file name, the Job passes `restore` the directory of backups, which means the newest one.
             values.insert("backup", if file == NEWEST { String::new() } else { file.clone() });
             return Ok(fill(include_str!("restore.yaml"), &values));
         }
@@ -153,6 +154,7 @@ impl Kubernetes {
         self.name.clone().unwrap_or_else(|| to_name(program_name()))
     }
 
+    /// The values for the placeholders that the templates share. Pods count from 0, and the ids of their nodes from 1.
     fn values(&self) -> Values {
         let name = self.name();
         let namespace = &self.namespace;
@@ -247,6 +249,7 @@ fn to_name(program: &str) -> String {
     let dashed = program.to_ascii_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "-");
     let from_first_letter = dashed.chars().skip_while(|character| !character.is_ascii_alphabetic());
     let kept: String = from_first_letter.take(NAME_BYTES_MAX).collect();
+    // `name` only checks the result. It fails if the name of the binary has no letter.
     name(kept.trim_end_matches('-')).unwrap_or_else(|_| "node".to_owned())
 }
 
