@@ -82,6 +82,7 @@ impl<'a> Request<'a> {
                 Err(_) => Err("with `\"message\": true`, `params` must be an array of one element"),
             };
         }
+        // `params` is one JSON value, so its first byte tells its type: `n` begins `null`.
         Ok(match params.as_bytes()[0] {
             b'n' => Arguments::Null,
             b'[' => Arguments::ByPosition(params),
@@ -207,6 +208,7 @@ pub(crate) fn stub_requests(batch: &str, max_requests: usize) -> Option<Vec<Obje
 
 /// Reads a reply. One that states the length of its result needs no JSON parser.
 pub(crate) fn reply(object: &[u8]) -> serde_json::Result<ReplyObject<'_>> {
+    // `measured::reply` also returns the text after the reply, which must be empty here.
     match std::str::from_utf8(object).ok().and_then(measured::reply) {
         Some((reply, "")) => Ok(reply),
         Some(_) | None => serde_json::from_slice(object),
@@ -216,6 +218,7 @@ pub(crate) fn reply(object: &[u8]) -> serde_json::Result<ReplyObject<'_>> {
 /// Reads the replies in an array. `None` if it is not one, is empty or incomplete, or has white space before its
 /// opening bracket or after a reply.
 pub(crate) fn replies(array: &str) -> Option<Vec<ReplyObject<'_>>> {
+    // The closure reads one reply, and returns it with the text after it.
     measured::elements(array, usize::MAX, |text| {
         if let Some(reply_and_rest) = measured::reply(text) {
             return Some(reply_and_rest);

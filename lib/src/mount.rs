@@ -123,6 +123,7 @@ impl Server for Services {
     async fn dispatch(&self, name: &str, args: String) -> String {
         match self.find(name) {
             Ok(server) => server.dispatch(name, args).await,
+            // `dispatch` can only return text, so the error is encoded as the reply.
             Err(error) => to_wire(Err::<String, RpcError>(error)),
         }
     }

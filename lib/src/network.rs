@@ -66,9 +66,10 @@ pub trait Network: Send + Sync {
 
 /// Sends a request of the HTTP client through `network`.
 pub(crate) async fn execute(network: &dyn Network, request: Request) -> RpcResult<Response> {
-    let is_stream = || RpcError::unimplemented("this network does not carry streams from callers");
+    // A body that is not available as bytes is a stream.
+    let stream_error = || RpcError::unimplemented("this network does not carry streams from callers");
     let body = match request.body() {
-        Some(body) => body.as_bytes().ok_or_else(is_stream)?,
+        Some(body) => body.as_bytes().ok_or_else(stream_error)?,
         None => &[],
     };
     let mut sent = http::Request::new(Bytes::copy_from_slice(body));

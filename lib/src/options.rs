@@ -56,6 +56,7 @@ impl CallOptions {
     /// The headers and extensions of `call`, for the calls that a transport makes on its behalf. `None` if there are
     /// none. The clients of such a transport keep their own [`CLIENT_ID`].
     pub fn from_call(call: &Call) -> Option<Self> {
+        // `is_forwarded` excludes the headers that belong to one connection, such as `Host`.
         let is_kept = |name: &HeaderName| *name != CLIENT_ID && is_forwarded(name);
         if call.extensions.is_empty() && !call.headers.keys().any(is_kept) {
             return None;

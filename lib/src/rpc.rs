@@ -111,11 +111,12 @@ impl RpcClient {
         Self { shared: Arc::new(self.adapted(options)) }
     }
 
-    /// Like [`RpcClient::with`], for many calls with the same headers. If this client uses WebSockets, the new one
+    /// A client for many calls with the same `options` and their headers. If this client uses WebSockets, the new one
     /// opens its own, which carry the headers once for all calls. Other calls with headers of their own go over HTTP.
     #[must_use]
     pub fn with_own_connections(&self, options: CallOptions) -> Self {
         let mut shared = self.adapted(options);
+        // `None` if the transport sends headers with each call. Then its connections can stay shared.
         if let Some(pipeline) = shared.pipeline.for_headers(&shared.headers) {
             shared.pipeline = Arc::new(pipeline);
         }
@@ -182,7 +183,8 @@ impl RpcClient {
         self.invoke_encoded(method, encode::untyped(args)).await
     }
 
-    /// Does the same for a method with an error type of its own.
+    /// Calls a method that has an error type of its own, with the deadline and the retries that it declares. An error
+    /// that the handler has returned is decoded as an `E`; any other is converted with `From`.
     pub async fn invoke_typed<A, R, E>(&self, method: &'static MethodDescriptor, args: &A) -> Result<R, E>
     where
         A: Serialize + ?Sized,
@@ -203,7 +205,8 @@ impl RpcClient {
         self.invoke_encoded(method, Ok(json)).await
     }
 
-    /// Like `invoke_json`, for a method with an error type of its own. The reply is neither decoded nor checked.
+    /// Calls a method with arguments that are valid JSON already, and returns its reply neither decoded nor checked.
+    /// `E` is the method's own error type.
     #[doc(hidden)]
     pub async fn invoke_undecoded<E>(&self, method: &'static MethodDescriptor, json: Vec<u8>) -> Result<Bytes, E>
     where
@@ -211,6 +214,7 @@ impl RpcClient {
     {
         let call = self.new_call(Cow::Borrowed(method.name), Some(method), Ok(json))?;
         let reply = self.shared.pipeline.run(call, self.shared.retry.as_ref()).await;
+        // If the error carries an `E` that the handler has returned, that is decoded. Any other is converted.
         reply.map_err(|error| error.typed_as().unwrap_or_else(|| error.into()))
     }
 
@@ -232,9 +236,11 @@ impl RpcClient {
         method: &'static MethodDescriptor,
         arguments: Result<impl Into<Bytes>, Unencodable>,
     ) -> impl Future<Output = RpcResult<R>> {
+        // This adjusts what an error says about execution: a read-only method has no effect to report.
         let for_method = move |error: RpcError| error.for_method(Some(method));
         let call = self.new_call(Cow::Borrowed(method.name), Some(method), arguments).map_err(for_method);
         let sent = call.map(|call| self.shared.pipeline.run(call, self.shared.retry.as_ref()));
+        // The first `?` is for a call that could not be built, the second for one that has failed.
         async move { decode_reply(&sent?.await?).map_err(for_method) }
     }
 

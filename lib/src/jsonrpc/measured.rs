@@ -73,6 +73,7 @@ pub(super) fn request(text: &str) -> Option<(Request<'_>, &str)> {
     let mut text = Text(text);
     text.literal(HEAD)?;
     let id = text.digits()?;
+    // The timeout is the only member that may be missing.
     let timeout_ms = match text.literal(TIMEOUT) {
         Some(()) => Some(text.number()?),
         None => None,

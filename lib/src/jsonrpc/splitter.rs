@@ -45,6 +45,7 @@ impl Splitter {
             // A reply that states its length can be cut off without a search for its end.
             let is_between = |byte: &u8| matches!(byte, b'[' | b',');
             let begin = self.buffer.iter().position(|byte| !is_between(byte)).unwrap_or(0);
+            // This is the length of the whole reply, whose end may not have arrived yet.
             if let Some(length) = measured::reply_length(&self.buffer[begin..]) {
                 if self.buffer.len() - begin < length {
                     return None;

@@ -52,6 +52,7 @@ impl WrappedLayers {
         describe: Describe,
         finish: impl Fn(Call) -> F + Send + Sync,
     ) -> RpcResult<Bytes> {
+        // The wrapped call has no response of its own, so it also uses the reply headers of the current one.
         let CallContext { deadline, extensions, reply_headers, shares_headers, .. } =
             CallContext::current().unwrap_or_default();
         call.deadline = deadline;

@@ -159,6 +159,7 @@ impl RpcClientBuilder {
             #[cfg(feature = "client")]
             Target::Http { urls, client, limits, websockets } => {
                 let connect = |url: &String| http_transport(url, client.clone(), &limits, &headers, websockets);
+                // A single server needs no transport that takes turns.
                 match &urls[..] {
                     [url] => connect(url),
                     urls => Arc::new(RoundRobinTransport::new(urls.iter().map(connect))),

@@ -67,6 +67,7 @@ impl RpcClient {
                 }
             }
         });
+        // The arguments are empty: the items travel in `input`, where the transport takes them.
         let mut call = self.new_call(Cow::Borrowed(method.name), Some(method), Ok(Bytes::new()))?;
         call.input = Some(StreamSlot::filled(Box::pin(items)));
         let explain = move |error| own_error.get().cloned().unwrap_or(error).for_method(Some(method));

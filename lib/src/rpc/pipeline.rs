@@ -93,6 +93,7 @@ impl Pipeline {
         let mut attempts = 0;
         let mut maybe_executed = false;
         loop {
+            // Hedging sends a second copy if the first is slow. Both may run, so only reads are hedged.
             let result = match method.hedge_ms {
                 Some(hedge_ms) if method.is_read_only() => Box::pin(self.send_hedged(&call, hedge_ms)).await,
                 _ => self.send(call.clone()).await,

@@ -55,6 +55,7 @@ impl RpcClient {
         R: DeserializeOwned + Send + 'static,
     {
         let call = Box::new(ResumableCall { client: self.clone(), method, arguments, set_position, attempts: 0 });
+        // The first call is made here, so that its failure is the error of this function and not an item.
         let mut state = ResumableStream::Reading(call.open().await?, call);
         Ok(Box::pin(stream::poll_fn(move |context| state.poll_item(context))))
     }
@@ -65,6 +66,7 @@ impl RpcClient {
         let slot = StreamSlot::default();
         call.stream = Some(slot.clone());
         let method = call.descriptor;
+        // Only a method with a descriptor may be retried, which `run` does and `send` does not.
         match method {
             Some(_) => self.shared.pipeline.run(call, self.shared.retry.as_ref()).await?,
             None => self.shared.pipeline.send(call).await?,
@@ -116,12 +118,14 @@ impl<A: Serialize + DeserializeOwned + Send + Sync + 'static> ResumableStream<A>
             match ready!(items.as_mut().poll_next(context)) {
                 None => break None,
                 Some(Ok(item)) => match call.receive(item) {
+                    // The item has only carried a position.
                     None => {}
                     Some(Ok(item)) => return Poll::Ready(Some(Ok(item))),
                     Some(Err(error)) => break Some(error.for_method(Some(call.method))),
                 },
                 // The connection has broken, and the method says how to resume.
                 Some(Err(error)) if call.set_position.is_some() && error.code() == Code::Unavailable => {
+                    // This always matches. It moves the call out of `self`.
                     if let Self::Reading(_, call) = std::mem::replace(self, Self::Ended) {
                         *self = Self::Reopening(Box::pin(call.reopen()));
                     }

@@ -24,22 +24,27 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// A full server closes idle or stalled connections to make room. If there are none, it drops the new one.
 pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &ServerState, pool: &Pool) {
     let limits = state.limits();
+    // File descriptors that connections must leave to the application and to the worker threads.
     let reserved = limits.reserved_descriptors.saturating_add(pool.descriptors());
     // Pending connections, such as TLS handshakes, have file descriptors of their own. So they never take those of
     // clients or of the rest of the process.
     let pending = listener.max_pending();
+    // What the limit of the process on open files leaves for established connections.
     let available = descriptors::for_connections(reserved).saturating_sub(pending).max(1);
     let max_connections = limits.connections.min(available);
+    // The kernel's table of descriptors grows now, because growing it under load would stall the server.
     descriptors::preallocate(max_connections.saturating_add(pending).saturating_add(reserved));
     loop {
         match listener.accept().await {
             Ok((socket, info)) => match state.connections().add(max_connections) {
                 Some(open) => {
+                    // `register_here` is how the socket follows its task to another runtime.
                     let socket =
                         Socket::new(socket, open.connection.clone(), limits.write_timeout).movable(L::register_here);
                     if let Some(worker) = pool.pick_worker() {
                         // The socket was accepted on this runtime, and must register with the worker's.
                         open.connection.note_move();
+                        // It gets the handle of this runtime, to which the WebSocket of a peer returns.
                         worker.serve(serve_connection(socket, info, open, state.clone(), Some(Handle::current())));
                     } else {
                         tokio::spawn(serve_connection(socket, info, open, state.clone(), None));

@@ -89,6 +89,7 @@ pub(super) async fn serve_connection<S>(
 {
     let connection = &open.connection;
     let context = Arc::new(ConnectionContext {
+        // This adds the quota of the caller's address, and whether the caller may be a peer.
         state: state.for_connection(connection, &info.extensions),
         address: info.local_address.map_or(LocalAddress::Other, Into::into),
         connection: Arc::clone(connection),
@@ -97,6 +98,7 @@ pub(super) async fn serve_connection<S>(
     match speaks_http2(&mut socket, &context).await {
         #[cfg(feature = "grpc")]
         Some(true) => Box::pin(http2::serve(socket, context)).await,
+        // Without the feature `grpc`, there is no HTTP/2, whatever the caller speaks.
         Some(_) => serve_http1(socket, &context, open, for_peers).await,
         None => {}
     }
@@ -201,6 +203,7 @@ async fn serve_http1<S>(
     if let Some(runtime) = for_peers
         && connection.is_peer()
     {
+        // This makes the socket register with the other runtime at its next read.
         connection.note_move();
         runtime.spawn(continue_connection(open, continuation));
     } else {
@@ -221,6 +224,7 @@ fn http1_settings(limits: &Limits) -> http1::Builder {
 /// ignored here, because the session notices a shutdown by itself.
 async fn continue_connection(open: OpenConnection, mut continuation: BoxFuture<'static, ()>) {
     let connection = &open.connection;
+    // The session counts as one request that is under way for as long as it lasts.
     let _active = connection.begin_request();
     loop {
         tokio::select! {

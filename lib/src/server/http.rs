@@ -320,11 +320,13 @@ impl HttpServer {
     /// # Errors
     /// If the numbers of a gRPC service are invalid, or missing from its file, or if a thread cannot be started.
     pub async fn serve(self, listener: impl Listener, shutdown: impl Future<Output = ()>) -> io::Result<()> {
+        // This only checks the Protobuf field numbers, so that a mistake is an error here and not a panic later.
         #[cfg(feature = "grpc")]
         traitwire_schema::grpc::Package::all_in_use(&self.parts.server.services()).map_err(io::Error::other)?;
         let state = ServerState::new(self.parts);
         let pool = Pool::start(self.threads)?;
         let mut shutdown = pin!(shutdown);
+        // The same server, but it answers only health checks and `/metrics`.
         let for_monitoring = state.for_monitoring();
         let monitoring = async {
             match &self.monitoring {
@@ -332,6 +334,7 @@ impl HttpServer {
                 None => std::future::pending().await,
             }
         };
+        // The loops that accept connections never return, so only `shutdown` ends this.
         tokio::select! {
             () = accept_connections(&listener, &state, &pool) => {}
             () = monitoring => {}

@@ -94,18 +94,20 @@ impl Access {
         self.dynamic_hosts = Some(DynamicHosts(Arc::new(hosts)));
     }
 
-    /// Accepts or rejects a request by its headers.
+    /// Accepts or rejects a request by the host and the origin that it names. Returns the CORS headers of its response.
     pub(in crate::server) fn check(&self, address: LocalAddress, head: &Parts) -> Result<CorsHeaders, Rejection> {
         let hosts = hosts(head)?;
         let lacks_host = hosts == [None; 2];
         if lacks_host && head.version == Version::HTTP_11 && address != LocalAddress::Unknown {
             return Err(malformed("the header `Host` is missing"));
         }
+        // The first host in the request that is not a name of this server, which may mean DNS rebinding.
         let foreign_host = || hosts.iter().flatten().find(|host| !self.allows_host(address, host));
         let checks_host = match address {
             LocalAddress::Loopback => true,
             // Other machines reach this address by names that the server does not know.
             LocalAddress::Other => false,
+            // An application that serves the router opts in by allowing a host.
             LocalAddress::Unknown => !self.hosts.is_empty(),
         };
         if checks_host
@@ -126,7 +128,7 @@ impl Access {
         self.check_origin(head, own_host)
     }
 
-    /// Like [`Access::check`], for a call in native gRPC. Such a client may send any host and any metadata, so its call
+    /// Accepts or rejects a call in native gRPC. Such a client may send any host and any metadata, so its call
     /// is accepted unless it may come from a browser.
     ///
     /// A page can imitate such a call, and a proxy can translate a page's gRPC-Web into one. But a browser names the
@@ -155,6 +157,7 @@ impl Access {
         let varies = !self.origins.is_empty();
         let mut origins = head.headers.get_all(header::ORIGIN).iter();
         let Some(origin) = origins.next() else {
+            // Without `Origin`, only `Sec-Fetch-Site` can reveal that another page has made the request.
             check_fetch_metadata(head)?;
             return Ok(CorsHeaders { allow_origin: None, varies });
         };
@@ -165,6 +168,7 @@ impl Access {
             if self.origins.contains(&parsed) {
                 return Ok(CorsHeaders { allow_origin: Some(origin.clone()), varies: true });
             }
+            // A page of this server itself needs no CORS headers.
             let own_host = own_host().and_then(Authority::parse);
             if own_host.is_some_and(|host| parsed.is_served_by(&host)) {
                 return Ok(CorsHeaders { allow_origin: None, varies });
@@ -216,6 +220,7 @@ impl CorsHeaders {
 /// headers.
 fn hosts(head: &Parts) -> Result<[Option<&str>; 2], Rejection> {
     let mut headers = head.headers.get_all(header::HOST).iter();
+    // A value that is not ASCII becomes a text that matches no allowed host.
     let header = headers.next().map(|host| host.to_str().unwrap_or("\u{fffd}"));
     if headers.next().is_some() {
         return Err(malformed("there is more than one header `Host`"));
@@ -254,6 +259,7 @@ pub(in crate::server) fn preflight(head: &Parts) -> Option<Response<Body>> {
     if let Some(requested) = requested.filter(|names| names.len() <= PREFLIGHT_HEADERS_BYTES_MAX) {
         allow.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
     }
+    // Some browsers ask this before a public page may reach a private address.
     if headers.contains_key(&REQUEST_PRIVATE_NETWORK) {
         allow.insert(ALLOW_PRIVATE_NETWORK.clone(), HeaderValue::from_static("true"));
     }

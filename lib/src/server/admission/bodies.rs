@@ -101,6 +101,7 @@ impl Bodies {
             if body.since.elapsed() < ARRIVING_MAX {
                 return false;
             }
+            // This frees the reservation. The reader of the body finds the buffer gone, and rejects its request.
             drop(body.buffer.lock().take());
             arriving.remove(&id);
         }

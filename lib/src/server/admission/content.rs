@@ -30,6 +30,7 @@ pub(in crate::server) const JSON_LINES: [&str; 2] = ["application/jsonl", "appli
 pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> Result<bool, Rejection> {
     let mut is_gzip = false;
     for encoding in list_items(headers, &header::CONTENT_ENCODING) {
+        // gzip comes with the feature `grpc`, and is accepted only once: a body is not decompressed twice.
         if cfg!(feature = "grpc") && !is_gzip && encoding.eq_ignore_ascii_case("gzip") {
             is_gzip = true;
         } else if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity") {
@@ -52,6 +53,7 @@ pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> 
             return Err(rejection.accepts(header::ACCEPT_ENCODING, "identity"));
         }
     }
+    // The filter only saves parsing the usual value.
     for value in headers.get_all(header::CONTENT_TYPE).iter().filter(|value| *value != "application/json") {
         let text = value.to_str().unwrap_or("\u{fffd}");
         let is_accepted = is_json(text) || (accepts_envelopes && media_type(text) == CONNECT_JSON);
@@ -167,6 +169,7 @@ pub(in crate::server) fn query_message_in(
             });
         }
     }
+    // In a query, `+` stands for a space, and other characters are percent-encoded.
     let message = decode(&message.replace('+', " "), "query")?.into_owned();
     if query_value(query, "base64") != Some("1") {
         return Ok(Some(message.into()));

@@ -53,6 +53,7 @@ impl Pause {
     fn begin(context: &Context<'_>) -> Option<Arc<Self>> {
         let pause = Arc::new(Self { is_over: AtomicBool::new(false), connection: context.waker().clone() });
         let waker = Waker::from(Arc::clone(&pause));
+        // Polled once, `yield_now` hands the waker to the runtime, which wakes it after other tasks have run.
         let yielded = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker));
         yielded.is_pending().then_some(pause)
     }
@@ -107,6 +108,7 @@ impl<S> FairSocket<S> {
                 continue;
             };
             self.head.clear();
+            // The head begins with the length of the payload in 24 bits.
             self.bytes_to_skip = u32::from_be_bytes([0, high, middle, low]) as usize;
             if kind == SETTINGS {
                 self.count_settings()?;
@@ -140,6 +142,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FairSocket<S> {
             self.turn_bytes = 0;
             self.pause = Pause::begin(context);
         }
+        // The pause wakes this task when it is over.
         if self.pause.as_ref().is_some_and(|pause| !pause.is_over.load(Ordering::Acquire)) {
             return Poll::Pending;
         }

@@ -94,6 +94,7 @@ async fn try_serve(
             _ = checks.tick() => {}
             ended = serving => return ended,
         }
+        // `idle` is the time without an open request, and `stalled` the time for which the caller has not read.
         let idle = connection.idle_for();
         if closing_since.is_none() && (is_shutting_down || idle >= limits.header_timeout) {
             closing_since = Some(Instant::now());
@@ -111,10 +112,12 @@ async fn try_serve(
         if is_done && (has_sent_all || is_stalled_at_shutdown) {
             return Ok(());
         }
+        // This also resets the streams whose replies have not been read within the timeout.
         let is_reading = requests.pending_writes.check(connection, limits.write_timeout);
         if !is_reading {
             return Ok(());
         }
+        // This also pings a silent caller.
         let is_alive = keep_alive.check(limits.http2_ping_interval);
         if !is_alive {
             return Ok(());
@@ -138,6 +141,7 @@ impl Requests {
         task: &mut Context<'_>,
     ) -> Poll<Result<(), h2::Error>> {
         loop {
+            // This drives all reads and writes, so bodies may have new frames even if there is no new request.
             let accepted = http.poll_accept(task)?;
             self.poll_bodies(task);
             let Some((request, sender)) = ready!(accepted) else { return Poll::Ready(Ok(())) };
@@ -170,6 +174,7 @@ impl Requests {
         let held = (context.connection.begin_request(), room);
         let mut body = RequestBody::new(body, &head.headers);
         let mut body_in_use = None;
+        // If the body is still arriving, the connection's task polls `receiving` to take its frames from h2.
         if let Some((receiving, in_use)) = body.receive_rest(&context.state) {
             self.arriving.push(receiving);
             body_in_use = Some(in_use);
@@ -183,6 +188,7 @@ impl Requests {
             }
             context.respond(Request::from_parts(head, Body::new(body))).await
         });
+        // `pending_writes` aborts this task if the caller stops reading.
         pending_writes::spawn(async move {
             // The rest of the request's body is discarded only after the response is complete.
             let _body_in_use = body_in_use;

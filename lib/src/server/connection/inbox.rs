@@ -108,6 +108,7 @@ impl RequestBody {
         if self.inbox.lock().poll_fill(&mut Context::from_waker(Waker::noop())).is_ready() {
             return None;
         }
+        // Nothing is ever sent: `unused` completes when both this body and the returned guard are dropped.
         let (in_use, unused) = oneshot::channel();
         let rest = Receiver(Arc::clone(&self.inbox)).run(state.clone(), unused);
         let in_use = Arc::new(in_use);

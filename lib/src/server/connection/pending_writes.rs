@@ -159,6 +159,7 @@ impl WatchedBody {
         // Only a large response holds back its end until the last piece has left: see `SMALL_BYTES`.
         let (sender, receiver) = (self.total_bytes > SMALL_BYTES).then(oneshot::channel).unzip();
         self.sent = receiver;
+        // The piece is registered with the task of its stream, which is aborted if the piece waits too long.
         let mut pieces = self.pending_writes.0.lock();
         pieces.last_id += 1;
         let id = pieces.last_id;
@@ -198,6 +199,7 @@ impl hyper::body::Body for WatchedBody {
     }
 
     fn is_end_stream(&self) -> bool {
+        // After `has_ended`, trailers may still be waiting, and only `poll_frame` reports the end.
         let holds_nothing_back = self.rest.is_empty() && self.sent.is_none() && !self.has_ended;
         holds_nothing_back && self.body.is_end_stream()
     }

@@ -91,6 +91,7 @@ async fn send_body(mut stream: SendStream<Piece>, mut body: WatchedBody) -> Resu
         // h2 would queue any amount. It grants a byte only while the window and its buffer have room.
         stream.reserve_capacity(1);
         while stream.capacity() == 0 {
+            // The first `?` is for a stream that has closed, the second for an error of h2.
             poll_fn(|task| stream.poll_capacity(task)).await.ok_or(Reason::STREAM_CLOSED)??;
         }
         if body.is_end_stream() {

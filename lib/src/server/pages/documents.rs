@@ -90,6 +90,7 @@ impl Documents {
             documents.written.write().insert(path, document.clone());
             Some(document)
         });
+        // A task that has panicked or was cancelled counts as no document.
         writing.await.ok().flatten()
     }
 

@@ -117,6 +117,7 @@ impl Metrics {
     pub(in crate::server) fn begin(&self, method: Option<&'static MethodDescriptor>) -> MeasuredCall {
         // Unknown methods share one label, so that callers cannot create time series at will.
         let method = method.and_then(|method| self.methods.get(method.name)).unwrap_or(&self.other);
+        // The code stays `canceled` if the call is dropped before `end` sets another.
         MeasuredCall { method: Arc::clone(method), began: Instant::now(), code: Code::Canceled.as_str() }
     }
 
@@ -147,8 +148,8 @@ impl Metrics {
 /// type is not listed by name.
 fn weight(headers: &HeaderMap, wanted: &str) -> f32 {
     let named = list_items(headers, &header::ACCEPT).filter(|item| media_type(item) == wanted);
-    let weight = |item: &str| item.split(';').find_map(|part| part.trim().strip_prefix("q=")?.parse().ok());
-    named.map(|item| weight(item).unwrap_or(1.0)).fold(0.0, f32::max)
+    let stated_weight = |item: &str| item.split(';').find_map(|part| part.trim().strip_prefix("q=")?.parse().ok());
+    named.map(|item| stated_weight(item).unwrap_or(1.0)).fold(0.0, f32::max)
 }
 
 /// A metric whose value is read whenever `/metrics` is requested.

@@ -67,6 +67,7 @@ pub(super) fn gather(
     context: RequestContext,
     refusal: Option<RpcError>,
 ) -> Result<oneshot::Receiver<ReplyWriter>, ErrorObject> {
+    // The JSON text of each request. They are parsed one by one as their calls start.
     let items = texts(text(body)?, state.limits().batch_calls)?;
     if items.is_empty() {
         return Err(empty_batch());
@@ -84,7 +85,7 @@ pub(super) fn gather(
     Ok(gathered)
 }
 
-/// Answers a request at `/`.
+/// Answers a single request or a batch at `/`. A body that is neither gets one error with the id null.
 pub(super) async fn answer(state: &ServerState, body: Bytes, context: RequestContext) -> Answer {
     let answer = if is_array(&body) {
         answer_batch(state, &body, context).await
@@ -98,8 +99,10 @@ pub(super) async fn answer(state: &ServerState, body: Bytes, context: RequestCon
     })
 }
 
+/// Runs a request that is sent alone, and waits for its reply. Fails if the body is not a valid request.
 async fn answer_single(state: &ServerState, body: &Bytes, context: &RequestContext) -> Result<Answer, ErrorObject> {
     let item = single_item(text(body)?)?;
+    // `None`: no earlier reply has used up the room, so there is no reason to refuse the call.
     let call = start(state, body, item, context, StreamReplies::Refused, None)?;
     let mut replies = ReplyWriter::for_single(state);
     replies.write(call.await);
@@ -135,6 +138,7 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
         }
         return Ok(Answer::Empty);
     }
+    // The batch may wait from here on, so other long batches may work meanwhile.
     batch.turns.release_permit();
     if items.left() > 0 {
         // The parsed requests borrow from the body, so the task that continues gets slices of the body instead.
@@ -142,6 +146,7 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
         batch.queue = slices(body, &texts(text, max_calls)?[started..]);
     }
     drop(items);
+    // The headers wait a moment for the first reply, so that both leave in one packet.
     if !batch.replies.has_any()
         && let Ok(Some(reply)) = timeout(HEADERS_WAIT_MAX, batch.running.next()).await
     {
@@ -187,6 +192,7 @@ struct Batch {
 
 impl Batch {
     fn new(state: &ServerState, mut context: RequestContext, calls: usize) -> Self {
+        // The headers of the HTTP request then cover several calls, and not one of them alone.
         context.shares_headers |= calls > 1;
         Self {
             state: state.clone(),
@@ -245,6 +251,7 @@ impl Batch {
 
     /// Starts a call, and then lets other tasks run if the turn is over. Returns whether its caller expects a reply.
     async fn start(&mut self, body: &Bytes, item: BatchItem<'_>) -> bool {
+        // The size of the request counts as work of this turn.
         self.turns.add(item.bytes());
         let owes_reply = self.start_call(body, item);
         self.turns.end_if_due().await;
@@ -257,6 +264,7 @@ impl Batch {
         let mut running = match start(&self.state, body, item, &self.context, StreamReplies::Refused, refusal) {
             Ok(running) => running,
             Err(error) => {
+                // An invalid request is always answered, with the id null.
                 self.replies.write_error(&RequestId::null(), error);
                 return true;
             }
@@ -275,6 +283,7 @@ impl Batch {
 
     /// Writes the reply of a call that has ended. If it finds no room, the read-only calls that are under way fail.
     fn write(&mut self, reply: Reply) {
+        // The size of the reply counts as work of this turn.
         self.turns.add(reply.result.as_ref().map_or(0, Bytes::len));
         // The call that has ended may have been a slow one.
         self.slow = self.slow.min(self.running.len());
@@ -312,6 +321,7 @@ impl Batch {
     /// Waits until a call has ended, the caller has read something, or the fresh calls have proved to be slow.
     async fn step(&mut self) {
         self.turns.release_permit();
+        // Running calls are fresh until they have taken `slow_after`. Slow ones do not keep others from starting.
         let has_fresh = self.running.len() > self.slow;
         let slow_after = if self.is_careful() { SLOW_AFTER_CAREFUL } else { HEADERS_WAIT_MAX };
         tokio::select! {
@@ -378,6 +388,7 @@ impl Batch {
             }
         }
         self.replies.close();
+        // All replies become one chunk, because they leave as one message.
         self.replies.join().await;
         // The caller may have gone.
         let _ = caller.send(self.replies);

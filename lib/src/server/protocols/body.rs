@@ -36,8 +36,10 @@ pub(super) async fn receive(
     body: Body,
     is_peer: bool,
 ) -> Result<Bytes, Rejection> {
+    // While this lives, the connection counts as waiting for a body from its caller.
     let _receiving = source.connection.map(|connection| connection.begin_body());
     if is_peer && let Some(connection) = source.connection {
+        // The connections of peers are the last to be closed to make room.
         connection.set_peer();
     }
     let body = read(state, state.bodies(is_peer), headers, body).await?;
@@ -62,9 +64,11 @@ async fn read(state: &ServerState, bodies: &Bodies, headers: &HeaderMap, mut bod
     let mut total = 0_usize;
     let mut arrived = if is_too_large { Arrived::Rejected(too_large(limits)) } else { Arrived::Nothing };
     while let Some(frame) = next_frame(state, &mut body, since, total).await? {
+        // The `?` above is for a timeout or a shutdown. This error comes from the connection.
         let frame = frame.map_err(|error| {
             RpcError::invalid_argument(format!("the request ended before its body was complete: {error}"))
         })?;
+        // Trailers are ignored.
         let Ok(chunk) = frame.into_data() else { continue };
         total = total.saturating_add(chunk.len());
         if total > limits.body_bytes && !matches!(arrived, Arrived::Rejected(_)) {

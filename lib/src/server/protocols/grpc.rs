@@ -49,11 +49,14 @@ impl<'a> GrpcRequest<'a> {
     /// `None` for any other request, which is left to the router.
     pub(super) fn recognize(state: &'a ServerState, head: &Parts) -> Option<Self> {
         let path = head.uri.path();
+        // A path of gRPC has two parts: `/package.Service/Method`.
         if !path.strip_prefix('/')?.contains('/') {
             return None;
         }
+        // A listener for monitoring serves only the health service.
         let is_served = !state.is_only_monitoring() || path.starts_with("/grpc.health.");
         let route = if is_served { state.routes().find(path) } else { None };
+        // The protocol and the encoding of the request; `None` if its content type is not known.
         let wire = Wire::new(head);
         // Without a route, the form of the request decides whether it gets its error here.
         let is_meant_for_grpc =
@@ -92,11 +95,13 @@ impl<'a> GrpcRequest<'a> {
             Err(rejection) => return source.leave_unread(&body, self.refuse(rejection)),
         };
         let mut replies = self.replies();
+        // The size from which a reply is compressed, if the caller accepts that.
         replies.compressed_bytes = wire.accepts_gzip(&head.headers).then(|| state.limits().compressed_reply_bytes);
         let mut call = match read_call(state, source, Admitted { wire, route }, head, body).await {
             Ok(call) => call,
             Err(rejection) => return replies.refuse(rejection),
         };
+        // The clones share their content, so the response gets the metadata that the handler adds.
         call.reply_headers = Some(replies.metadata.clone());
         // Health and reflection have a handler of their own, which bypasses the layers and the limit on calls.
         let run = |call| match &route.handler {
@@ -127,6 +132,8 @@ impl<'a> GrpcRequest<'a> {
             let error = RpcError::unimplemented("this path only accepts POST");
             return Err(Rejection::new(StatusCode::METHOD_NOT_ALLOWED, error).accepts(header::ALLOW, "POST"));
         }
+        // Connect has one content type for single messages and one for streams. A body in base64 is only decoded as a
+        // whole, so it cannot be a stream.
         let fits = |wire: &Wire| match wire.protocol {
             Protocol::Connect => is_unary,
             Protocol::ConnectStream => !is_unary,
@@ -158,9 +165,11 @@ struct Admitted<'a> {
 /// Whether a POST in the form `wire`, at a path without a route, gets its error here. Otherwise it is left to the
 /// router, because JSON can also be meant for a service without the option `grpc`.
 fn needs_grpc_error(state: &ServerState, path: &str, wire: Wire) -> bool {
+    // gRPC and gRPC-Web, which end with `grpc-status`, and binary Protobuf are only spoken here.
     if wire.protocol.has_status() || !wire.is_json {
         return true;
     }
+    // The router also serves streams of Connect in JSON, but only for a method that it knows by path or by name.
     wire.protocol == Protocol::ConnectStream
         && state.documents().connect_method(&path[1..]).is_none()
         && state.method(path.trim_start_matches('/')).is_none()
@@ -170,6 +179,7 @@ fn needs_grpc_error(state: &ServerState, path: &str, wire: Wire) -> bool {
 #[cold]
 fn unknown_method(state: &ServerState, path: &str) -> Rejection {
     let error = |hint| RpcError::unimplemented(format!("there is no gRPC method `{}`; {hint}", Excerpt(path)));
+    // The method exists, but this is its path for Connect in JSON, which gRPC does not serve.
     if let Some(method) = state.documents().connect_method(&path[1..]) {
         let hint = match state.routes().path_of(method.descriptor) {
             Some(own) => format!("this path only accepts `application/json`: did you mean `{own}`?"),
@@ -228,6 +238,7 @@ async fn read_call(
     if method.mapped.takes_stream {
         let is_gzip = is_gzip?;
         let method = Arc::clone(method);
+        // The closure reads one envelope, and returns its message as JSON together with the input for the next.
         let items = Input::new(state, source, descriptor, body)?.into_items(move |mut input| {
             let method = Arc::clone(&method);
             async move {
@@ -248,6 +259,7 @@ async fn read_call(
             let is_peer = false;
             body::receive(state, source, &head.headers, body, is_peer).await?
         };
+        // A single message of Connect has no envelope, so only the headers or the query say whether it is compressed.
         let (is_compressed, message) = if wire.protocol == Protocol::Connect {
             (is_gzip?, message)
         } else {
@@ -255,6 +267,7 @@ async fn read_call(
             let (flags, message) = only_message(&enveloped)?;
             (is_compressed(flags, is_gzip?)?, message)
         };
+        // This decompresses the message, and transcodes it to the JSON of the method.
         arguments = expand::request(state, method, wire, is_compressed, message).await?;
     }
     Ok(Call {
@@ -275,6 +288,7 @@ async fn read_call(
 /// gRPC prescribes.
 fn only_message(body: &Bytes) -> RpcResult<(u8, Bytes)> {
     let wrong_count = |count| RpcError::unimplemented(format!("this method takes one message, but got {count}"));
+    // The length in the head of the first envelope tells whether more follows it, or whether it is cut off.
     envelope::only(body).map_err(|_| match envelope::head(body) {
         None if body.is_empty() => wrong_count("none"),
         Some((_, length)) if length < body.len() - envelope::HEAD_BYTES => wrong_count("more"),

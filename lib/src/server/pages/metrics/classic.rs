@@ -10,6 +10,7 @@ pub(super) fn from_openmetrics(text: &str) -> String {
         if let Some(described) = line.strip_prefix("# HELP ") {
             help = described.split_once(' ');
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|typed| typed.split_once(' ')) {
+            // The older format has no type `info`, so such a metric becomes a gauge.
             let (suffix, kind) = match kind {
                 "counter" => ("_total", kind),
                 "info" => ("_info", "gauge"),

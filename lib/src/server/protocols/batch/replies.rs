@@ -174,6 +174,7 @@ impl ReplyWriter {
         self.results += 1;
         self.results_bytes += result.len();
         if result.len() >= LARGE_RESULT_BYTES {
+            // For a while, the server then expects more of them, and its batches start fewer calls at once.
             self.state.on_large_reply();
         }
         self.write_separator();
@@ -201,6 +202,7 @@ impl ReplyWriter {
         jsonrpc::write_error(&mut self.out, id, &error);
         let bytes = self.out.len() - begin;
         if bytes <= RESERVED_BYTES {
+            // The error is in `out` already. Its room is reserved even if that exceeds the budget.
             let missing = self.unreserved(0);
             if missing > 0 {
                 self.keep(self.state.reserve_reply_unchecked(missing));
@@ -210,6 +212,7 @@ impl ReplyWriter {
             self.out.truncate(begin);
             let sent = match self.admit(bytes) {
                 Ok(()) => error,
+                // The refusal still tells whether the call was executed, as the original error did.
                 Err(refused) => match &error.data {
                     Some(error) => refused.with_executed_of(error).into(),
                     None => refused.into(),
@@ -253,6 +256,7 @@ impl ReplyWriter {
     fn unreserved(&self, more: usize) -> usize {
         let bytes = self.out.len() + more;
         let reserved = self.reservation.as_ref().map_or(0, Reservation::bytes);
+        // So little needs no reservation at all.
         if bytes <= UNCOUNTED_BYTES { 0 } else { bytes.saturating_sub(reserved) }
     }
 
@@ -305,6 +309,7 @@ impl ReplyWriter {
                     tokio::task::yield_now().await;
                 }
             }
+            // The copy takes the place of a chunk that was admitted already, so it needs no check.
             reservation.merge(self.state.reserve_reply_unchecked(chunk.len()));
         }
         self.push(text.into(), Some(reservation));
@@ -315,7 +320,8 @@ impl ReplyWriter {
         self.out.push(b']');
     }
 
-    /// The complete answer.
+    /// The answer after all replies have been written: whole if they are in one buffer, and otherwise their chunks as a
+    /// stream, which saves copying them.
     pub(super) fn into_answer(mut self) -> Answer {
         if self.out.is_empty() && self.chunks.is_empty() {
             return Answer::Empty;

@@ -109,6 +109,7 @@ pub(in crate::server) fn items(text: &str, max_calls: usize) -> Result<BatchItem
         jsonrpc::stub_requests(text, single_pass_max).or_else(|| elements(text, single_pass_max).ok().flatten());
     let items = match parsed {
         Some(requests) => BatchItems::Parsed(requests.into_iter()),
+        // The batch is only split here, so that each invalid element gets an error of its own later.
         None => BatchItems::Unparsed(texts(text, max_calls)?.into_iter()),
     };
     if items.left() == 0 {
@@ -147,6 +148,7 @@ fn elements<'a, T: Deserialize<'a>>(array: &'a str, max_items: usize) -> serde_j
                 let Some(item) = elements.next_element()? else { return Ok(Some(items)) };
                 items.push(item);
             }
+            // `self.0` elements, the maximum, have been read. Any further one makes the result `None`.
             let mut has_more = false;
             while elements.next_element::<IgnoredAny>()?.is_some() {
                 has_more = true;
@@ -160,7 +162,8 @@ fn elements<'a, T: Deserialize<'a>>(array: &'a str, max_items: usize) -> serde_j
     Ok(items)
 }
 
-/// Reads a request that is sent alone.
+/// Reads a request that is sent alone. Fails only for malformed JSON. Valid JSON that is no request stays unparsed, and
+/// gets its error when it is started.
 pub(in crate::server) fn single_item(text: &str) -> Result<BatchItem<'_>, ErrorObject> {
     match serde_json::from_str(text) {
         Ok(ObjectRequest(request)) => Ok(BatchItem::Parsed(request)),
@@ -229,6 +232,7 @@ pub(in crate::server) fn start(
     validate(&request, state.limits().id_bytes)?;
     let id = RequestId::from_request(&request);
     let method = state.method(&request.method);
+    // A refusal is a call that has failed already, so that its reply has the id of the request.
     let refuse = |id, error| Ok(RunningCall::by_server(id, method, RunningHandler::failed(error)));
     if let Some(error) = refusal {
         return refuse(id, error.clone().not_executed().for_method(method));
@@ -241,6 +245,7 @@ pub(in crate::server) fn start(
         };
         return Ok(RunningCall::by_server(id, method, RunningHandler::plain(discovered)));
     }
+    // Otherwise any call could use the limits of peers by claiming to come from one.
     if context.is_peer && !state.is_for_peers(&request.method) {
         let message = "a request of a peer may only call methods that are reserved for peers";
         return refuse(id, RpcError::new(Code::PermissionDenied, message).not_executed());
@@ -253,14 +258,18 @@ pub(in crate::server) fn start(
     let arguments = match arguments {
         // A slice of the body, which saves a copy of the arguments.
         Arguments::Message(params) | Arguments::ByPosition(params) => body.slice_ref(params.as_bytes()),
+        // Null is passed on if it can be the method's message or its only parameter. Else it means no arguments.
         Arguments::Null if state.accepts_null(method) => Bytes::from_static(b"null"),
         Arguments::Null | Arguments::Missing => Bytes::from_static(b"{}"),
     };
     let mut call = new_call(request, arguments, context, method);
+    // The handler of a streaming method leaves its stream in a slot that travels with the call.
     let needs_slot = streams == StreamReplies::Accepted && method.is_some_and(MethodDescriptor::is_stream);
     let stream = needs_slot.then(StreamSlot::default);
     call.stream = stream.clone();
+    // `call_with_positional` first turns the array into named arguments. A stream of items has none to turn.
     let call = if is_positional && !call.sends_stream() { state.call_with_positional(call) } else { state.call(call) };
+    // After a call has kept its thread busy for long, the next few may claim tasks of their own.
     let call = match &context.busy {
         // Calls with large replies stay on the shared task: many at once would take more memory than a batch may.
         Some(busy) if busy.claim_own_task() && !state.expects_large_replies() => busy.spawn(call),
@@ -278,6 +287,7 @@ fn new_call(
 ) -> Call {
     let own_deadline = request.timeout_ms.and_then(|ms| context.arrived.checked_add(Duration::from_millis(ms)));
     let mut call = Call {
+        // The descriptor's name saves an allocation. An alias stays as the caller has written it.
         method: match method {
             Some(known) if known.name == request.method => Cow::Borrowed(known.name),
             _ => Cow::Owned(request.method.into_owned()),

@@ -58,6 +58,7 @@ impl Turns {
     /// A long batch also pauses while others make requests, and then waits for the permit for its next turn.
     pub(in crate::server) async fn end_if_due(&mut self) -> bool {
         if !self.is_due() {
+            // The turn goes on, but yields briefly if tokio's own cooperative budget is used up.
             renew_budget().await;
             return false;
         }
@@ -66,6 +67,7 @@ impl Turns {
         let requests = self.state.requests();
         let has_new_requests = requests != self.requests;
         self.requests = requests;
+        // After a recent large reply on this server, a batch pauses from its first turn on.
         let is_long = self.earlier_work >= LONG_WORK_BYTES || self.state.expects_large_replies();
         if is_long && has_new_requests {
             // The pause needs a permit too. Otherwise other long batches would fill it with their work.
@@ -76,6 +78,7 @@ impl Turns {
             tokio::time::sleep(Duration::from_millis((worked / LONG_WORK_BYTES_PER_MS) as u64)).await;
         }
         self.permit = None;
+        // The permit is free during the yield, so that long batches take turns with it.
         tokio::task::yield_now().await;
         if self.earlier_work >= LONG_WORK_BYTES {
             self.permit = self.state.long_batch_permit().await;

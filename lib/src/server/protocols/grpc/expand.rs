@@ -75,6 +75,7 @@ async fn expand(
     }
     let state = state.clone();
     // The result is counted before the next such work can begin.
+    // The `?` is for a failure of the other thread. The inner result is that of the conversion.
     Box::pin(state.clone().compute(move || counted(&state, damaged, convert(&input, limit)))).await?
 }
 
@@ -86,6 +87,7 @@ fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistak
             state.limits().body_bytes
         )),
         Mistake::Invalid { is_damaged, .. } => {
+            // A damaged input breaks the rules of Protobuf or gzip. Any other only does not fit the method's type.
             let code = if is_damaged { damaged } else { Code::InvalidArgument };
             RpcError::new(code, format!("the message is invalid: {}", brief(mistake))).not_executed()
         }
@@ -93,6 +95,7 @@ fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistak
     if converted.len() <= UNCOUNTED_BYTES {
         return Ok(converted.into());
     }
+    // It counts twice: in the server's budget for bodies, and in the quota of the caller's address.
     let bodies = state.client_bodies();
     let reservation = bodies.reserve(converted.len()).ok_or_else(|| bodies.no_room())?;
     state.count_body(reservation.attach_to(converted.into()))

@@ -65,6 +65,7 @@ impl Replies {
         });
         let Some(result) = ended.await else {
             let early = early.expect("the handler has asked for them");
+            // The headers are built first, because `after_headers` consumes `self`. Its body replaces the empty one.
             return self.response(Body::empty()).map(|_| self.after_headers(state, source, call, early));
         };
         drop(call);
@@ -90,6 +91,7 @@ impl Replies {
         // The headers have been queued when the body is first polled.
         let frames = async move {
             if let Some(connection) = connection {
+                // The connection drops this clone once it has written the headers, which lets the handler go on.
                 connection.queued_headers.push(early.clone());
             } else {
                 // An application owns the connection, whose task can only be given a turn.
@@ -101,6 +103,7 @@ impl Replies {
                 Ok((data, trailers)) => (Some(data), trailers.unwrap_or_default()),
                 Err(error) => (None, self.write_end(&mut Vec::new(), Some(&error)).unwrap_or_default()),
             };
+            // Headers that the handler has added since can only leave as trailers.
             if self.metadata.has_headers() {
                 response::add_late_headers(&mut trailers, &self.metadata);
             }
@@ -119,11 +122,13 @@ impl Replies {
             Ok(json) if json.len() >= LARGE_ARGUMENTS_BYTES => {
                 let replies = self.clone();
                 let encoded = Box::pin(state.clone().compute(move || replies.message(&json))).await;
+                // The outer error is a failure of the other thread, after the handler has run.
                 encoded.map_err(RpcError::maybe_executed).flatten()
             }
             result => result.and_then(|json| self.message(&json)),
         };
         let counted = encoded.and_then(|mut out| {
+            // This appends a last envelope or returns trailers, if the protocol has either.
             let trailers = self.write_end(&mut out, None);
             Ok((state.count_reply(out.into())?, trailers))
         });
@@ -133,6 +138,7 @@ impl Replies {
     /// The response to a request that has reached no method.
     pub(super) fn refuse(self, rejection: Rejection) -> Response<Body> {
         let descriptor = self.method.as_ref().map(|method| method.descriptor());
+        // gRPC and gRPC-Web report errors in `grpc-status`. Only Connect keeps a special HTTP status, such as 415.
         if self.wire.protocol.has_status() || !rejection.has_own_status() {
             return self.fail(&rejection.into_error().for_method(descriptor));
         }
@@ -149,6 +155,7 @@ impl Replies {
             return response;
         }
         let mut out = Vec::new();
+        // Native gRPC returns the error as trailers. The other protocols write it into `out`.
         match self.write_end(&mut out, Some(error)) {
             None => self.response(out.into()),
             // The handler's headers and the status leave separately, which keeps gRPC clients from retrying.
@@ -176,6 +183,7 @@ impl Replies {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
         if self.compressed_bytes.is_some() {
+            // gRPC and gRPC-Web, the protocols with `grpc-status`, name the compression in another header than Connect.
             let name = if protocol.has_status() { &frame::ENCODING } else { &CONNECT_ENCODING };
             headers.insert(name.clone(), frame::GZIP);
         }
@@ -185,6 +193,7 @@ impl Replies {
         if protocol != Protocol::Grpc {
             // Metadata is in headers, which a page of another origin could not read otherwise.
             headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
+            // This asks proxies such as nginx not to hold back the items of a stream.
             headers.insert(response::ACCEL_BUFFERING.clone(), HeaderValue::from_static("no"));
         }
         response
@@ -279,6 +288,7 @@ impl Framing for Replies {
             return Some(trailers);
         }
         let begin = out.len();
+        // gRPC-Web sends its trailers in the body, as lines of text in a last envelope.
         let lines = trailers.iter().flat_map(|(name, value)| [name.as_ref(), &b":"[..], value.as_bytes(), b"\r\n"]);
         envelope::write(out, WEB_TRAILERS, |out| out.extend(lines.flatten()));
         self.finish_envelope(out, begin);
