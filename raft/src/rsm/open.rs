@@ -51,6 +51,7 @@ impl NodeConfig {
         let disk = RealDisk::view(&self.data);
         // A restore or a recovery that has not finished leaves the directory half written.
         Unfinished::refuse(&disk)?;
+        // This fails if the identity file names another node or cluster.
         identity::read(&disk, self)?;
         Ok(())
     }
@@ -78,6 +79,7 @@ impl DynRsm {
         let OpenDirectory { identity: found, log, rows } = match open_directory(&disk, &config, &signals) {
             // The simulator has no threads, and calls the repair itself.
             Err(OpenError::Storage(damage)) if damage.is_damage() && !platform::is_simulated() => {
+                // The outer error is a failure to start a thread or a runtime, and the inner one is that of the repair.
                 config.peers = block_on(rejoin_from_peers(&disk, &config, damage)).map_err(io_error)??;
                 open_directory(&disk, &config, &signals)?
             }
@@ -86,6 +88,7 @@ impl DynRsm {
         log_recovery(config.id, &log.restored);
         // `settle` decides the identity of the node, now that its log is known, and saves it.
         let identity_file = Arc::new(identity::settle(disk.clone(), &config, found, &log.restored)?);
+        // `skipped` lists the entries that an operator has told all nodes not to apply.
         let NodeIdentity { static_members, skipped, .. } = identity_file.get();
         let (incarnation, _) = identity_file.ids();
         let start = resume(&config, disk.clone(), incarnation, &log, AppliedState::new(machine, skipped, rows))?;
@@ -132,6 +135,7 @@ fn raft_config(
     incarnation: Incarnation,
     segment_bytes: u64,
 ) -> RaftConfig {
+    // The random number is the seed of Raft's own random choices.
     let mut raft = RaftConfig::new(config.id, membership, fastrand::u64(..))
         .incarnation(incarnation)
         .election_timeout(config.election_timeout)
@@ -141,6 +145,7 @@ fn raft_config(
     let segment_bytes = usize::try_from(segment_bytes).unwrap_or(usize::MAX);
     raft.inflight_bytes_max = segment_bytes / 2;
     raft.append_bytes_max = segment_bytes / 8;
+    // A size of 0 turns snapshots off. The trailing entries are those that stay in the log after a snapshot.
     if config.rsm.snapshot_log_bytes > 0 {
         let trailing_bytes = config.rsm.snapshot_log_bytes.saturating_mul(TRAILING_PER_SNAPSHOT);
         raft.trailing_bytes_max = raft.trailing_bytes_max.min(trailing_bytes);
@@ -160,6 +165,7 @@ fn open_directory(
     let owner = Identity { cluster: config.cluster.clone(), node: config.id };
     let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::for_disk(&**disk) };
     let log = Wal::open_with(disk.clone(), owner, wal_config, signals.clone())?;
+    // This reads the whole snapshot, only to verify its checksums.
     SnapshotScan::all(&**disk)?;
     // A node writes its identity before any entry that names its cluster. So this one has lost the file.
     let logged_cluster_id = identity::membership(&log.restored).and_then(|membership| membership.cluster_id);
@@ -170,6 +176,7 @@ fn open_directory(
     }
     let snapshots = log.storage.snapshots();
     let rows = new_row_store(&snapshots, memory_limit());
+    // This opens the files of rows that the newest snapshot needs, if it needs any.
     open_base(&rows, &snapshots)?;
     Ok(OpenDirectory { identity: found, log, rows })
 }
@@ -192,6 +199,7 @@ fn resume(
     state.supported.check().map_err(refused)?;
     check_versions(&state, log).map_err(refused)?;
     let mut start = Start::new(state, log.restored.snapshot.as_ref());
+    // Whether an operator keeps the cluster from raising its versions.
     start.holds_version = config.holds_version;
     if config.accepts_changed_replies {
         start.accept_replies_up_to(log.restored.last_index());
@@ -204,16 +212,19 @@ fn resume(
     if let Some(marker) = &marker
         && (!is_same_binary || is_quick_to_replay(&*disk, &log.restored))
     {
+        // This applies the log to `start.state` up to the marker, and compares the replies with the recorded ones.
         match verify_replay(&mut start.state, log, marker) {
             Ok(()) => {}
             Err(Unfit::Refused(what)) => return Err(refused(what)),
             Err(Unfit::Fails(error)) => start.failure = Some(error),
         }
     }
+    // Another binary may lack the method of a pending timer, or have other types for the stored rows.
     if !is_same_binary && start.failure.is_none() {
         check_timers(&start.state, log).map_err(refused)?;
         check_rows(&start.state).map_err(refused)?;
     }
+    // From now on, this keeps the marker up to date for the next start.
     start.marker = Some(MarkerWriter::start(disk, incarnation, binary, marker.as_ref()));
     Ok(start)
 }

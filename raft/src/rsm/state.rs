@@ -210,6 +210,7 @@ impl AppliedState {
             Payload::Command(command) => outcome = self.apply_command(index, command, run)?,
             Payload::Membership(membership) => {
                 // Nodes that disagree about the members must not continue, even if their states are the same.
+                // So they enter both digests: the present one, and the CRC-32 of the first release.
                 self.digest_own_step(index, membership);
                 self.digest_in_first_format(&serde_json::to_string(membership).expect("it has string keys"));
             }
@@ -225,13 +226,15 @@ impl AppliedState {
     fn skip_on_request(&mut self, index: Index, command: &Command) {
         tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
         self.digest_skipped(index);
-        // The entry of a timer names none, so the next such entry would run the timer that was to be skipped.
+        // An entry for a timer does not name it, but runs the first that is due. Unless that timer is dropped, the next
+        // such entry would run it. `true` reads the entry strictly, as all versions with this rule do.
         if self.versions.rsm().drops_skipped_timers()
             && let Ok(Some(Entry { at, wall, action: Action::Timer, .. })) = Entry::read(command, true)
         {
             // The entry's date and time still count, because they decide which timer is due. Nothing uses the context.
             self.enter_entry(index, Stamp { at, wall, by: None }, 0);
             let now_ms = self.handles.clock.advance(at);
+            // This removes the first timer that is due, without running it.
             self.handles.effects.take_due(now_ms);
         }
     }
@@ -267,6 +270,7 @@ impl AppliedState {
     /// `X,"other":1`, which is not JSON. The state machine does not run such text, so the parser can take over.
     fn apply_recognized(&mut self, index: Index, run: RunEntry<'_>) -> Result<Option<EntryOutcome>, Halt> {
         let RunEntry { id, stamp, ticket: request_id, key, command } = run;
+        // This builds the command's context, with the entry's id as its random seed. It does not advance the log time.
         let cx = self.enter_entry(index, stamp, id);
         let outcome = self.run_once(&cx, request_id.as_ref(), key, command);
         let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
@@ -280,6 +284,7 @@ impl AppliedState {
     /// Advances the log time to that of a parsed entry, carries out its action, and returns the outcome for its caller.
     fn apply_parsed(&mut self, index: Index, entry: Entry<'_>) -> Result<EntryOutcome, Halt> {
         let Entry { id, owner, at, wall, by, action } = entry;
+        // `at` is the log time, `wall` the date and `by` the caller. The id is the random seed of the context.
         let mut cx = self.enter_entry(index, Stamp { at, wall, by: by.as_deref() }, id);
         self.handles.clock.advance(at);
         let outcome = match action {

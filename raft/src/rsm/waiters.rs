@@ -138,6 +138,7 @@ impl Waiters {
             return Err(WaitRefused::Full);
         }
         let (sender, outcomes) = oneshot::channel();
+        // An `Answer` remembers the caller's runtime, so that the callers of one runtime can be woken together.
         let sender = Answer::new(sender);
         table.by_id.insert(id, Waiter { term: None, outcomes: Vec::with_capacity(ids.len()), ids, bytes: 0, sender });
         table.batched += batched;
@@ -168,6 +169,7 @@ impl Waiters {
                 table.unfinished = Some(key);
             }
         }
+        // The callers are woken without the lock, which each needs to end its registration.
         drop(table);
         Answer::send_all(finished);
     }

@@ -66,13 +66,14 @@ pub(in crate::rsm) fn read_parts(
     let own_names: Vec<String> = types.leaves().into_iter().map(PartType::name).collect();
     let positions = match_names(&layout.leaves(), &own_names)?;
     // This is the layout with each name replaced by its position in this binary.
-    let tree = layout.filter_map(&mut 0, &mut |position, _| Some(positions[position])).expect("a tree has a leaf");
+    let tree = layout.filter_map(&mut 0, &mut |saved_at, _| Some(positions[saved_at])).expect("a tree has a leaf");
     tree.read(snapshot, read)?;
     Ok(tree)
 }
 
-/// Like [`read_parts`] for a snapshot without a layout, which is taken to be nested like `types`. That is a subtree of
-/// this binary's parts, whose first leaf has the position `first_position`.
+/// Passes each part of a snapshot without a layout to `read`, with its position in this binary, and returns those
+/// positions as a tree. The snapshot is taken to be nested like `types`. That is a subtree of this binary's parts,
+/// whose first leaf has the position `first_position`.
 ///
 /// Where this binary has a pair, the snapshot may have a single part, because a service has been added since.
 fn read_unnamed(
@@ -91,6 +92,7 @@ fn read_unnamed(
         && pieces::may_be_joined(&beginning)
     {
         let [first_types, second_types] = &**pair;
+        // This passes the first half to the closure, and leaves `snapshot` at the start of the second.
         let first = pieces::read_first(&mut snapshot, &mut |first_half| {
             read_unnamed(first_types, first_position, described, first_half, read)
         })?;
@@ -193,6 +195,7 @@ impl Tree<usize> {
         match self {
             Self::Leaf(position) => read(*position, snapshot),
             Self::Pair(pair) => {
+                // This passes the first half to the closure, and leaves `snapshot` at the start of the second.
                 pieces::read_first(snapshot, &mut |first| pair[0].read(first, read))?;
                 pair[1].read(snapshot, read)
             }
@@ -204,6 +207,7 @@ impl Tree<usize> {
         match self {
             Self::Leaf(position) => parts[*position].add_to_digest(digest),
             Self::Pair(pair) => {
+                // The fields of each half go below a name of their own, so that equal field names stay apart.
                 digest.add_part("0", |digest| pair[0].add_parts_to(digest, parts));
                 digest.add_part("1", |digest| pair[1].add_parts_to(digest, parts));
             }

@@ -230,6 +230,7 @@ impl<M: StateMachine> RawStateMachine for M {
 
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         let reply = self.apply_with(cx, parse("command", command)?);
+        // This adds the reply to the digest by which nodes compare their replies. The command has no method name.
         cx.add_reply(UNNAMED, &reply);
         // The command has taken effect on every node. A reply without a JSON form costs its caller the answer, and must
         // not make the nodes exit.

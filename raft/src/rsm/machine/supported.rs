@@ -40,6 +40,7 @@ pub(crate) struct Fields {
 impl SupportedVersions {
     /// Takes the name of each service and the versions that it can run. `with_fields` adds the tables.
     pub(crate) fn new(services: Vec<(&'static str, RangeInclusive<u32>)>) -> Self {
+        // `MACHINERY` is `rsm`, the name of Traitwire's own version.
         let mut ranges = vec![(MACHINERY, RSM_VERSIONS)];
         for service in services {
             // Services with one prefix share a version. A service may be named `rsm` while it has no versions.
@@ -120,6 +121,7 @@ impl SupportedVersions {
     /// Checks that this binary can work on a state with these versions: none is too new, and none too old.
     pub(crate) fn can_run(&self, log: &Versions) -> Result<(), String> {
         for (name, version) in log.iter() {
+            // This fails if the version is too new. The next loop finds those that are too old.
             self.knows(name, version)?;
         }
         for (name, range) in &self.ranges {

@@ -56,6 +56,7 @@ pub async fn rejoin_from_peers(
     let _lock = lock(&**disk)?;
     // The identity file or the log may be the damaged part, so each says what it still can.
     let identity = IdentityFile::read(&**disk).unwrap_or(None);
+    // `owner` is the node and the cluster that the log names, and `membership` the newest one that is readable.
     let Remains { owner, membership } = remains(&**disk);
     let mut cluster_id = identity.as_ref().and_then(|identity| identity.cluster_id);
     let mut urls = Urls::new();
@@ -80,6 +81,7 @@ pub async fn rejoin_from_peers(
         return Err(damage);
     };
 
+    // This has a new incarnation. It keeps the entries that an operator has told all nodes to skip.
     let new_identity = NodeIdentity {
         cluster_id: Some(cluster_id),
         standing: Standing::LogLost,
@@ -90,7 +92,7 @@ pub async fn rejoin_from_peers(
     // with only a part of the log that it has acknowledged.
     IdentityFile::create(disk.clone(), new_identity)?;
     remove_data(&**disk)?;
-    // If this fails, restoring the leader's snapshot removes them.
+    // This removes the files of tables, which needs no cache (0). If it fails, restoring the leader's snapshot does it.
     let _ = Backend::new(Some(disk.clone()), 0).remove_bases();
     tracing::warn!(id = config.id, "removed the damaged data: the node fetches it, and votes again once it has it");
     Ok(urls)
@@ -134,12 +136,14 @@ async fn find_leader(config: &NodeConfig, cluster_id: Option<ClusterId>, mut url
 async fn ask_peer(client: RpcClient, own: &NodeConfig, own_cluster_id: Option<ClusterId>) -> Option<PeerAnswer> {
     let list = MembersStub::new(client.clone()).list().await.ok()?;
     let cluster_id = list.cluster_id?;
+    // `own.join` is the id of the cluster that this node was told to join, if any.
     let is_own_cluster = match own_cluster_id.or(own.join) {
         Some(expected) => expected == cluster_id,
         // A directory that no longer names its cluster is like an empty one: a cluster of that name must know this
         // node.
         None => list.cluster == own.cluster && list.members.iter().any(|member| member.id == own.id),
     };
+    // `list.node` is the node that has answered.
     if !is_own_cluster || list.node == own.id {
         return None;
     }

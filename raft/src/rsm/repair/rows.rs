@@ -30,6 +30,7 @@ async fn watch_contents(rsm: &DynRsm) {
         sleep(pause).await;
         pause = next_pause(pause);
         for mut verifier in list_files(rsm).await {
+            // Each step verifies one piece, and hands the verifier back unless the file has ended or is damaged.
             while let Ok(Some(unfinished)) = rsm.raft.with_disk(move || verifier.step()).await {
                 verifier = unfinished;
                 sleep(MEGABYTE_PAUSE).await;
@@ -80,11 +81,12 @@ async fn act_on_damage(rsm: &DynRsm) {
         rsm.hand_over().await;
     }
     sleep(SETTLE_TIME).await;
+    // This polls the members for how far they have applied the log.
     let reports = rsm.leader.reports().await;
     let has_all_data = |node| node != raft.id() && reports.get(&node).is_some_and(|report| report.applied >= applied);
     let can_be_spared = raft.membership().borrow().membership.has_quorum(has_all_data);
     if can_be_spared {
-        // If the channel is full, the node is about to stop anyway, or the next round asks again.
+        // This makes the node exit. If the channel is full, it is about to stop anyway, or the next round asks again.
         let _ = rsm.stops.try_send(StopRequest::Damaged);
     }
 }

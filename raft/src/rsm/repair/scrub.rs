@@ -34,6 +34,8 @@ pub(in crate::rsm) struct Scrub {
     pub(in crate::rsm) rsm: Arc<DynRsm>,
     pub(in crate::rsm) disk: Arc<dyn Disk>,
     pub(in crate::rsm) identity: Arc<IdentityFile>,
+    /// Shared with the writer of the log. It tells which segments (files) of the log a start needs, and takes the order
+    /// to stop using the present ones.
     pub(in crate::rsm) signals: Arc<Signals>,
 }
 
@@ -54,6 +56,7 @@ impl Scrub {
             };
             tokio::select! {
                 biased;
+                // `damage` waits until some task has reported damage.
                 () = self.rsm.raft.problems().damage() => self.repair().await,
                 verified = round => {
                     pause = next_pause(pause);
@@ -78,6 +81,7 @@ impl Scrub {
             return;
         }
         let raft = &self.rsm.raft;
+        // This ignores other errors, such as a passing failure of I/O, and returns false for them.
         let is_damage = raft.problems().note_damage(raft.id(), &error);
         if !is_damage {
             tracing::debug!(%error, "the files could not be checked");
@@ -88,6 +92,7 @@ impl Scrub {
     async fn verify_names(&self) -> Result<(), StorageError> {
         let snapshot = self.rsm.raft.newest_snapshot();
         let first_needed_entry = snapshot.as_ref().map_or(0, |meta| meta.last_index) + 1;
+        // The file names of the segments with the entries after the snapshot, and that of the snapshot itself.
         let mut needed = self.signals.needed_segments(first_needed_entry).chain(snapshot.as_ref().map(snapshot_name));
         let identity = self.identity.clone();
         let find_missing = move |disk: &dyn Disk| {
@@ -115,6 +120,7 @@ impl Scrub {
             evict_cold_files(disk);
             SnapshotScan::begin(disk)
         };
+        // The scan of the snapshot, while a part of it is unread. Each step verifies one piece.
         let mut unfinished = self.on_disk_thread(begin).await?;
         while let Some(scan) = unfinished {
             // The open file would keep the space of a snapshot that was replaced.
@@ -136,6 +142,7 @@ impl Scrub {
         let mut next = 0;
         while let Some(span) = self.span_in_log(next, last).await {
             match self.rsm.raft.entries.read(span).await {
+                // A read ends with its segment, so it may return only the first entries of the span.
                 Ok(entries) => next = span.first + entries.len() as u64,
                 // A snapshot has replaced these entries during the read.
                 Err(_) if self.span_in_log(span.first, last).await != Some(span) => {}
@@ -150,6 +157,7 @@ impl Scrub {
     /// Those of the entries from `first` to `last` that the log still has. `None` if there are none.
     async fn span_in_log(&self, first: Index, last: Index) -> Option<EntrySpan> {
         let find = move |core: &Core| {
+            // The entries up to the base index have left the log for a snapshot.
             let first = first.max(core.base_index() + 1);
             if first > last {
                 return None;
@@ -190,26 +198,33 @@ impl Scrub {
         tracing::info!(id = raft.id(), "the damage is repaired: a new snapshot has replaced the old one and the log");
     }
 
-    /// Moves the log to a new segment (file), and waits for a snapshot that contains all entries of the earlier ones.
-    /// There is no time limit: it keeps requesting that snapshot.
+    /// Makes all present files of the log and the snapshot unnecessary, since any of them may be damaged. It moves the
+    /// log to a new segment (file), and waits for a snapshot that contains an entry of that segment, and so all entries
+    /// of the old ones. There is no time limit: it keeps requesting that snapshot.
     async fn replace_files(&self) {
         let rsm = &self.rsm;
         let requests = &rsm.handles.snapshot_requests;
         let mut status = rsm.raft.watch();
+        // Marks all present segments as old: the log writes its next entry to a new one, and never reuses them.
         self.signals.distrust_segments();
         loop {
-            // A snapshot may have been requested already, at an index that is late enough to replace the old segments.
+            // The highest index for which a snapshot was requested to repair files or to make room, here in an earlier
+            // round or by another task. Such a request holds even if snapshots are turned off.
             let requested_index = requests.lock().files_replaced_up_to();
-            let is_requested = self.signals.are_replaced_by(requested_index);
-            let has_failed = rsm.raft.problems().has(MachineProblem::Snapshot);
-            if !is_requested || has_failed {
+            // `are_replaced_by(index)` says whether a node could start from a snapshot at that index without any of the
+            // old segments. If so, the request is late enough, and needs repeating only if saving has failed.
+            let is_request_enough = self.signals.are_replaced_by(requested_index);
+            let has_snapshot_failed = rsm.raft.problems().has(MachineProblem::Snapshot);
+            if !is_request_enough || has_snapshot_failed {
                 // The snapshot must contain an entry of the new segment. A follower gets one within ten seconds, when
                 // its leader begins a check. A leader writes one, and asks again later if it cannot commit that now.
                 if rsm.raft.is_leader() {
+                    // `note_time` appends an entry that only records the time, and so changes no data.
                     let _ = timeout(REPAIR_PAUSE, rsm.note_time()).await;
                 }
                 requests.request(SnapshotReason::Repair, rsm.applied_index());
             }
+            // Done once the newest saved snapshot makes the old segments unnecessary.
             let replaced = status.wait_for(|status| self.signals.are_replaced_by(status.snapshot_index));
             if timeout(REPAIR_PAUSE, replaced).await.is_ok() {
                 return;

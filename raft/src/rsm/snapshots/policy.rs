@@ -33,15 +33,16 @@ pub(in crate::rsm) struct SnapshotInputs<'a> {
     /// `None` while the node is not stopping.
     pub(in crate::rsm) shutdown: Option<LastSnapshot>,
     pub(in crate::rsm) requests: &'a Requests,
-    /// Whether a follower has refused the newest snapshot, and that has stale timers.
+    /// Whether a follower has refused the newest snapshot, and that has timers of a method that has none now. The
+    /// follower may lack that method, so a newer snapshot may pass.
     pub(in crate::rsm) is_refused_with_stale_timers: bool,
-    /// What the dirty rows say.
+    /// Why the rows of tables need a checkpoint, if they do.
     pub(in crate::rsm) checkpoint_due: Option<SnapshotReason>,
     /// If writes are stalled: the time since the last snapshot began.
     pub(in crate::rsm) stalled_since_attempt: Option<Duration>,
     /// The size of the entries after the newest snapshot.
     pub(in crate::rsm) log_bytes: usize,
-    /// See [`log_limit`]. `None` if snapshots are turned off.
+    /// The size of the log at which a snapshot is due. `None` if snapshots are turned off.
     pub(in crate::rsm) log_limit: Option<usize>,
 }
 
@@ -81,6 +82,8 @@ pub(in crate::rsm) fn snapshot_due(inputs: &SnapshotInputs<'_>) -> Option<Snapsh
     }
 
     let is_enabled = inputs.log_limit.is_some();
+    // The reasons of the requests that the newest snapshot does not meet, and that one taken now would. Those about
+    // files (damage or space) hold even if snapshots are turned off.
     let mut requested = inputs.requests.open(inputs.newest_snapshot, inputs.applied);
     if let Some(reason) = requested.find(|reason| is_enabled || reason.is_about_files()) {
         return Some(reason);
@@ -119,13 +122,14 @@ pub(in crate::rsm) fn next_step(replies: CheckState, needs_successor: bool) -> S
 /// What the decision about the snapshot of a stopping node depends on.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::rsm) struct ShutdownInputs<'a> {
+    /// False if snapshots are turned off.
     pub(in crate::rsm) is_enabled: bool,
     pub(in crate::rsm) applied: Index,
     /// The last entry that Raft has delivered as committed. After a start, the replayed state may be ahead of it.
     pub(in crate::rsm) seen: Index,
     pub(in crate::rsm) newest_snapshot: Index,
     pub(in crate::rsm) requests: &'a Requests,
-    /// See [`replay_is_slow`].
+    /// Whether replaying the log at the next start would take noticeably longer than loading a snapshot.
     pub(in crate::rsm) replay_is_slow: bool,
     /// Whether the newest snapshot has timers of a method that has none now. The next release may lack that method.
     pub(in crate::rsm) has_stale_timers: bool,
@@ -137,6 +141,7 @@ pub(in crate::rsm) fn last_snapshot(inputs: &ShutdownInputs<'_>) -> LastSnapshot
     // After a start, the replayed state may have entries that Raft has not delivered as committed yet. It cannot be
     // saved until then, so its requests would only delay the stop.
     let can_be_saved = inputs.applied <= inputs.seen;
+    // A request is open if the newest snapshot does not meet it, and one taken now would.
     let is_requested = can_be_saved && inputs.requests.open(inputs.newest_snapshot, inputs.applied).next().is_some();
     let is_useful = is_requested || inputs.replay_is_slow || inputs.has_stale_timers;
     if !inputs.is_enabled || !is_useful {

@@ -29,6 +29,7 @@ pub(in crate::rsm) struct Tables {
 pub(in crate::rsm) struct Flush {
     tables: Arc<Tables>,
     pub(in crate::rsm) rows: FrozenRows,
+    /// The counters of dirty rows at the freeze. Later changes count toward the next checkpoint.
     sums: Sums,
 }
 
@@ -86,6 +87,7 @@ impl Tables {
     pub(in crate::rsm) fn note_freeze(self: &Arc<Self>, rows: FrozenRows) -> Flush {
         *self.totals.lock() = rows.totals();
         let mut dirty_rows = self.dirty_rows.lock();
+        // There are no totals without stored tables, and then no checkpoint is needed.
         if rows.totals().is_some() {
             dirty_rows.note_freeze(self.checkpoint_bytes());
         }
@@ -95,6 +97,7 @@ impl Tables {
     /// Notes that a snapshot has replaced all rows, so that no earlier change is in memory or needs a checkpoint.
     pub(in crate::rsm) fn note_restored(&self, totals: Option<Totals>) {
         *self.totals.lock() = totals;
+        // Everything so far counts as if a checkpoint had saved it and flushed it.
         let sums = self.dirty_rows.lock().sums();
         self.dirty_rows.lock().note_checkpoint(sums);
         self.note_flushed(sums);

@@ -120,6 +120,7 @@ impl Budget {
 
             let allowance = self.allowance();
             let is_hopeless = !is_first_measurement && !allowance.is_snapshot_pending;
+            // If the command would not fit even with none in flight, the error names the cause, such as the quota.
             if let Some(obstacle) = allowance.obstacle
                 && allowance.budget < bytes
                 && (is_late || is_hopeless)

@@ -36,6 +36,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 pub(in crate::rsm) struct SpaceMonitor {
     rsm: Arc<DynRsm>,
     disk: Arc<dyn Disk>,
+    /// Shared with the writer of the log, which keeps no spare segments while this says that the disk is low.
     signals: Arc<Signals>,
     quota: Quota,
     /// The last estimate of the state machine, with the timers and the idempotency keys. `None` if it makes none.
@@ -67,12 +68,14 @@ impl SpaceMonitor {
     /// Measures the node and publishes a new budget, at intervals and whenever a command asks for it. Never returns.
     pub(in crate::rsm) async fn run(mut self) {
         loop {
+            // This notes which commands have ended by now. `publish` counts all others against the new budget.
             let start = self.rsm.budget.begin_measurement();
             let measurement = self.measure().await;
             let mut allowance = self.act_on(&measurement);
             self.protect_lone_voter(&mut allowance);
             self.rsm.budget.publish(start, allowance);
 
+            // `room` is the free disk that is left after one more snapshot and one more segment, if that is known.
             let room = measurement.own.room.unwrap_or(u64::MAX);
             // The reserve is a file of one segment, which the log takes if others fill the disk. Creating it must not
             // itself use up the room.
@@ -106,6 +109,7 @@ impl SpaceMonitor {
         let saved_plain_bytes = self.rsm.handles.tables.plain_bytes();
         let size = self.state_size(saved_plain_bytes, &usage, unsaved_log_bytes);
         let quota = match saved_plain_bytes {
+            // Rows are on disk, so here the default quota applies only once the plain state alone reaches it.
             Some(_) => self.quota.with_tables(size.plain),
             None => self.quota_without_tables(is_state_readable.then_some(size.total), &usage),
         };
@@ -124,11 +128,13 @@ impl SpaceMonitor {
     /// Asks the state machine for its size. Returns false, and keeps the last estimate, while the state is being
     /// rebuilt.
     fn update_estimate(&mut self) -> bool {
+        // The outer `None` means that the state is being rebuilt, and the inner one that it makes no estimate.
         let peeked = self.rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
         if self.rsm.handles.tables.are_stored() {
             // The last checkpoint gives the size.
             self.estimate = None;
         } else if let Some(reported) = peeked {
+            // The quota also counts the idempotency keys and the timers, which the state machine does not know of.
             let key_bytes = self.rsm.key_usage().bytes;
             self.estimate = reported.map(|bytes| bytes + self.rsm.effects().timer_bytes() + key_bytes);
         }
@@ -164,6 +170,7 @@ impl SpaceMonitor {
             // That state may have tables. The default quota, which follows from the memory, would then refuse its rows.
             return self.quota.configured();
         }
+        // This also adapts the default quota to the memory that the process holds now.
         self.quota.in_memory(size, resident_bytes())
     }
 
@@ -200,6 +207,7 @@ impl SpaceMonitor {
     fn act_on(&mut self, measurement: &SpaceMeasurement) -> Allowance {
         let SpaceMeasurement { size, usage, own, .. } = *measurement;
         let grant = grant(measurement);
+        // The last command that had to wait is forgotten once it would fit, or is too long ago.
         if !grant.refuses_demand {
             self.last_demand = None;
         }
@@ -207,6 +215,7 @@ impl SpaceMonitor {
         let is_snapshot_pending = self.request_snapshot_if_useful(&grant, size.plain);
 
         let raft = &self.rsm.raft;
+        // A node is not reported as full while a snapshot is about to make room.
         let is_full = grant.is_full && !is_snapshot_pending;
         raft.problems().set(raft.id(), MachineProblem::Space, is_full.then(|| grant.obstacle.message()));
         let status = SpaceReply {
@@ -253,6 +262,8 @@ impl SpaceMonitor {
     /// from them, and would lose the commands that it accepts.
     fn protect_lone_voter(&self, allowance: &mut Allowance) {
         let raft = &self.rsm.raft;
+        // `Rows` is damage in the files of tables, which a node cannot repair alone. `Damage` is in the log or the
+        // snapshot, which it replaces.
         let obstacle = if raft.problems().has(MachineProblem::Rows) {
             Obstacle::LoneVoterDamaged
         } else if raft.problems().has(MachineProblem::Damage) {

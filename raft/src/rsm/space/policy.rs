@@ -186,6 +186,7 @@ pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
         snapshot_gain += size.total.most - size.total.least;
     }
 
+    // Replies that take only a small part of a segment are not worth the entry that would expire them.
     let is_filled_by_replies = size.replies > budget.max(segment_bytes / REPLIES_SEGMENT_PART);
     Grant {
         quota,
@@ -241,7 +242,7 @@ pub(super) struct LastRequest {
 /// All that the request for an early snapshot depends on.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EarlySnapshotInputs {
-    /// See [`Grant::snapshot_gain`].
+    /// By how many bytes the snapshot would raise the limits.
     pub(super) gain: u64,
     /// What the snapshot would write.
     pub(super) plain_bytes: u64,

@@ -67,7 +67,7 @@ pub(in crate::rsm) struct DefaultQuota {
 }
 
 impl Quota {
-    /// `configured` is `--quota-bytes`. `memory` is `None` if the system does not tell.
+    /// `configured` is `--quota-bytes`, where 0 means no limit. `memory` is `None` if the system does not tell.
     pub(in crate::rsm) fn new(configured: Option<u64>, memory: Option<u64>, saved_by: SavedBy) -> Self {
         match (configured, memory) {
             (Some(0), _) | (None, None) => Self::Unlimited,
@@ -142,7 +142,7 @@ pub(in crate::rsm) fn log_cache_bytes(configured: usize, memory: Option<u64>) ->
     configured.min(usize::try_from(memory / CACHE_PART).unwrap_or(usize::MAX))
 }
 
-/// The same for the cache of tables.
+/// The size of the cache of tables of a node with this much memory.
 pub(in crate::rsm) fn table_cache_bytes(memory: Option<u64>) -> u64 {
     let Some(memory) = memory else { return TABLE_CACHE_BYTES_MAX };
     TABLE_CACHE_BYTES_MAX.min(memory / CACHE_PART)

@@ -29,7 +29,7 @@ impl AppliedState {
         let Some((decision, at_ms)) = read else { return Ok(()) };
         let now_ms = self.handles.clock.advance(at_ms);
         match decision {
-            // Only the first of these counts.
+            // Only the first of these counts, and the versions are empty only until then.
             Decision::Begin(_) | Decision::Bootstrap { .. } if !self.versions.is_empty() => {}
             Decision::Begin(versions) => self.begin(index, versions)?,
             Decision::Bootstrap { versions, state } => self.bootstrap(index, versions, state)?,
@@ -41,11 +41,14 @@ impl AppliedState {
                 self.digests.begin_check(index, state);
             }
             Decision::EndCheck(result) => self.end_check(index, result)?,
+            // This `index` is not that of the entry: sessions that were last used up to it lose their stored replies.
             Decision::ExpireReplies { index } => self.dedup.sessions.expire_replies(index),
+            // This frees the memory of idempotency keys that have expired.
             Decision::FreeKeys => self.dedup.keys.free(now_ms),
             Decision::RetryTimers => self.retry_timers(),
             Decision::ResetDate { wall } => {
                 self.handles.calendar.reset(now_ms, wall);
+                // The timers that wait for a date are now due at other log times.
                 self.move_date_timers();
             }
             // The applier reads these ahead, since it must know them before it applies their command.
@@ -68,6 +71,7 @@ impl AppliedState {
         versions: BTreeMap<String, u32>,
         state: Option<InitialState>,
     ) -> Result<(), Halt> {
+        // A state that commands or a snapshot have reached already must not be replaced by the initial one.
         let was_used = self.position.is_used;
         self.begin(index, versions)?;
         match state {
@@ -76,6 +80,7 @@ impl AppliedState {
             Some(_) | None => self.handles.snapshot_requests.request(SnapshotReason::NewState, index),
         }
         if self.supported.has_tables() {
+            // The initial rows are only in memory. This makes a checkpoint due, which writes them to the disk.
             self.handles.tables.note_rows_not_in_base();
         }
         Ok(())
@@ -87,6 +92,7 @@ impl AppliedState {
         if self.versions.get(name).checked_add(1) != Some(to) {
             return Ok(());
         }
+        // This fails if the new version is too new for this binary.
         self.supported.knows(name, to).map_err(|reason| Halt::Version { index, reason })?;
         self.mark_as_used(index)?;
         let old_rules = self.versions.rsm();
@@ -111,6 +117,7 @@ impl AppliedState {
     fn upgrade(&mut self, index: Index, service: &str, to: u32) -> Result<(), Halt> {
         // This counts as an unconfirmed reply, so no snapshot holds the upgraded state before a check.
         self.digest_own_step(index, &to);
+        // The index also serves as the random seed.
         let cx = self.command_context(index, self.handles.clock.applied_ms(), index);
         let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
         // A panic here stops all nodes, so the changes to tables have no limit.
@@ -119,6 +126,8 @@ impl AppliedState {
                 self.machine.upgrade_service(&cx, service, to);
             }
         });
+        // `meter` has what the call did to tables, and this fails if it could not read a row. `returned` is an error if
+        // the call has panicked.
         self.account_for_rows(&meter)?;
         if returned.is_err() {
             let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
@@ -140,8 +149,10 @@ impl AppliedState {
     fn end_check(&mut self, index: Index, result: CheckResult) -> Result<(), Halt> {
         let on_mismatch =
             if index <= self.lookahead.accepted_replies_end { OnMismatch::Accept } else { OnMismatch::Fail };
+        // True only if the check has confirmed replies of services, and not just Traitwire's own steps.
         let has_confirmed_replies = self.digests.end_check(result, on_mismatch)?;
-        // Only a result that was written after this process started counts for its binary.
+        // Only a result that was written after this process started, and so after `history_end`, shows that its binary
+        // gives the right replies.
         if has_confirmed_replies && index > self.lookahead.history_end {
             self.digests.is_binary_confirmed = true;
         }
@@ -152,6 +163,7 @@ impl AppliedState {
     pub(in crate::rsm) fn initial_state(&self) -> io::Result<Option<InitialState>> {
         let save = || self.parts.save(&*self.machine, <dyn Snapshot>::compact_snapshot).take(INITIAL_BYTES_LIMIT);
         let bytes = read_now(save)?;
+        // Reading stops at the limit, so a state that reaches it may be cut off.
         if bytes.len() as u64 == INITIAL_BYTES_LIMIT {
             return Ok(None);
         }
@@ -175,6 +187,7 @@ impl AppliedState {
             ));
         }
         self.include_new_services();
+        // Live queries run again when this grows.
         self.position.change_count += 1;
         Ok(())
     }
@@ -182,9 +195,11 @@ impl AppliedState {
     /// Notes that every voter understands these commands. An entry without names only records the log time.
     pub(super) fn know_commands(&mut self, index: Index, names: Vec<String>) {
         if !names.is_empty() {
+            // The cluster has begun to take commands, so its state no longer counts as the initial one.
             self.position.is_used = true;
         }
         let commands = &self.handles.commands;
+        // Whether no earlier entry has named any commands.
         let are_first = !commands.are_named();
         commands.add(names);
         // Snapshots of older versions do not list their services, so the first known commands tell which ones are in
@@ -192,7 +207,8 @@ impl AppliedState {
         if are_first && !self.versions.rsm().names_state_parts() {
             self.parts.note_first_commands(commands.get().as_ref());
         }
-        // A service that an upgrade has added begins with an initial state that the log does not hold.
+        // A service that an upgrade has added begins with an initial state that the log does not hold, so a snapshot
+        // must. The first commands show no upgrade: they name the services that were there from the start.
         let has_new_service = self.include_new_services();
         if has_new_service && !are_first {
             self.handles.snapshot_requests.request(SnapshotReason::NewState, index);

@@ -82,11 +82,14 @@ impl MachineType {
     pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<Option<TablesHeader>> {
         let mut snapshot = io::BufReader::new(snapshot);
         let header = SnapshotHeader::read(&mut snapshot)?;
+        // `plain` has the timers and events (the effects), the idempotency keys and the state machine, in this order.
         let SnapshotBody { mut plain, mut rows } = header.split(&mut snapshot)?;
         if purpose == Use::Inspect {
             header.effects.skip(&mut plain)?;
         } else {
             self.supported_versions().can_run(&header.versions).map_err(invalid)?;
+            // The outer error is that the records cannot be read, and the inner one that this binary cannot run a
+            // timer.
             let can_run_timers = header.effects.check(&mut plain, self.check_timer)?;
             can_run_timers.map_err(invalid)?;
         }
@@ -106,6 +109,7 @@ impl MachineType {
             // Reading the rows checks their order and their number.
             for change in read_rows(&tables_header, &mut rows) {
                 let (table, (key, value)) = change?;
+                // A change without a value is a removed row, which has nothing to decode.
                 if purpose.decodes_rows()
                     && let Some(value) = value
                 {

@@ -156,6 +156,7 @@ impl SnapshotHeader {
             return Ok(SnapshotBody { plain: Box::new(snapshot), rows: Box::new(io::empty()) });
         }
         let mut plain = Vec::new();
+        // This reads the first of the two joined streams, and leaves `snapshot` at the rows.
         pieces::read_first(snapshot, &mut |first| first.read_to_end(&mut plain))?;
         Ok(SnapshotBody { plain: Box::new(io::Cursor::new(plain)), rows: Box::new(snapshot) })
     }

@@ -48,6 +48,7 @@ impl CommandOutcome {
             }
             Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
                 let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");
+                // `submitted` tells the caller that the command may have taken effect.
                 ReplyErr::NoAnswer { message, submitted: true, cause: None }
             }),
             Self::Error(error) => Err(error),

@@ -48,7 +48,7 @@ impl Panics {
     }
 
     /// Counts a panic against the command's method and its source, which may get them refused. Returns the message for
-    /// its caller.
+    /// its caller. `source` is `None` before version 4 of `rsm`, where only the method counts.
     pub(in crate::rsm) fn note_panic(&mut self, command: &str, source: Option<&str>, now_ms: u64) -> String {
         let method = self.method_of(command);
         let message = format!("`{}` has panicked, and the command has no effect", Excerpt(&method));
@@ -60,6 +60,7 @@ impl Panics {
         // Half of the streaks are reserved for methods. A source that finds no room counts as a new one each time.
         let has_room = self.0.len() < METHODS_MAX / 2 || self.0.contains_key(&key);
         let panics_of_source = if has_room { self.add_panic(key, 0, now_ms) } else { 1 };
+        // Only a source's first panic counts against the method, so that one caller cannot get it refused for all.
         if panics_of_source == 1 {
             self.add_panic(method, SOURCES_TOLERATED, now_ms);
         }

@@ -55,6 +55,7 @@ impl Parts {
                 let (digest, _) = Digest::without_rows(|digest| part.add_to_digest(digest));
                 digest.sums()
             };
+            // If the state's own code panics while it is hashed, this part lists no fields.
             let sums = catch_unwind(AssertUnwindSafe(take_digest)).unwrap_or_default();
             for path in sums.keys() {
                 let Some(path) = path.strip_prefix("state") else { continue };
@@ -110,6 +111,7 @@ impl Parts {
             return Ok(Tree::Leaf(0));
         };
         let mut parts = machine.state_parts_mut();
+        // All parts count as unused, until the snapshot turns out to have them.
         self.unused = (0..parts.len()).collect();
         let positions = read_parts(types, described, snapshot, &mut |position, saved_part| {
             self.unused.remove(&position);

@@ -40,6 +40,7 @@ impl AppliedState {
         let Some(key) = key else { return self.run_in_session(cx, request_id, command) };
         // Keys expire by log time. Nodes apply an entry at different times, and must agree on what it does.
         let now_ms = if KeyBug::KeysExpireByNodeClock.is_seeded() { system_ms().unwrap_or(0) } else { cx.time_ms() };
+        // This finds the stored reply of the key, if any. It fails if another command has used the key.
         match self.dedup.keys.find(key, now_ms) {
             Ok(None) => {
                 let outcome = self.run_in_session(cx, request_id, command)?;
@@ -62,6 +63,7 @@ impl AppliedState {
         match self.dedup.keys.find(key, now_ms) {
             Ok(None) => None,
             Ok(Some(reply)) => Some(CommandOutcome::replay(reply).for_caller()),
+            // Another command has used the key.
             Err(error) => Some(Err(error)),
         }
     }
@@ -75,6 +77,7 @@ impl AppliedState {
         command: &str,
     ) -> Result<CommandOutcome, Halt> {
         let Some(request_id) = request_id else { return self.run(cx, command).map(CommandOutcome::Reply) };
+        // The revision is the entry's index. `reason` is the word that enters the digest if the command does not run.
         let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command) {
             SessionCheck::Run => {
                 let reply = self.run(cx, command)?;
@@ -112,6 +115,7 @@ impl AppliedState {
         // The timer for which the entry was written may have been cancelled, and the next one may not be due.
         let due_by_ms = if EffectBug::TimerRunsEarly.is_seeded() { u64::MAX } else { now_ms };
         let Some(timer) = self.handles.effects.take_due(due_by_ms) else { return Ok(()) };
+        // The key enters the digest, so that a node that runs another timer here differs.
         self.digest_own_step(index, &timer.key());
 
         let source = self.panic_source(cx, timer.call());
@@ -163,14 +167,18 @@ impl AppliedState {
             self.digest_own_step(index, &"not run");
             return Ok(format!("{NOT_RUN}{message}"));
         }
+        // A retry with neither a request id nor a key can later ask whether its command may have run.
         self.dedup.recent.note(command, cx.time_ms());
+        // An entry that is applied again would only repeat its log lines.
         let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
 
         // The limit is on how much one command may change in tables. A member whose older binary has maps in their
         // place has no such limit, so this node must not have one either.
         let limit = if self.supported.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
+        // This catches a panic, and records in `meter` what the command does to tables.
         let (returned, meter) = meter::run(limit, || {
             if self.versions.rsm().checks_consistency() {
+                // This also adds the reply and the effects to the digest for the next consistency check.
                 cx.run_with_digest(&mut self.digests.since_check, || self.machine.apply_raw(cx, command))
             } else {
                 self.machine.apply_raw(cx, command)
@@ -182,6 +190,7 @@ impl AppliedState {
             Ok(Err(invalid)) => return Err(Halt::Unknown { index, reason: invalid.0 }),
             Err(_panic) => return Err(Halt::Panicked { index, command: Excerpt(command).to_string() }),
         };
+        // The first release compares a CRC-32 of the replies instead. This does nothing once no member can run it.
         self.digest_in_first_format(&reply);
         self.commit_effects(cx);
         Ok(reply)
@@ -201,6 +210,7 @@ impl AppliedState {
         let has_changed_rows = meter.dirty_bytes > 0 || meter.freed_bytes > 0;
         // During an upgrade from maps, the rows must stay in memory. No checkpoint could end a write stall then.
         if has_changed_rows && (tables.are_stored() || self.supported.stores_tables(&self.versions)) {
+            // The changes count toward the next checkpoint, and toward a write stall.
             tables.note_command(meter);
         }
         Ok(())
@@ -217,6 +227,7 @@ impl AppliedState {
         if let Some(refusal) = self.panics.refusal(command, source, now_ms) {
             return Some(refusal);
         }
+        // These are the indexes of the commands that a later entry aborts, because they have panicked on a quorum.
         if self.lookahead.aborted.contains(&cx.revision()) {
             return Some(self.panics.note_panic(command, source, now_ms));
         }

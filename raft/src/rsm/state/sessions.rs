@@ -178,6 +178,7 @@ impl Sessions {
             self.evict_one();
         }
         let NewSession { owner, name } = opening;
+        // Commands are numbered from 1, so `answered_below: 1` acknowledges none.
         let session =
             Session { last_used: index, ranked_at: index, answered_below: 1, owner, name, ..Session::default() };
         let name = session.name(index);
@@ -278,10 +279,12 @@ impl Sessions {
     pub(in crate::rsm) fn check(&mut self, ticket: &Ticket, index: Index, command: &str) -> SessionCheck {
         let id = ticket.session;
         let Some(session) = self.by_id.get_mut(&id) else { return SessionCheck::NoSession };
+        // Until its first command, `last_used` is the index of the entry that opened the session, which is its id.
         let is_first_use = session.last_used == id;
         session.last_used = index;
         if ticket.answered_below > session.answered_below {
             session.answered_below = ticket.answered_below;
+            // `drop_below` returns the size of what it has dropped.
             self.reply_bytes -= session.replies.drop_below(ticket.answered_below);
         }
         let checked = session.classify(ticket.number, command);

@@ -48,7 +48,8 @@ impl AppliedState {
         snapshot
     }
 
-    /// The same for this node's own disk, whose base has most rows already.
+    /// Freezes the state for this node's own disk, with only the rows that its base lacks. The flush moves those into
+    /// the base once the checkpoint is saved.
     pub(in crate::rsm) fn checkpoint(&self) -> (impl Read + Send + use<>, Flush) {
         self.freeze(FrozenRows::checkpoint)
     }
@@ -77,14 +78,17 @@ impl AppliedState {
     fn freeze(&self, read_rows: fn(&FrozenRows) -> (TablesHeader, Reader)) -> (impl Read + Send + use<>, Flush) {
         let tables = &self.handles.tables;
         let saves_events = self.versions.rsm().saves_events() && (self.machine.machine_type().emits_events)();
+        // The effects are the timers, and also the events if this is given the index of the snapshot.
         let (effects_header, effects) = self.handles.effects.save(saves_events.then_some(self.position.index));
         let mut header = self.header(effects_header);
 
+        // The first release reads only JSON, so the compact form (CBOR) waits until no member can run it.
         let encode = if self.versions.needs_first_formats() {
             <dyn Snapshot>::snapshot
         } else {
             <dyn Snapshot>::compact_snapshot
         };
+        // Tables that are still in memory move to the disk only once the log has reached all versions of this binary.
         let stores_new_tables = self.supported.stores_tables(&self.versions);
         let began = Instant::now();
         // Within this call, a stored table serializes as a reference, and its rows are frozen separately.
@@ -136,18 +140,19 @@ impl AppliedState {
         let SnapshotBody { mut plain, mut rows } = header.split(&mut snapshot)?;
         let tables = self.handles.tables.clone();
 
-        // The rows come first, because the tables in the state machine connect to them while it is restored.
-        let base_has_rows = tables.store.restore(index, &header.tables_header(), &mut rows)?;
-        // The size of a snapshot is measured once it was read to its end.
+        // The rows come first, because the tables in the state machine connect to them while it is restored. The
+        // result is false if they had to be read from the snapshot, into a new base or into memory.
+        let were_rows_in_base = tables.store.restore(index, &header.tables_header(), &mut rows)?;
+        // The rows may have been left unread. They are drained, since a snapshot's size is measured only at its end.
         io::copy(&mut rows, &mut io::sink())?;
         let effects = header.effects.read(&mut plain)?;
         self.restore_keys_and_machine(&header, &mut measured(plain, tables.measured_plain_bytes.clone()))?;
 
         tables.note_restored(header.tables.as_ref().map(TablesHeader::totals));
-        // Rows that are only in memory make a checkpoint due, which writes them to the base. A snapshot from before an
-        // upgrade to tables has such rows too, as maps.
+        // Rows that were read from the snapshot make a checkpoint due, whose flush leaves none only in memory. A
+        // snapshot from before an upgrade to tables has such rows too, as maps.
         let has_tables_as_maps = header.tables.is_none() && self.supported.has_tables();
-        if !base_has_rows || (has_tables_as_maps && self.supported.stores_tables(&header.versions)) {
+        if !were_rows_in_base || (has_tables_as_maps && self.supported.stores_tables(&header.versions)) {
             tables.note_rows_not_in_base();
         }
 
@@ -155,6 +160,7 @@ impl AppliedState {
         self.machine.note_restored(index);
         self.restore_from_header(header);
         self.position = Position { index, term, is_used: index > 0, change_count: self.position.change_count + 1 };
+        // Services that the snapshot lacks go into the next one, if its commands or versions show that they are in use.
         self.include_new_services();
         self.restored.index = index;
         self.restored.extras = self.extras();
@@ -185,8 +191,10 @@ impl AppliedState {
         self.digests.reset();
         self.digests.first_format_crc = header.first_format_crc();
         self.handles.calendar.restore(header.calendar);
+        // The calendar decides at which log time the timers that wait for a date are due.
         self.move_date_timers();
         self.handles.clock.restore(header.time_ms);
+        // This is the command time: the log time, unless an overdue timer has held it back.
         self.time.last_seen_ms = header.held_ms.unwrap_or(header.time_ms);
         header.sessions.install_into(&mut self.dedup.sessions);
         self.handles.commands.restore(header.commands);

@@ -23,12 +23,14 @@ impl AppliedState {
     /// The context for a query: the revision, the time and the versions of the state, and the caller of the current
     /// RPC.
     pub(in crate::rsm) fn query_context(&self) -> ApplyContext {
-        // A new cluster is about to get the versions of its binary.
+        // An unused state is that of a new cluster, which is about to get the versions of its binary.
         let versions = if self.position.is_used { self.versions.clone() } else { self.supported.newest() };
         let index = self.position.index;
         let log_time_ms = self.handles.clock.applied_ms();
+        // The index also serves as the random seed.
         let mut cx = self.new_context(versions, index, log_time_ms, index);
         if let Some(held_ms) = self.held_time_ms(log_time_ms) {
+            // `cx.time()` then returns this earlier time.
             cx.hold_at(held_ms);
         }
         cx.for_current_call(self.cluster.clone())

@@ -87,6 +87,7 @@ impl<'a> Walk<'a> {
 
     /// Hashes a scalar with its position, and adds that to the sum of the field. Zero adds nothing.
     fn add(&mut self, value: u64) {
+        // `values` counts the work of hashing, and is not a part of any sum.
         self.digest.values += 1;
         if value != 0 {
             let sum = &mut self.digest.fields[self.location.field].sum;
@@ -182,6 +183,7 @@ impl<'a> Serializer for Walk<'a> {
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
         /// Hashing this many bytes takes as long as adding a scalar.
         const BYTES_PER_VALUE: u64 = 64;
+        // `values` counts the work of hashing, in which a long text weighs as much as several scalars.
         self.digest.values += value.len() as u64 / BYTES_PER_VALUE;
         if self.location.includes_texts { self.scalar(hash(value)) } else { Ok(()) }
     }
