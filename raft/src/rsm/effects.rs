@@ -75,6 +75,7 @@ impl Effects {
             }
         });
         for (stream, events) in emitted {
+            // The revision is the index of the command in the log.
             self.0.events.lock().add(stream, cx.revision(), &events);
             self.0.emitted.send_replace(());
         }
@@ -108,11 +109,12 @@ impl Effects {
         self.change_timers(|timers| timers.set(timer.key(), queue, due_ms, timer.call()));
     }
 
-    /// Makes the failed timers due at this log time.
+    /// Gives the timers that have panicked another try, by making them due at this log time.
     pub(super) fn retry_failed(&self, now_ms: u64) {
         self.change_timers(|timers| {
             let failed: Vec<_> = timers.queue(Queue::Failed).cloned().collect();
             for timer in failed {
+                // This replaces the timer with the same key, and so takes it out of the failed ones.
                 timers.set(timer.key(), Queue::Time, now_ms, timer.call());
             }
         });
@@ -135,6 +137,7 @@ impl Effects {
 
     /// Checks that this binary can run all timers. `check` tests the call of one, and the error is for an operator.
     pub(super) fn check_timers(&self, check: fn(&str) -> Result<(), InvalidInput>) -> Result<(), String> {
+        // This counts the calls that `check` refuses, and `finish` fails if there were any.
         let mut unrunnable = UnrunnableTimers::new(check);
         for timer in self.0.timers.lock().iter() {
             unrunnable.check(timer.call());

@@ -153,6 +153,7 @@ impl KeyUsage {
             "idempotency keys take their limit of {bytes_max} bytes, so new ones are refused until some expire: \
              shorten `keep_keys` or `Idempotency-Lifetime`, or give the nodes more memory and a larger quota"
         );
+        // The warning appears at most once a minute. `suppressed` counts those that were left out since the last one.
         if let Some(suppressed) = REFUSAL_LOG.permit() {
             tracing::warn!(suppressed, "{message}");
         }
@@ -262,7 +263,7 @@ impl IdempotencyCache {
         Ok(Some(String::from_utf8_lossy(reply).into_owned()))
     }
 
-    /// Keeps the reply for a key that has none.
+    /// Stores the reply for a key that has none, until the key's lifetime has passed from the log time `now_ms`.
     pub(crate) fn keep(&mut self, key: LoggedKey, now_ms: u64, reply: &str) {
         let header = RecordHeader {
             id: key.id(),
@@ -309,6 +310,7 @@ impl IdempotencyCache {
             bytes = 0;
             chunks.clear();
         }
+        // The reader yields the chunks one after the other. It copies one that is still shared only when it gets there.
         (bytes, RecordReader::new(chunks.into_iter().map(Arc::unwrap_or_clone)))
     }
 
@@ -356,6 +358,7 @@ impl IdempotencyCache {
     fn add(&mut self, header: &RecordHeader, reply: &[u8], now_ms: u64) {
         let end_ms = chunk_end_ms(header.end_ms, now_ms);
         let bytes = RECORD_HEADER_BYTES + reply.len();
+        // The last chunk that ends by `end_ms`. It is of use only if it ends exactly then.
         let newest = self.chunks.range_mut(..=ChunkId::last_until(end_ms)).next_back();
         let (chunk_id, chunk) = match newest.filter(|(chunk_id, _)| chunk_id.end_ms == end_ms) {
             Some((chunk_id, chunk)) if chunk.len() + bytes <= CHUNK_BYTES => (*chunk_id, chunk),

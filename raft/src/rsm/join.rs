@@ -101,7 +101,9 @@ impl MembershipKeeper {
     async fn maintain_membership(&mut self) {
         loop {
             let known = self.membership.borrow_and_update().clone();
+            // Each branch makes one attempt. The node is idle if nothing is left to do until the membership changes.
             let is_idle = if known.membership.nodes().is_empty() {
+                // The node knows no cluster yet. It bootstraps one, asks to rejoin one, or waits.
                 self.seek_membership().await;
                 false
             } else if known.is_member {
@@ -124,6 +126,7 @@ impl MembershipKeeper {
     /// Asks the nodes at `urls` in turn to take this node back as the member that it was, until one accepts or refuses
     /// for good. Reports the result among the node's problems, so that an operator sees what it waits for.
     async fn rejoin(&mut self, cluster_id: Option<ClusterId>, urls: Vec<String>) {
+        // With `Goal::Vote`, the node asks to become a voter again once it has caught up.
         let member = self.as_member(self.url.clone().unwrap_or_default(), Goal::Vote);
         let cluster = cluster_label(cluster_id);
         let mut reasons = Vec::new();
@@ -161,6 +164,7 @@ impl MembershipKeeper {
     /// The message for a refusal that only an operator can resolve. `None` if asking again may succeed.
     fn explain_final_refusal(&self, refusal: &MemberErr, cluster: &str) -> Option<String> {
         match refusal {
+            // No member has this node's id. An operator must add the node, and can add only an empty one.
             MemberErr::NoMember { .. } => {
                 let status = self.raft.status();
                 let has_data = status.term > 0 || status.last_index > 0;
@@ -172,6 +176,8 @@ impl MembershipKeeper {
                     Excerpt(self.url.as_deref().unwrap_or("URL"))
                 ))
             }
+            // Another process holds this node's place. An empty node keeps asking, because it can take that place once
+            // the other process is gone. One with entries may have been removed, and its id given to a new node.
             MemberErr::Exists { .. } if self.raft.status().last_index > 0 => {
                 Some(format!("the cluster {cluster} does not take this node back: {}", Excerpt(&refusal.to_string())))
             }
@@ -227,6 +233,8 @@ impl MembershipKeeper {
             // No leader reaches this process. A copy may have announced a URL of its own, which the others know.
             urls = self.asker.other_urls_of(self.id, stored_url, self.urls_of_others(known)).await;
         }
+        // The cluster calls this node at `stored_url`, so a copy may answer there. That URL is left out if the setting
+        // `url` declares it to be this process's own.
         if !stored_url.is_empty() && self.config.url.as_deref() != Some(stored_url) {
             urls.push(stored_url.to_owned());
         }
@@ -278,6 +286,7 @@ impl MembershipKeeper {
             self.report_waiting("this node is not a member yet: it catches up with its cluster".to_owned());
             return false;
         }
+        // The id in the committed membership, or else that in the newest one, which may not be committed.
         let cluster_id = known.cluster_id.or(known.membership.cluster_id);
         self.rejoin(cluster_id, self.urls_of_others(known)).await;
         false
@@ -306,6 +315,7 @@ impl MembershipKeeper {
     /// Writes the id of the cluster to the identity file, once it is certain. The file then drops the list of members
     /// that stood in for the membership in a cluster from the first release.
     async fn save_cluster_id(&self, known: &KnownMembership) {
+        // `known.cluster_id` is from a committed membership, so it cannot be undone.
         let Some(cluster_id) = known.cluster_id else { return };
         let saved = self.identity.get();
         if saved.cluster_id == Some(cluster_id) && saved.static_members.is_empty() {
@@ -321,9 +331,11 @@ impl MembershipKeeper {
     /// Makes one attempt to get a new URL of this node into the membership. A leader changes the membership itself. Any
     /// other node sends `rejoin` with its new URL: to the leader, or to each member in turn if it knows none.
     async fn announce_url(&mut self, known: &KnownMembership, url: String) {
+        // The goal says whether the member is to vote or to stay a learner. A move does not change it.
         let goal = known.membership.member(self.id).map_or(Goal::Vote, |own| own.goal);
         let member = self.as_member(url, goal);
         if self.raft.status().role == RaftRole::Leader {
+            // `Describe` updates the listed members, but not who votes. `None` leaves the id of the cluster as it is.
             let describe = MembershipChange::Describe { cluster_id: None, members: vec![member] };
             if let Err(error) = self.raft.change(describe).await {
                 tracing::debug!(id = self.id, %error, "the cluster does not know the new URL of this node yet");
@@ -383,6 +395,7 @@ impl MembershipKeeper {
             members.push(Member { id, incarnation, url: reply.url.clone().unwrap_or(url), goal: Goal::Vote });
         }
         let cluster_id = ClusterId::random();
+        // `Describe` records the id and the details of the members, and does not change who votes.
         let describe = MembershipChange::Describe { cluster_id: Some(cluster_id), members };
         if self.raft.change(describe).await.is_ok() {
             tracing::info!(id = self.id, %cluster_id, "assigned an id to this cluster from an earlier version");
@@ -398,6 +411,7 @@ impl MembershipKeeper {
     /// Changes the identity file. Returns whether the change is on the disk.
     async fn update_identity(&self, change: impl FnOnce(&mut NodeIdentity) + Send + 'static) -> bool {
         let file = self.identity.clone();
+        // `with_disk` runs the write on a thread that may block. The inner result is that of the write.
         match self.raft.with_disk(move || file.update(change)).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {

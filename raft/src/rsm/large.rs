@@ -118,7 +118,8 @@ impl LargeAnswers {
     }
 }
 
-/// Encodes an answer. A panic during encoding is returned as the answer, because retrying would not help.
+/// Calls `write`, which encodes an answer as JSON into the empty `buffer`, and returns that text. A panic during
+/// encoding becomes an error for the caller, because retrying would not help.
 pub(super) fn encode_answer(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
     let written = catch_unwind(AssertUnwindSafe(|| write(buffer)));
     written.unwrap_or_else(|_| Err(RpcError::internal("the answer cannot be written: its serializer panicked")))

@@ -80,8 +80,10 @@ impl LeaderTasks {
                 Ok(status) => status.term,
                 Err(_node_has_stopped) => return,
             };
-            // The budget of a follower lacks the quotas and the disks of the others.
+            // The budget says how many bytes of commands this node may admit. As a follower it has ignored the quotas
+            // and the disks of the others, so it is measured again now.
             self.reporter.budget.request_measurement();
+            // `tick` keeps reading the log's clock, so that a pause of this process does not count as log time.
             let work = async {
                 tokio::join!(self.lead(term), self.hand_over_while_behind(), self.handles.clock.tick(term));
             };
@@ -98,7 +100,9 @@ impl LeaderTasks {
     /// Reads the log to its end, and then runs the leader's tasks for this term. Never returns: `run` drops it when the
     /// term ends.
     async fn lead(&self, term: Term) {
-        // A decision may rely on all that is before it, so the leader first reads the whole log.
+        // A decision may rely on all that is before it, so the leader first reads the whole log. `begin_cluster` gives
+        // a new cluster its versions. `seen.reach` waits until the applier has read an index, and is false if it never
+        // will.
         while self.begin_cluster().await.is_err() || !self.status.seen.reach(self.raft.status().last_index).await {
             sleep(RETRY_PAUSE).await;
         }
@@ -118,6 +122,7 @@ impl LeaderTasks {
     /// decision may or may not have taken effect.
     pub(super) async fn decide_on_request(&self, decision: Decision) -> Result<(), ReplyErr> {
         let term = self.raft.status().term;
+        // A new cluster must get its versions before the next line can consult them.
         self.begin_cluster().await?;
         if !self.status.rsm_version().takes_operator_decisions() {
             return Err(ReplyErr::NotYetKnown("this needs version 4 of `rsm`: finish the upgrade of all nodes".into()));
@@ -126,6 +131,7 @@ impl LeaderTasks {
         // In another term, the entry at that index may be another one.
         let status = self.raft.status();
         if status.term != term {
+            // The error says that this node has lost the leadership, and names the new leader if that is known.
             return Err(deposed(status.leader));
         }
         Ok(())
@@ -139,6 +145,7 @@ impl LeaderTasks {
         if status.role != RaftRole::Leader {
             return Ok(());
         }
+        // `deadline` allows extra time for the bytes of a command. This wait sends none, hence the 0.
         match timeout_at(deadline(0), self.ready_term.reach(status.term)).await {
             Ok(_) => Ok(()),
             Err(_) => Err(not_submitted("the new leader is still applying the log")),
@@ -162,8 +169,10 @@ impl LeaderTasks {
     /// It waits for `seen` (read) and not for `applied`, because a command that has panicked blocks the latter until
     /// this very leader decides about it.
     async fn decide(&self, term: Term, decision: Decision) -> Result<Index, ReplyErr> {
+        // `stamp` is the current log time.
         let entry = decision.encode(term, self.handles.clock.stamp(term));
         let (index, _) = self.raft.propose(vec![entry]).await.map_err(refused)?;
+        // The wait gives up, with `false`, only if the node stops.
         if !self.status.seen.reach(index).await {
             return Err(stopping());
         }

@@ -20,7 +20,8 @@ const PAGE_BYTES: usize = 64 << 10;
 pub(super) struct Events {
     /// Nothing is known of the events up to this revision.
     pub(super) beginning: Index,
-    /// The streams by name. Each has one item for each command that has emitted events.
+    /// The streams by name. Each has one item for each command that has emitted events. An item is only a revision and
+    /// its JSON, so the head that an `EventLog` keeps beside each text is `()`.
     pub(super) streams: BTreeMap<String, EventLog<()>>,
 }
 
@@ -42,6 +43,7 @@ impl Events {
     /// If some events after `revision` are gone.
     pub(super) fn after(&self, stream: &str, revision: Index) -> RpcResult<Vec<(Index, Bytes)>> {
         let log = self.streams.get(stream);
+        // All events after this revision are still there. A stream without a log has had none since `beginning`.
         let oldest = log.map_or(self.beginning, EventLog::complete_after);
         if revision < oldest {
             return Err(events_gone(

@@ -67,14 +67,17 @@ impl Effects {
             failed: timers.queue(Queue::Failed).len() as u64,
             events: None,
         };
-        let timers: Vec<_> = timers.iter().cloned().collect();
+        // This clones only `Arc`s, queue after queue, which is the order of the records.
+        let captured_timers: Vec<_> = timers.iter().cloned().collect();
         let mut streams = BTreeMap::new();
         if let Some(index) = index {
             let events = self.0.events.lock().clone();
             header.events = Some(EventsHeader::new(&events, index));
             streams = events.streams;
         }
-        let timer_records = timers.into_iter().map(|timer| encode_record(timer.due_ms, timer.key(), timer.call()));
+        let timer_records =
+            captured_timers.into_iter().map(|timer| encode_record(timer.due_ms, timer.key(), timer.call()));
+        // `since(0)` yields all items that a stream still has.
         let event_records = streams.into_iter().flat_map(|(name, stream)| {
             stream.since(0).map(|(revision, (), item)| encode_record(revision, &name, item)).collect::<Vec<_>>()
         });
@@ -96,6 +99,7 @@ impl Effects {
             events = Events::default();
         }
         *self.0.events.lock() = events;
+        // This wakes the subscribers.
         self.0.emitted.send_replace(());
     }
 }
@@ -104,6 +108,7 @@ impl EventsHeader {
     /// Describes the events of the snapshot at index `end`.
     fn new(events: &Events, end: Index) -> Self {
         Self {
+            // `since(0)` yields all items that a stream still has.
             items: events.streams.values().map(|stream| stream.since(0).len() as u64).sum(),
             beginning: events.beginning,
             end,
@@ -120,17 +125,18 @@ impl EffectsHeader {
     /// Reads the timers and events that this header counts, from the records that follow it.
     pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<SavedEffects> {
         let mut timers = Timers::default();
-        for queue in self.queues() {
+        for queue in self.queue_of_each_timer() {
             let Record { number: due_ms, name: key, text: call } = read_record(snapshot)?;
             timers.set(&key, queue, due_ms, &call);
         }
         let Some(header) = &self.events else { return Ok(SavedEffects { timers, events: None }) };
         let mut events = Events::beginning_at(header.beginning);
-        for (name, dropped) in &header.dropped {
-            events.streams.insert(name.clone(), EventLog::beginning_at(*dropped));
+        for (name, dropped_up_to) in &header.dropped {
+            events.streams.insert(name.clone(), EventLog::beginning_at(*dropped_up_to));
         }
         for _ in 0..header.items {
             let Record { number: revision, name, text: item } = read_record(snapshot)?;
+            // An `EventLog` can keep a head beside each text. These streams need none, hence the `()`.
             events.streams.entry(name).or_default().push(revision, (), item);
         }
         Ok(SavedEffects { timers, events: Some((header.end, events)) })
@@ -142,18 +148,23 @@ impl EffectsHeader {
         self.check(snapshot, accept_any_timer).map(drop)
     }
 
-    /// Like [`EffectsHeader::skip`], and passes the call of each timer to `check_timer`. The outer result says whether
-    /// the records can be read, and the inner one whether this binary can run all timers.
+    /// Reads the records that this header counts, without keeping them, to find out whether this binary could restore
+    /// them. `check_timer` gets the call of each timer, and fails if this binary cannot run it.
+    ///
+    /// The outer error means that a record cannot be read. The inner one is a message for an operator, which lists the
+    /// timers that cannot run.
     pub(in crate::rsm) fn check(
         &self,
         snapshot: &mut dyn Read,
         check_timer: fn(&str) -> Result<(), InvalidInput>,
     ) -> io::Result<Result<(), String>> {
         let mut unrunnable = UnrunnableTimers::new(check_timer);
-        for _ in self.queues() {
+        for _ in self.queue_of_each_timer() {
             let Record { text: call, .. } = read_record(snapshot)?;
+            // This only counts a call that cannot run. `finish` turns the counts into one error.
             unrunnable.check(&call);
         }
+        // Events are never run, so it is enough that their records can be read.
         if let Some(events) = &self.events {
             for _ in 0..events.items {
                 read_record(snapshot)?;
@@ -163,7 +174,7 @@ impl EffectsHeader {
     }
 
     /// The queue of each timer, in the order of the records: `Time, Time, Failed` for two timers and a failed one.
-    fn queues(&self) -> impl Iterator<Item = Queue> {
+    fn queue_of_each_timer(&self) -> impl Iterator<Item = Queue> {
         let counts = [(Queue::Time, self.timers), (Queue::Date, self.dated), (Queue::Failed, self.failed)];
         counts.into_iter().flat_map(|(queue, count)| (0..count).map(move |_| queue))
     }

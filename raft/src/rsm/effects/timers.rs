@@ -174,7 +174,7 @@ impl Timers {
         first_of_each.min_by_key(|timer| self.log_time_of(timer))
     }
 
-    /// The log time at which a timer is due.
+    /// The log time at which a timer is due. A date is converted by subtracting the date at which log time was 0.
     fn log_time_of(&self, timer: &Timer) -> u64 {
         match timer.queue {
             Queue::Date => timer.due_ms.saturating_sub(self.date_offset_ms),

@@ -53,8 +53,8 @@ impl Asker {
         Self { id, http, stubs: BTreeMap::new(), last_replies: BTreeMap::new() }
     }
 
-    /// Asks the other nodes in `urls` to identify themselves, concurrently. If a node does not answer now, a reply
-    /// within [`ANSWER_LIFETIME`] stands in for its answer.
+    /// Asks the other nodes in `urls` to identify themselves, concurrently, and returns an answer for each. If a node
+    /// does not answer now, its last reply stands in, provided that is younger than `ANSWER_LIFETIME`.
     pub(super) async fn identify_all(
         &mut self,
         urls: &BTreeMap<NodeId, String>,
@@ -147,7 +147,9 @@ impl Asker {
 async fn identify(stub: &RaftStub, time_limit: Duration) -> IdentifyAnswer {
     match timeout(time_limit, stub.identify()).await {
         Ok(Ok(reply)) => IdentifyAnswer::Identified(reply),
+        // The node answers, but its release does not have this method yet.
         Ok(Err(error)) if error.code() == Code::Unimplemented => IdentifyAnswer::EarlierVersion,
+        // `reason` strips the URL that the HTTP client puts before its message.
         Ok(Err(error)) => IdentifyAnswer::Unreachable(reason(error.message()).to_owned()),
         Err(_) => IdentifyAnswer::Unreachable("no answer in time".to_owned()),
     }

@@ -31,6 +31,7 @@ impl MembershipKeeper {
     /// added.
     pub(super) async fn seek_membership(&mut self) {
         let identity = self.identity.get();
+        // The identity file records a start with `--join` as `Joining`.
         if identity.standing == Standing::Joining {
             self.report_waiting(waits_to_be_added(identity.cluster_id, self.url.as_deref()));
             return;
@@ -49,8 +50,8 @@ impl MembershipKeeper {
         own.is_settled = self.unreachable_since.elapsed() >= SETTLE_TIME;
         match decide(&own, &answers) {
             NextStep::Bootstrap(membership) => self.bootstrap(membership).await,
-            NextStep::Rejoin { cluster_id, at } => {
-                let urls = at.iter().filter_map(|id| own.peers.get(id).cloned()).collect();
+            NextStep::Rejoin { cluster_id, at: nodes_to_ask } => {
+                let urls = nodes_to_ask.iter().filter_map(|id| own.peers.get(id).cloned()).collect();
                 self.rejoin(cluster_id, urls).await;
             }
             NextStep::Wait(wait) => self.report_waiting(wait.to_string()),
@@ -63,7 +64,11 @@ impl MembershipKeeper {
         self.config.peers.keys().all(|id| *id == self.id) && !self.config.bootstrap
     }
 
-    /// Leaves a cluster that knows this node the time to call it. Only the first attempt waits.
+    /// Sleeps for a few election timeouts before this node may bootstrap a cluster alone. If the node has lost its
+    /// directory, its old cluster calls it in that time. The node's Raft server notes such a call as a *claim*, which
+    /// then prevents the bootstrap.
+    ///
+    /// Only the first call sleeps, because `listened_timeouts` is never reset.
     async fn listen_for_old_cluster(&mut self) {
         // The node sleeps in steps, so that a stall in which it hears nothing counts as one timeout at most.
         while self.listened_timeouts < ELECTION_TIMEOUTS_BEFORE_BOOTSTRAP {
@@ -75,13 +80,16 @@ impl MembershipKeeper {
     /// What [`decide`] needs to know of this node. The caller sets `is_settled` once the others have been asked.
     fn describe_empty_node(&self, identity: &NodeIdentity) -> EmptyNode {
         let mut peers = self.config.peers.clone();
+        // Without `--peers`, the node is a cluster of one.
         if peers.is_empty() {
             peers.insert(self.id, self.url.clone().unwrap_or_default());
         }
-        // A cluster that still takes this node for a member calls it again within this time.
+        // A claim is the last message from another cluster that takes this node for a member. A cluster that still does
+        // so calls again within this time, so an older claim is ignored.
         let claim_lifetime = ELECTION_TIMEOUTS_BEFORE_BOOTSTRAP * self.config.election_timeout;
         EmptyNode {
             cluster: self.config.cluster.clone(),
+            // Nodes identify themselves with the oldest version of the protocol that they speak.
             protocol: Protocols::OWN.oldest,
             id: self.id,
             incarnation: identity.incarnation,
@@ -127,7 +135,9 @@ impl MembershipKeeper {
             // Another cluster has adopted the node first.
             return;
         }
+        // The ids as text, for the log line below.
         let members = ids(&membership.nodes());
+        // The node may have lost its directory, so `report_rival_cluster` watches for its old cluster from now on.
         if self.bootstraps_by_default() {
             self.bootstrapped_alone_at = Some(Instant::now());
         }
@@ -156,6 +166,7 @@ impl MembershipKeeper {
             return;
         }
         let Some(cluster_id) = claim.cluster_id else { return };
+        // The id that this node has in the other cluster.
         let node = claim.meant;
         let text = format!(
             "the cluster {cluster_id} takes this node for its node {node}, but this node has bootstrapped a cluster of \

@@ -172,6 +172,7 @@ fn settling(missing: &[String]) -> String {
 
 /// The text of [`Wait::Claimed`].
 fn claimed(directory: &Path, claim: &Claim) -> String {
+    // `from` has sent the message, and `meant` is the id that it takes this node to have.
     let Claim { from, meant, cluster_id, .. } = claim;
     let cluster = cluster_label(*cluster_id);
     format!(
@@ -320,6 +321,7 @@ impl Survey<'_> {
             let others = with_data.iter().map(describe).collect();
             return NextStep::Wait(Wait::OtherCluster { own, others });
         }
+        // The nodes to ask: those with data, and those of an earlier version, which may have some.
         let at = with_data.iter().map(|(id, _)| *id).chain(self.of_earlier_version()).collect();
         NextStep::Rejoin { cluster_id, at }
     }
@@ -328,6 +330,7 @@ impl Survey<'_> {
     /// the same node to bootstrap the cluster.
     fn decide_bootstrap(&self) -> NextStep {
         let own = self.own;
+        // A node that was started with `--join` waits for an existing cluster, and takes no part in a new one.
         let joining: Vec<_> = self.identified().filter(|(_, reply)| reply.joins).map(|(id, _)| self.name(id)).collect();
         if !joining.is_empty() {
             return NextStep::Wait(Wait::Joining(joining));
@@ -349,7 +352,8 @@ impl Survey<'_> {
         if bootstrapper != own.id {
             return NextStep::Wait(Wait::Bootstrapper(self.name(bootstrapper)));
         }
-        // Another cluster takes this node for a member, so its directory may be the wrong one, or was wiped.
+        // Another cluster takes this node for a member, so its directory may be the wrong one, or was wiped. With
+        // `--bootstrap`, the operator has declared that a new cluster is wanted all the same.
         if let Some(claim) = &own.claim
             && !own.bootstrap
         {
@@ -380,6 +384,7 @@ impl Survey<'_> {
         let own = self.own;
         let mut members = Vec::new();
         for (&id, listed_url) in &own.peers {
+            // An unreachable node stays without an incarnation (the id of its data directory) until it is reached.
             let mut member = Member { id, incarnation: None, url: listed_url.clone(), goal: Goal::Vote };
             if id == own.id {
                 member.incarnation = Some(own.incarnation);

@@ -44,9 +44,12 @@ pub(in crate::rsm) fn settle(
     if is_empty(restored) {
         settle_without_log(&mut identity, config);
     } else if had_file {
+        // `Member` records that the node may have voted or acknowledged entries. If a later start finds the log empty,
+        // it was lost.
         identity.standing = Standing::Member;
     } else {
         // Only an earlier version leaves a log without an identity file.
+        // Its log does not name the members, so the identity file lists them until it does.
         identity.static_members = members_of_earlier_version(config, restored)?;
         identity.standing = Standing::Member;
         let incarnation = identity.incarnation;
@@ -68,6 +71,7 @@ fn settle_without_log(identity: &mut NodeIdentity, config: &NodeConfig) {
         // A cluster may have admitted the node, but it has neither voted nor acknowledged entries, and so is free
         // again.
         Standing::New => identity.cluster_id = None,
+        // An earlier start has recorded that the node waits for its cluster, and it still does.
         Standing::Joining | Standing::LogLost => {}
         Standing::Member => {
             let before = identity.incarnation;

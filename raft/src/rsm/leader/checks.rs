@@ -44,6 +44,7 @@ impl LeaderTasks {
                 }
             }
             let Some(decision) = self.next_decision(&mut history).await else { continue };
+            // `decide` writes the decision to the log, and waits until this node has read it there.
             let Ok(index) = self.decide(term, decision.clone()).await else {
                 sleep(RETRY_PAUSE).await;
                 continue;
@@ -76,9 +77,11 @@ impl LeaderTasks {
             snapshot_needs_check: summary.snapshots.needs.check,
             log_needs_state_check: summary.snapshots.needs.state_check,
         };
+        // Checks begin only once the cluster's version of `rsm` has them.
         if summary.state.versions.rsm().checks_consistency() && is_check_due(&inputs) {
             return Some(Decision::BeginCheck { with_state: includes_state(&inputs) });
         }
+        // A panic of a command, or a snapshot that waits, ends this pause early.
         let _ = timeout(LOOK_INTERVAL, self.status.check_wanted.notified()).await;
         None
     }
@@ -98,16 +101,19 @@ impl LeaderTasks {
             if open_check.is_none() && checks.panicked.is_none() {
                 break;
             }
-            // A member that cannot report counts as agreeing with this node, or it would hold up all snapshots.
+            // A member whose binary or transport has no reports (`unable`) counts as agreeing with this node, or it
+            // would hold up all snapshots.
             let mut reports = poll.reports().clone();
             let own = reports[&self.raft.id()].clone();
             reports.extend(poll.unable().iter().map(|node| (*node, own.clone())));
 
-            // A panic comes first, since a node that has panicked never reaches a later check.
+            // A panic comes first, since a node that has panicked never reaches a later check. Those up to
+            // `settled_index` are decided already.
             if let Some(decision) = decide_panic(&reports, &membership, checks.settled_index) {
                 return Some(decision);
             }
             if let Some(check) = *open_check {
+                // There is a tally once a quorum has reported its digests for this check.
                 if let Some(Tally { result, awaited }) = tally_check(&reports, &membership, check) {
                     // `awaited` is empty unless the result is a dispute, which voters that are behind may still end.
                     let is_final = awaited.iter().all(|node| poll.has_failed(*node));
@@ -115,6 +121,7 @@ impl LeaderTasks {
                         return Some(Decision::EndCheck(result));
                     }
                 }
+                // The check is lost if too many nodes have passed it without digests, as by installing a snapshot.
                 if is_lost(&reports, &membership, check) {
                     *open_check = None;
                 }

@@ -27,11 +27,13 @@ impl LeaderTasks {
         let mut last_round_at = Instant::now();
         loop {
             sleep(SHORT_REPLY_LIFETIME).await;
+            // Space is short if the stored replies take more bytes than are left for new commands.
             let is_space_short = self.reporter.budget.allowance().is_filled_by_replies;
             if last_round_at.elapsed() < REPLY_LIFETIME && !is_space_short {
                 continue;
             }
             let has_replies = self.status.summary().state.reply_bytes > 0;
+            // The decision needs a version of `rsm` in which all nodes know it.
             if has_replies && self.status.rsm_version().expires_replies() {
                 // If this fails, the next round covers these sessions too.
                 let _ = self.decide(term, Decision::ExpireReplies { index: last_round_index }).await;
@@ -46,6 +48,8 @@ impl LeaderTasks {
     pub(super) async fn free_keys(&self, term: Term) {
         loop {
             let first_expiry_ms = self.status.summary().state.keys.frees_at_ms;
+            // `stamp` is the current log time, and `decide` writes the entry. The next round must wait until that is
+            // applied, or the summary would still show the keys that it frees.
             if first_expiry_ms.is_some_and(|at_ms| at_ms <= self.handles.clock.stamp(term))
                 && let Ok(index) = self.decide(term, Decision::FreeKeys).await
                 && self.status.applied.reach(index).await

@@ -61,9 +61,10 @@ impl LeaderTasks {
             self.raft.transfer(Some(successor)).await;
         }
         if self.raft.is_leader() {
+            // Nobody has taken over. After this note, `needs_successor` is false for a while, which allows the freeze.
             freeze_time.note_failed_search();
         }
-        // Either way, the snapshot need not wait any longer.
+        // Either way, the snapshot need not wait any longer. This wakes the applier, which decides when to take it.
         self.handles.snapshot_requests.reconsider();
     }
 
@@ -71,6 +72,8 @@ impl LeaderTasks {
     async fn voter_that_has_applied(&self, index: Index) -> Option<NodeId> {
         let mut voters = self.raft.membership().borrow().membership.voters.clone();
         voters.retain(|voter| *voter != self.raft.id());
+        // The poll keeps asking all members for their reports. `next` waits for one more answer, and `has_failed` says
+        // whether the last call to a member has failed.
         let mut poll = self.poll();
         let search = async {
             while !voters.iter().all(|voter| poll.has_failed(*voter)) {

@@ -47,7 +47,8 @@ impl<'a> ReportPoll<'a> {
         let (sender, answers) = mpsc::channel(others.len().max(1));
         let mut calls = JoinSet::new();
         for node in &others {
-            // A WebSocket to a peer serves only the runtime that has opened it.
+            // The task runs on the Raft node's runtime, which may not be the caller's: a WebSocket to a peer serves
+            // only the runtime that has opened it.
             calls.spawn_on(keep_asking(raft.clone(), *node, sender.clone()), &raft.inbox.runtime);
         }
         Self {
@@ -88,7 +89,7 @@ impl<'a> ReportPoll<'a> {
         }
     }
 
-    /// The same, but leaves out the members that take longer than this.
+    /// Waits until a call to each member has ended, but for no longer than `time`. Slower members have no report then.
     pub(super) async fn wait_for_all_within(&mut self, time: Duration) {
         let _ = timeout(time, self.wait_for_all()).await;
     }

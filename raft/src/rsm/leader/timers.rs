@@ -43,8 +43,10 @@ impl LeaderTasks {
                 self.ready_term.set(term);
             }
             let Ok(Some(due_ms)) = next_due.wait_for(Option::is_some).await.map(|due_ms| *due_ms) else { return };
+            // Timers write too, so they wait like commands while too many changed rows of tables are not flushed.
             self.handles.tables.wait_out_stall().await;
 
+            // The log time of the last applied entry, and the current one.
             let recorded_ms = clock.applied_ms();
             let now_ms = clock.stamp(term);
             let wait_ms = next_entry_ms(recorded_ms, due_ms).saturating_sub(now_ms);
@@ -52,6 +54,7 @@ impl LeaderTasks {
             // An entry corrects it.
             let is_calendar_off = effects.has_dates() && self.handles.calendar.correction(now_ms).is_some();
             if wait_ms > 0 && !is_calendar_off {
+                // No timer is overdue, so commands need not wait.
                 self.ready_term.set(term);
                 // An earlier timer ends the sleep.
                 let _ = timeout(Duration::from_millis(wait_ms).min(SLEEP_MAX), next_due.changed()).await;
@@ -68,16 +71,20 @@ impl LeaderTasks {
     /// Writes an entry for each due timer, up to `BATCH_MAX`, or else one that only records the time. Waits until they
     /// are applied. Returns false if they could not be written, or the node has stopped.
     async fn write_timers(&self, now_ms: u64) -> bool {
+        // Such entries need a version of `rsm` in which all nodes know them.
         if !self.status.rsm_version().runs_timers() {
             return false;
         }
-        // Every leader runs the timers, also those that were set in earlier terms.
+        // Every leader runs the timers, also those that were set in earlier terms. Only a test of the simulator
+        // switches on this bug.
         if EffectBug::TimerNeverRuns.is_seeded() && self.raft.status().term > 1 {
             return false;
         }
         let effects = &self.handles.effects;
         let count = effects.count_due(now_ms, BATCH_MAX).max(1);
-        // The calendar has a tolerance, and a timer must not run before its date. So these entries carry the exact one.
+        // `wall` is the system time by which an entry corrects the calendar. Usually an entry has it only if the
+        // calendar is off by more than a tolerance. But a timer must not run before its date, so with such timers every
+        // entry has it. `by` is the caller, and a timer has none.
         let wall = if effects.has_dates() { system_ms() } else { self.handles.calendar.correction(now_ms) };
         let stamp = Stamp { at: now_ms, wall, by: None };
         let entries = (0..count).map(|_| entry::timer(entry_id(), stamp)).collect();

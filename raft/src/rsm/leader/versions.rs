@@ -30,10 +30,12 @@ impl LeaderTasks {
         if self.status.has_begun() {
             return Ok(());
         }
+        // Concurrent commands must cause only one entry. Another may begin the cluster while this one waits.
         let _alone = self.beginning.lock().await;
         let term = self.raft.status().term;
         if !self.status.has_begun() {
-            // The log may have them in an entry that this node has yet to read.
+            // The versions may be in an entry that this node has yet to read. So it waits until its applier has read
+            // all that is committed, which fails only if the node stops.
             let committed = self.raft.read_index().await.map_err(refused)?;
             if !self.status.seen.reach(committed).await {
                 return Err(stopping());
@@ -45,7 +47,7 @@ impl LeaderTasks {
 
         let versions = self.first_versions().await;
         if versions.is_empty() {
-            // Version 1 of everything needs no entry.
+            // The map leaves out names with version 1, and version 1 of everything needs no entry.
             self.status.note_begun();
             return Ok(());
         }
@@ -65,7 +67,8 @@ impl LeaderTasks {
         poll.wait_for_all_within(BEGIN_WAIT).await;
         let mut versions = BTreeMap::from(supported.newest());
         for report in poll.reports().values() {
-            // A member that holds the version offers nothing yet. A new cluster has no older release to return to.
+            // A member with `hold_version` offers no versions, so that the previous release can return. It is ignored,
+            // because a new cluster has no such release.
             if report.offers.is_empty() {
                 continue;
             }
@@ -76,7 +79,8 @@ impl LeaderTasks {
             }
         }
         if !poll.unable().is_empty() {
-            // A member without reports knows only version 1 of `rsm`, and has no tables.
+            // Some member's binary is too old to send reports. It knows only version 1 of `rsm`, and has no tables. So
+            // their names are dropped, which means version 1.
             versions.retain(|name, _| is_service(name));
         }
         versions
@@ -106,6 +110,7 @@ impl LeaderTasks {
                 continue;
             };
             let decided = self.decide(term, Decision::Raise { service: service.to_owned(), to }).await;
+            // The entry does not count if the term has changed, so only the version itself shows that it has risen.
             if decided.is_ok() && self.status.versions().get(service) == to {
                 tracing::info!(service, version = to, "all members know the next version, and it applies from now on");
             } else {
@@ -119,7 +124,8 @@ impl LeaderTasks {
     async fn next_version(&self) -> Option<(&str, u32)> {
         let supported = &self.reporter.supported;
         let versions = self.status.versions();
-        // If this node itself holds the version, the others need not be asked.
+        // `supported.next` finds the next step of a version that the closure accepts. The first call only tests this
+        // node: if it offers no step, as with `hold_version`, the others need not be asked.
         let own = self.reporter.report();
         supported.next(&versions, |name, to| offers(&own, name, to))?;
 
@@ -129,6 +135,7 @@ impl LeaderTasks {
         let reports = poll.reports();
         supported.next(&versions, |name, to| {
             let is_ready = |member| reports.get(member).is_some_and(|report| offers(report, name, to));
+            // Only a test of the simulator switches on the bug, which ignores the members.
             members.iter().all(is_ready) || VersionBug::RaiseWithoutAsking.is_seeded()
         })
     }

@@ -68,7 +68,7 @@ impl Calendar {
         self.restore(CalendarSetting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: self.date_ms(before_ms) });
     }
 
-    /// Like [`Calendar::correct`], but the date may go back.
+    /// Makes log time `at_ms` the date `date_ms`, even if the date goes back by that.
     pub(in crate::rsm) fn reset(&self, at_ms: u64, date_ms: u64) {
         self.restore(CalendarSetting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: 0 });
     }

@@ -136,6 +136,7 @@ impl Decision {
     /// written for another term, and so does not count.
     pub(in crate::rsm) fn read(command: &Command, term: Term) -> serde_json::Result<Option<(Self, u64)>> {
         let envelope: Envelope = match command.json().strip_suffix(STOPS_FORMAT_1) {
+            // An entry that sets versions has that suffix in place of its closing brace, which is put back here.
             Some(unclosed) => serde_json::from_str(&format!("{unclosed}}}"))?,
             None => serde_json::from_str(command.json())?,
         };
@@ -161,6 +162,7 @@ impl Decision {
     /// The index up to which a quorum has run or aborted all commands, if this decision shows that.
     pub(in crate::rsm) fn settled_index(&self) -> Option<Index> {
         match self {
+            // A quorum that agrees about the replies up to a check has got past all commands before it.
             Self::EndCheck(CheckResult { check: index, replies: Comparison::Agreed { .. }, .. })
             | Self::Abort { index, .. }
             | Self::Ran { index } => Some(*index),

@@ -95,6 +95,7 @@ impl<'a> Entry<'a> {
             _action: IgnoredAny,
         }
         let json = command.json();
+        // This refuses only a newer format. Any other text passes.
         format::check(json.as_bytes(), ENTRY_FORMAT)?;
         if !is_strict {
             return Ok(serde_json::from_str(json).ok());
@@ -103,6 +104,7 @@ impl<'a> Entry<'a> {
         if !is_entry {
             return Ok(None);
         }
+        // Unlike serde alone, this fails at an unknown field.
         format::read(json.as_bytes(), ENTRY_FORMAT).map(Some)
     }
 }
@@ -162,7 +164,8 @@ pub(in crate::rsm) struct RunEntry<'a> {
 }
 
 impl<'a> RunEntry<'a> {
-    /// Encodes entries as [`encode`] would, in one buffer. Their commands must be valid JSON.
+    /// Encodes entries for the log, each as its head, its command and the closing braces. The commands are copied
+    /// without a parser, so they must be valid JSON.
     pub(in crate::rsm) fn encode(entries: &[Self]) -> Vec<Command> {
         /// The usual length of what precedes a command.
         const HEAD_BYTES: usize = 160;
@@ -175,6 +178,7 @@ impl<'a> RunEntry<'a> {
         }
         // The three braces close `run`, the action and the entry.
         let parts = entries.iter().zip(&head_ranges).map(|(entry, head)| [&heads[head.clone()], entry.command, "}}}"]);
+        // `pack` joins the parts of each entry. All results share one buffer.
         Command::pack(parts).collect()
     }
 

@@ -99,6 +99,7 @@ impl From<Error> for io::Error {
 /// Only the CBOR is written now. The choice is left to the first read, so that commands need not wait for it. That read
 /// fails if the state could not be restored.
 pub(in crate::rsm) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
+    // The result is the CBOR, or an error that is kept for the first read.
     match write::write(state) {
         // A state with stored tables stays CBOR. Choosing a format decodes the state, and the references that stand for
         // its tables can be decoded only during a restore.
@@ -284,12 +285,14 @@ impl Read for JsonOrCbor {
 fn choose_format<T: Serialize + DeserializeOwned>(Written { cbor, fits_json }: Written) -> io::Result<Vec<u8>> {
     let state: T = read::read(&cbor[MAGIC.len()..])
         .map_err(|error| Error(format!("the state does not come back from its snapshot: {error}").into()))?;
+    // The writer has met something that JSON cannot hold, such as an infinity.
     if !fits_json {
         return Ok(cbor);
     }
     let Ok(json) = serde_json::to_vec(&state) else { return Ok(cbor) };
     let expected = into_digest(state);
     let Ok(state_from_json) = from_json::<T>(&json) else { return Ok(cbor) };
+    // States cannot be compared directly, so their digests are. `difference` names a field in which those differ.
     let is_exact = into_digest(state_from_json).difference(&expected).is_none();
     Ok(if is_exact { json } else { cbor })
 }

@@ -187,6 +187,7 @@ impl ApplyContext {
     /// know callers.
     pub fn caller(&self) -> Option<&str> {
         let caller = self.caller.get_or_init(|| {
+            // The caller is not set yet, as in a query. It is taken from the call that this task serves.
             let cluster = self.cluster.as_deref()?;
             caller_name::current(cluster)
         });
@@ -212,6 +213,7 @@ impl ApplyContext {
         let version = match &self.versions {
             // A service that has only version 1 needs no lookup.
             Some(in_log) if newest > 1 => in_log.get(service.version_name()),
+            // Without a log, the newest version applies too.
             _ => newest,
         };
         self.version.set(version);
@@ -241,6 +243,7 @@ impl ApplyContext {
         self.recorded.swap_with(&typed.recorded);
         let result = run(&typed);
         self.recorded.swap_with(&typed.recorded);
+        // Later random numbers continue after those that the method has drawn.
         self.random.set(typed.random.get());
         result
     }
@@ -376,6 +379,7 @@ impl ApplyContext {
         // The context holds the digest while the command runs, and hands it back below.
         self.recorded.digest.set(Some(digest.take().unwrap_or_default()));
         let reply = run();
+        // `has_reply` is set if the state machine has added the reply itself, with its type.
         if let Ok(json) = &reply
             && !self.recorded.has_reply.get()
         {

@@ -101,6 +101,7 @@ impl Digest {
     /// The digest that `add` makes, with the totals of tables in place of their rows. Also returns those totals.
     pub(crate) fn without_rows(add: impl FnOnce(&mut Self)) -> (Self, Totals) {
         let mut digest = Self::default();
+        // Within this call, a table serializes as a placeholder, and its totals are summed up instead of its rows.
         let (table_count, totals) = serde_context::digest(|| add(&mut digest));
         if table_count > 0 {
             digest.add_table_totals(&totals);
@@ -115,6 +116,7 @@ impl Digest {
     /// are then compared only if two nodes have the same tables, and the values only if their rows also have the same
     /// fields.
     fn add_table_totals(&mut self, totals: &Totals) {
+        // Each table has left a placeholder field in the digest. `totals.fields` is a hash of the field names in rows.
         let table_paths = self.sums().into_keys().filter(|path| path.ends_with(PLACEHOLDER_FIELD));
         let paths_hash = table_paths.fold(0, |seed, path| Self::hash(seed, path.as_bytes()));
         self.add(&format!("the keys of tables ({:08x})", paths_hash as u32), &totals.keys);

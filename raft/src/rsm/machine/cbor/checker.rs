@@ -22,6 +22,8 @@ static JOBS: Mutex<Option<SyncSender<Job>>> = Mutex::new(None);
 pub(super) fn run(check: fn(&[u8]) -> io::Result<()>, bytes: Vec<u8>) -> io::Result<()> {
     let jobs = job_sender()?;
     let (reply_sender, reply_receiver) = sync_channel(1);
+    // The serde context, which tells tables why they are decoded, is local to a thread. `detach` takes it from the
+    // current thread and `attach` installs it, so it moves to the checking thread and back.
     let context = DetachedContext::detach();
     let job = move || {
         context.attach();

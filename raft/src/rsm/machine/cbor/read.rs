@@ -146,6 +146,8 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
+    /// As in JSON, `null` and `undefined` are `None`, and any other item is the content of a `Some`. Only a `Some`
+    /// whose content would be taken for `None` has a tag.
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if self.take_some_tag() {
             return self.tagged_some(visitor);
