@@ -103,7 +103,8 @@ impl Handler {
         })
     }
 
-    /// Does the work of `run`, without the tracing span.
+    /// The future that runs `call` through the layers, if there are any, and its handler. It fails at once if the
+    /// deadline has passed. `guard` is dropped when the handler has ended.
     fn run_call<G: Send + Sync + 'static>(&self, call: Call, guard: G) -> RunningHandler {
         let method = call.descriptor;
         let deadline = call.deadline;
@@ -131,6 +132,7 @@ impl Handler {
     ) -> BoxFuture<'static, RpcResult<Bytes>> {
         let context = CallContext::from(&call);
         let layers = Arc::clone(&self.layers);
+        // Some layers also see the calls that the handler unpacks from this one, so they travel with it.
         let wrapped = if self.wrapped.is_empty() {
             None
         } else {
@@ -273,6 +275,8 @@ impl RunningHandler {
 impl Future for RunningHandler {
     type Output = RpcResult<Bytes>;
 
+    /// Polls the handler, and adjusts what its error says about execution: `for_method` removes that statement for a
+    /// read-only method, and makes sure that there is one for any other.
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         self.poll_result(context).map_err(|error| match &self.errors {
             Errors::Complete => error,
@@ -287,6 +291,7 @@ impl Future for RunningHandler {
 }
 
 impl Drop for RunningHandler {
+    /// Moves a handler that has begun and must run to its end to a task of its own.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             let placeholder = Box::pin(std::future::pending());

@@ -84,6 +84,7 @@ impl ReplyHeaders {
         let Added { early, allows_retries, .. } = &mut *self.0.lock();
         match early {
             Early::Offered(sender) if !*allows_retries => {
+                // This wakes the task that writes the response, so that it sends the headers.
                 if let Some(sender) = sender.take() {
                     sender.wake();
                 }
@@ -112,6 +113,8 @@ impl EarlyHeaders {
 }
 
 impl Drop for EarlyHeaders {
+    /// Ends the offer, which becomes `Early::Settled`, and wakes the handler's tasks that wait for the headers to
+    /// leave.
     fn drop(&mut self) {
         let early = std::mem::take(&mut self.0.0.lock().early);
         if let Early::Requested(waiting) = early {

@@ -16,7 +16,7 @@ pub fn parse<CommandLine: Parser>(arguments: &[OsString]) -> Result<CommandLine,
     CommandLine::try_parse_from(arguments).map_err(|message| print_usage(&message, wants_json(arguments)))
 }
 
-/// Prints a help text or a usage error, and returns the exit code.
+/// Prints a help text or a usage error, and returns the exit code. With `json`, an error is printed as a JSON object.
 pub fn print_usage(message: &clap::Error, json: bool) -> ExitCode {
     // clap treats a help text as an error too, but prints it to standard output.
     let is_help = !message.use_stderr();
@@ -24,6 +24,7 @@ pub fn print_usage(message: &clap::Error, json: bool) -> ExitCode {
         return report(Failure::usage(message.render().to_string().trim_end()), true);
     }
     match message.print() {
+        // A help text that cannot be written is a failure. A usage error keeps its exit code either way.
         Err(error) if is_help => report(write_failure(&error), json),
         _ => ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(USAGE)),
     }

@@ -140,11 +140,13 @@ enum Source {
 }
 
 impl Compat {
+    /// Runs the command and returns its exit code.
     pub(super) fn run(&self, application: &Application<'_>) -> Result<u8, Failure> {
         match self {
             Self::Diff { old, new, fetch, output } => {
                 let new = Source::read(new, application, fetch)?.into_contract();
                 let findings = match Source::read(old, application, fetch)? {
+                    // Both arms list the changes from old to new. Only a lock has a history of earlier releases.
                     Source::Lock(lock) => lock.check(&new),
                     Source::Contract(old) => compare(&old, &new, &History::default()),
                 };
@@ -170,11 +172,13 @@ impl Compat {
     }
 }
 
-/// Runs `schema check`. Only broken promises affect the exit code; the rest are notes.
+/// Runs `schema check`: prints the changes from the contract in the lock file to that of this binary, and returns the
+/// exit code. Only broken promises affect it; the rest are notes on standard error.
 fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Result<u8, Failure> {
     let packages = Package::all(application.catalogue.services()).map_err(unreadable)?;
     let known = lock.read()?;
     let own = application.contract();
+    // `sibling` spells out another schema command as the user would type it, such as `greeter schema bless`.
     let Some(known) = known else {
         return Err(unreadable(format!(
             "there is no lock file {}: run this command in the repository that has one, name the file with --lock, or \
@@ -190,6 +194,7 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
     }
     // A gap is a place in a message for which Protobuf has no exact type.
     let mut gaps = connect_gaps(application.catalogue.services()).map_err(unreadable)?;
+    // A table describes one gRPC service.
     for table in packages.into_iter().flat_map(|package| package.tables) {
         if let Some(field) = table.unrecorded.first() {
             let name = table.service.name;
@@ -233,6 +238,7 @@ fn bless(
     let write = |path: &Path, text: &str| {
         std::fs::write(path, text).map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
     };
+    // The new lock, and the changes since the old one. A first lock has no changes, so an allowance would be a mistake.
     let blessed = match lock.read()? {
         Some(mut known) => known.bless(own, release, allowances).map(|findings| (known, findings)),
         None if allowances.is_empty() => Ok((ContractLock::new(own, release), Vec::new())),
@@ -241,6 +247,7 @@ fn bless(
     let (known, findings) = match blessed {
         Ok(blessed) => blessed,
         Err(refusal) => {
+            // Any other refusal is wrong usage, which has the exit code of an unreadable input.
             let BlessError::Breaking(findings) = &refusal else { return Err(unreadable(refusal)) };
             print_findings(findings)?;
             return Err(Failure::with_code(BREAKING, refusal));
@@ -269,7 +276,8 @@ fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Outpu
     let own = application.contract();
     let mut theirs = Contract::from_json(&document).map_err(|error| unreadable(format!("{url}: {error}")))?;
     let published_count = theirs.services.len();
-    // Every node has these beside the services of its author, who does not list them.
+    // A node of a cluster also publishes the `NODE_SERVICES`, which an application usually does not list. They would
+    // seem to have been removed, so they are left out unless this binary lists them too.
     theirs.services.retain(|service| {
         let is_node_service = NODE_SERVICES.contains(&(&service.name, &service.prefix));
         !is_node_service || own.service(&service.name).is_some()
@@ -332,6 +340,7 @@ impl Source {
             _ if name.contains("://") => fetch.contract(&server_url(name).map_err(Failure::usage)?)?,
             _ => read_file(Path::new(name))?,
         };
+        // A lock file holds its contract under this key.
         let is_lock_file = document.get("contract").is_some();
         let source = if is_lock_file {
             ContractLock::from_json(&document).map(|lock| Self::Lock(Box::new(lock)))

@@ -79,6 +79,7 @@ impl Export {
             Some(lock) => catalogue.clone().with_field_numbers(lock.field_numbers),
             None => catalogue.clone(),
         };
+        // An option that asks for a description without content is an error, before any file is written.
         let grpc_files = catalogue.grpc_files().map_err(Failure::usage)?;
         if self.grpc.is_some() && grpc_files.is_empty() {
             return Err(Failure::usage("no service has the option `grpc`: add `grpc = \"shop.v1\"` to its attribute"));
@@ -92,6 +93,7 @@ impl Export {
                 write_file(&directory.join(&path), &text)?;
                 names += &format!("{path}\n");
             }
+            // `--proto` and `--grpc` each receive the files of one subdirectory, without its name in their paths.
             for (directory, subdirectory) in [(&self.proto, "proto/"), (&self.grpc, "grpc/")] {
                 if let Some(directory) = directory
                     && let Some(path) = path.strip_prefix(subdirectory)

@@ -41,7 +41,7 @@ impl Failure {
         Self::with_code(USAGE, message)
     }
 
-    /// A failure with an exit code of its own.
+    /// A failure with the exit code `code`. In its error object for programs, `"code"` is a word: `usage` or `failed`.
     pub fn with_code(code: u8, message: impl Display) -> Self {
         let message = message.to_string();
         let name = if code == USAGE { "usage" } else { "failed" };

@@ -39,6 +39,7 @@ pub async fn fetch(http: &HttpClient, url: &str, time: Duration) -> Result<Value
         while let Some(deeper) = cause.source() {
             cause = deeper;
         }
+        // `advised` appends a hint for well-known causes, such as a certificate that is not trusted.
         NoDocument::NoAnswer(advised(format!("cannot read {url}: {cause}")))
     };
     let mut response = http.get(url, time).await.map_err(no_answer)?;

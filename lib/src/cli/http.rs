@@ -29,7 +29,8 @@ pub struct CertificateFiles {
 
 #[cfg(feature = "tls")]
 impl CertificateFiles {
-    /// Reads the files, if there are any.
+    /// Reads the files; `None` if neither a certificate nor a CA is named. With `requires_certificates`, a server
+    /// refuses callers that have no certificate.
     pub fn open(&self, requires_certificates: bool) -> Result<Option<Tls>, TlsError> {
         let Self { cert, key, ca } = self.clone();
         if cert.is_none() && ca.is_none() {
@@ -48,7 +49,7 @@ struct TokenFile {
 }
 
 impl TokenFile {
-    /// Reads the header with the token.
+    /// Reads the file, and returns the value for the header `Authorization`; `None` if no file is named.
     fn header(&self) -> Result<Option<HeaderValue>, String> {
         let Some(path) = &self.path else { return Ok(None) };
         let shown = path.display();
@@ -99,7 +100,7 @@ impl HttpClient {
         self.apply(RpcClient::builder(url))
     }
 
-    /// Lets a client identify itself.
+    /// Gives a client the certificates and the bearer token that the arguments name, if any.
     pub fn apply(&self, client: RpcClientBuilder) -> RpcClientBuilder {
         let client = match &self.client {
             Some(http) => client.http_client(http.clone()),
@@ -111,7 +112,7 @@ impl HttpClient {
         }
     }
 
-    /// Asks for a document.
+    /// Sends a GET request, with the certificates and the token if there are any. `time` is its timeout.
     pub(super) async fn get(&self, url: &str, time: Duration) -> reqwest::Result<reqwest::Response> {
         let client = match &self.client {
             Some(http) => http.clone(),
@@ -142,6 +143,7 @@ impl FromArgMatches for HttpClient {
         let unusable = |error: String| clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{error}\n"));
         #[cfg(feature = "tls")]
         let http = {
+            // `false`: only a server can require certificates of its callers.
             let tls = CertificateFiles::from_arg_matches(matches)?.open(false);
             Self::with(tls.map_err(|error| unusable(error.to_string()))?.as_ref())
         };

@@ -63,7 +63,8 @@ impl Command {
     }
 }
 
-/// The description of whatever has this name.
+/// The description of the method with this name, or else of all services and types that have it. `url` is the server
+/// in a method's curl command. If nothing has the name, the failure suggests another one.
 fn show(catalogue: &Catalogue, name: &str, url: &str) -> Result<String, Failure> {
     if let Some(method) = catalogue.show(name, url.trim_end_matches('/')) {
         return Ok(method);
@@ -97,11 +98,13 @@ fn similar_name<'a>(catalogue: &'a Catalogue, name: &str) -> Option<&'a str> {
     let methods: Vec<&str> = catalogue.methods().map(|(_, method)| method.name).collect();
     let mut names = methods.clone();
     names.extend(catalogue.services().iter().map(|service| service.name));
+    // These are the names of types.
     names.extend(catalogue.document_names());
     let in_other_case = names.iter().copied().find(|known| known.eq_ignore_ascii_case(name));
     in_other_case.or_else(|| nearest(name, names)).or_else(|| nearest_method(name, methods.iter().copied()))
 }
 
+/// The heading, documentation and methods of a service, followed by two command lines that show more.
 fn show_service(service: &ServiceDescriptor) -> String {
     let mut text = heading(service);
     if !service.docs.is_empty() {

@@ -112,6 +112,7 @@ pub fn error_response<M: Method<INDEX>, const INDEX: usize>(
     error: &Value,
 ) -> Option<Value> {
     let error = M::Error::deserialize(error).ok()?;
+    // The error is wrapped as a server would send it, and then loses the keys that only Connect clients need.
     Some(typed_error(method, status, error).for_method(Some(method)).to_example())
 }
 
@@ -124,6 +125,7 @@ pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
     json: &str,
 ) -> RpcResult<M::Arguments> {
     let read = |json| {
+        // The flag beside the arguments says whether the decoder may have skipped an unknown field.
         let decoded = decode::arguments(method, json);
         // The checks also run if decoding has failed: "did you mean" says more than "missing field".
         let may_have_unknown = match &decoded {
@@ -170,7 +172,8 @@ pub fn answer<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     respond(method, move || screened::<M, INDEX>(method, arguments), call)
 }
 
-/// Like [`answer`], for a method with an error type of its own. `status` gives such an error its code and message.
+/// Decodes and checks the arguments, passes them to `call`, and returns the JSON of its reply. The method has an error
+/// type of its own, and `status` gives such an error its code and message.
 pub fn answer_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -194,7 +197,8 @@ pub fn ask<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     Box::pin(client.invoke_message(method, arguments))
 }
 
-/// Like [`ask`], for a method with an error type of its own.
+/// Calls a method with an error type of its own through `client`, and decodes its reply or its error. A call that fails
+/// for another reason becomes that type's variant for failed calls.
 pub fn ask_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,

@@ -61,7 +61,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
     }
 }
 
-/// Checks that the arguments of a caller fit a method, and that `accept` accepts them. The method is not run.
+/// Checks that the arguments of a caller fit a method, and that `accept` accepts them. The method is not run. The error
+/// is that of decoding, or else that of `accept`.
 pub fn check<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -85,17 +86,21 @@ pub fn run<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     arguments: &str,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> RpcResult<M::Reply>,
 ) -> RpcResult<RpcResult<String>> {
+    // `logged` puts a bare value, from a release in which the method had one parameter, into an object.
     let result = with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), Source::Log, call)?;
     Ok(result.and_then(|reply| encode_reply(method, &reply)))
 }
 
-/// Like [`run`], for a method with an error type of its own. `status` gives such an error its code and message.
+/// Runs a method that has an error type of its own with arguments from the log. The outer error says that they do not
+/// fit it. The inner result is that of the method: its reply as JSON, or its error with the code and message that
+/// `status` gives it.
 pub fn run_typed<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
     status: Status<M::Error>,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> Result<M::Reply, M::Error>,
 ) -> RpcResult<RpcResult<String>> {
+    // `logged` puts a bare value, from a release in which the method had one parameter, into an object.
     Ok(match with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), Source::Log, call)? {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(typed_error(method, status, error)),
@@ -116,7 +121,9 @@ pub fn query<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     Ok(result.map(|reply| unwritten(method, reply)))
 }
 
-/// Like [`query`], for a method with an error type of its own. `status` gives such an error its code and message.
+/// Runs a query that has an error type of its own with the arguments of a caller. The outer error says that they are
+/// refused. The inner result is that of the method: its reply, to be encoded later, or its error with the code and
+/// message that `status` gives it.
 pub fn query_typed<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -151,6 +158,7 @@ fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
     source: Source,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> T,
 ) -> RpcResult<T> {
+    // The arguments, and whether serde has skipped a value, as it does for an unknown field. `None` if this fails.
     let decoded = decode::in_place(json);
     if source == Source::Caller {
         let may_have_unknown = match &decoded {

@@ -20,6 +20,7 @@ fn items<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
 ) -> RpcResult<RpcStream<M::Arguments>> {
+    // `screened` decodes one message, and applies the options `unknown_fields` and `validate` of the service.
     let Some(slot) = CallContext::current().and_then(|context| context.input) else {
         return Ok(stream::iter([Ok(screened::<M, INDEX>(method, arguments)?)]).boxed());
     };
@@ -36,7 +37,8 @@ fn items<M: Method<INDEX>, const INDEX: usize>(
     })))
 }
 
-/// Answers a call by passing the caller's items to `call`. `fail` converts the error of the method.
+/// Passes the caller's stream of items to `call`, and returns the JSON of its reply. `fail` converts the error of the
+/// method.
 pub async fn answer_from_items<'a, M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -47,14 +49,16 @@ pub async fn answer_from_items<'a, M: Method<INDEX>, const INDEX: usize>(
     encode_reply(method, &called.await.map_err(fail)?)
 }
 
-/// Like [`answer_from_items`], for a method whose reply is a stream too. That stream is left in the context of the
-/// call, where the server or transport picks it up. The returned text is empty.
+/// Passes the caller's stream of items to `call`, whose reply is a stream too. That stream is left in the context of
+/// the call, where the server or transport picks it up. The returned text is empty. `fail` converts the error of the
+/// method.
 pub async fn answer_with_stream_from_items<'a, M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
     fail: impl FnOnce(M::Error) -> RpcError,
     call: impl FnOnce(RpcStream<M::Arguments>) -> ReplyFuture<'a, RpcStream<M::Reply>, M::Error>,
 ) -> RpcResult<String> {
+    // This fails, before the method runs, if the caller cannot receive a stream.
     let context = stream_context(method)?;
     let called = call(items::<M, INDEX>(method, arguments)?);
     Ok(send::<M, INDEX>(method, called.await.map_err(fail)?, context))
@@ -84,7 +88,8 @@ pub fn ask_with_items<'a, M: Method<INDEX>, const INDEX: usize>(
     Box::pin(async move { client.invoke_with_items(method, items).await.map_err(fail) })
 }
 
-/// Like [`ask_with_items`], for a method whose reply is a stream too.
+/// Makes a call that sends `items` and receives a stream. `fail` converts the error of the call into that of the
+/// method.
 pub fn ask_for_stream_with_items<'a, M: Method<INDEX>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,

@@ -31,8 +31,9 @@ where
     }
 }
 
-/// Like `respond`, for a method with an error type of its own. `status` converts such an error, if its type allows
-/// that.
+/// Answers a call of a method with an error type of its own: decodes the arguments with `arguments`, passes them to
+/// `call`, and returns the JSON of the reply. An error of the method is wrapped in an `RpcError`, whose code and
+/// message come from `status` if the type has such a conversion.
 pub(super) async fn respond_typed<'a, A, R, E>(
     method: &'static MethodDescriptor,
     arguments: impl FnOnce() -> RpcResult<A>,
@@ -87,7 +88,7 @@ pub fn encode_message<T: DeserializeOwned + Serialize>(method: &MethodDescriptor
     encode::typed(message).map_err(|error| unencodable(method, "message", &error))
 }
 
-/// The same as [`encode_reply`], with an empty buffer for the text.
+/// The JSON of a reply, written into `buffer`, which must be empty. Fails for a value that JSON cannot hold.
 pub(super) fn encode_reply_into<R>(method: &'static MethodDescriptor, reply: &R, buffer: String) -> RpcResult<String>
 where
     R: DeserializeOwned + Serialize,

@@ -67,8 +67,9 @@ pub async fn answer_with_stream<'a, M: Streams<INDEX, Error = RpcError>, const I
     Ok(send::<M, INDEX>(method, items, context))
 }
 
-/// Like [`answer_with_stream`], for a method with an error type of its own. `status` gives such an error its code and
-/// message.
+/// Decodes the arguments and passes them to `call`, a method with an error type of its own. `status` gives such an
+/// error its code and message. The stream is left in the context of the call, where the server or transport picks it
+/// up. The returned text is empty.
 pub async fn answer_with_stream_typed<'a, M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
@@ -120,6 +121,7 @@ fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
     json: &str,
     context: &CallContext,
 ) -> RpcResult<M::Arguments> {
+    // This also applies the options `unknown_fields` and `validate` of the service.
     let mut arguments = screened::<M, INDEX>(method, json)?;
     // A browser that reconnects repeats its first request, and names the last item that it received in this header.
     if let Some(id) = context.headers.get(&LAST_EVENT_ID)
@@ -191,7 +193,7 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
         match item.and_then(&*encode) {
             Ok(encoded) => Poll::Ready(Some(Ok(encoded))),
             Err(error) => {
-                // An error is the last item.
+                // An error is the last item. `for_method` drops its statement about execution if the method only reads.
                 *items = None;
                 Poll::Ready(Some(Err(error.for_method(Some(method)))))
             }
@@ -209,7 +211,8 @@ pub fn ask_for_stream<'a, M: Streams<INDEX, Error = RpcError>, const INDEX: usiz
     Box::pin(client.invoke_stream(method, arguments, M::position().map(|position| position.set)))
 }
 
-/// Like [`ask_for_stream`], for a method with an error type of its own.
+/// Calls a method with an error type of its own through `client`, and returns its stream or an error of that type. If
+/// the method declares a position, the stream continues after a broken connection.
 pub fn ask_for_stream_typed<'a, M: Streams<INDEX>, const INDEX: usize>(
     client: &'a RpcClient,
     method: &'static MethodDescriptor,

@@ -78,6 +78,7 @@ pub(super) fn on_serialize(error: &RpcError) -> Option<Executed> {
         let Some(scope) = scope else { return error.inner.executed };
         let executed = match scope.promise {
             Promise::Meaningless => None,
+            // Only a scope for decoding has `Promise::Unknown`. An error that says nothing may have been executed.
             Promise::Unknown | Promise::Own => Some(error.inner.executed.unwrap_or(Executed::Unknown)),
         };
         match &mut scope.found {

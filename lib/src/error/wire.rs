@@ -58,15 +58,18 @@ impl RpcError {
 
 impl Serialize for RpcError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // The statement about execution is the first detail. Inside a typed error, `on_serialize` adapts it to the
+        // method, and notes this error, whose code and message the error around it may adopt.
         let executed = embedded::on_serialize(self).map(|executed| json!({ "executed": executed }));
         // This is the original text of a typed error whose integers a `Value` would round.
         let mut exact = self.inner.exact.as_deref().and_then(|exact| serde_json::from_str::<&RawValue>(exact).ok());
         let mut details = Vec::new();
         for detail in executed.iter().chain(&self.inner.details) {
             // The exact JSON is that of the first typed error, so it is used once.
-            let exact = if detail.get(TYPED_ERROR).is_some() { exact.take() } else { None };
-            details.push(match exact {
+            let exact_of_detail = if detail.get(TYPED_ERROR).is_some() { exact.take() } else { None };
+            details.push(match exact_of_detail {
                 Some(error) => {
+                    // Clients of the Connect protocol read a detail from `value`, the base64 of its JSON.
                     let value = STANDARD_NO_PAD.encode(format!(r#"{{"{TYPED_ERROR}":{error}}}"#));
                     SentDetail::Exact { error, r#type: format!("{DETAIL_TYPE_PREFIX}Error"), value }
                 }
@@ -80,6 +83,7 @@ impl Serialize for RpcError {
 impl<'de> Deserialize<'de> for RpcError {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let wire = WireError::<Value>::deserialize(deserializer)?;
+        // The original text of a typed error, if a `Value` may have rounded its integers.
         let exact = exact_typed_error(&wire.details);
         let mut details: Vec<Value> = wire.details.into_iter().map(decode_detail).collect();
         // The statement about execution travels as the first detail. It is not one of the error's own details.

@@ -35,13 +35,16 @@ pub(crate) fn file(package: &Package) -> FileDescriptorProto {
         ..FileOptions::default()
     });
     let mut comments = Comments::default();
+    // A table describes one service.
     for table in &package.tables {
         let method_docs = table.methods.iter().map(|method| method.descriptor.docs);
         comments.add_with_members(FILE_SERVICES, file.service.len(), &table.docs(), method_docs);
         file.service.push(service(table));
     }
+    // `types` is the list into which the fields of `declared` point by index.
     for (declared, types) in package.types() {
-        // The value 0 that is added to an enum comes first, and has no comment.
+        // proto3 needs a value 0 in each enum. If no variant has that number, `unspecified` names an added one, which
+        // comes first and has no comment.
         let unspecified_docs = declared.unspecified.iter().map(|_| "");
         let member_docs = unspecified_docs.chain(declared.fields.iter().map(|field| &*field.docs));
         if declared.is_enum() {
@@ -97,6 +100,7 @@ impl Comments {
 
 /// The file that packages import for JSON of any form.
 pub(crate) fn struct_file() -> FileDescriptorProto {
+    // `Value`, `Struct` and `ListValue`. They refer to each other by their indexes, which begin at 0 here.
     let types = &Type::for_any_json(0);
     FileDescriptorProto {
         message_type: types.iter().map(|message_type| Scope { package: GOOGLE, types }.message(message_type)).collect(),
@@ -148,6 +152,7 @@ fn service(table: &Table) -> ServiceDescriptorProto {
             ..MethodOptions::default()
         };
         MethodDescriptorProto {
+            // The further names are aliases.
             name: Some(method.names[0].clone()),
             input_type: Some(scope.full_name(&table.types[method.request].name)),
             output_type: Some(scope.full_name(&table.types[method.response].name)),
@@ -205,6 +210,7 @@ impl Scope<'_> {
                     described.type_name = Some(format!("{}.{}", self.full_name(&message_type.name), entry.name()));
                     message.nested_type.push(entry);
                 }
+                // A field with a message can be absent anyway, so it needs no mark as optional.
                 (Label::Single, _) | (Label::Optional, Element::Message(_)) => {}
                 // In descriptors, such a field is the only member of a `oneof`.
                 (Label::Optional, _) => {
@@ -234,7 +240,9 @@ impl Scope<'_> {
         let type_name = element.name(self.types);
         let (kind, type_name) = match element {
             Element::Message(_) => (Some(ProtoType::Message), Some(self.full_name(type_name))),
+            // Null is the enum `google.protobuf.NullValue`.
             Element::Enum(_) | Element::Null => (Some(ProtoType::Enum), Some(self.full_name(type_name))),
+            // A scalar is known by its kind alone: `uint64` is `TYPE_UINT64`.
             _ => (ProtoType::from_str_name(&format!("TYPE_{}", type_name.to_ascii_uppercase())), None),
         };
         FieldDescriptorProto {

@@ -29,6 +29,7 @@ struct Service {
 /// If a service has invalid field numbers, or if the file that records them (its option `numbers`) lacks a field.
 pub(crate) fn packages(services: &[&'static ServiceDescriptor]) -> Result<Vec<Package>, SchemaError> {
     let packages = Package::all_in_use(services)?;
+    // A table describes one service. Its `unrecorded` fields have no number in the source or in a file.
     for table in packages.iter().flat_map(|package| &package.tables).filter(|table| !table.unrecorded.is_empty()) {
         let name = table.service.name;
         tracing::warn!(

@@ -150,6 +150,7 @@ fn details(error: &RpcError, method: Option<&GrpcMethod>, max_bytes: usize) -> V
 /// The method's own error as a binary message, if `error` holds one that fits its type.
 fn typed_detail(error: &RpcError, method: &GrpcMethod) -> Option<Any> {
     let json = error.typed_json()?;
+    // Only a method with an error type of its own has this index into the types of its service.
     let type_index = method.mapped.error?;
     let mut binary = Vec::new();
     method.codec().to_binary(type_index, json.as_bytes(), Role::Reply, &mut binary).ok()?;
@@ -268,7 +269,8 @@ pub(crate) fn read(trailers: &HeaderMap, method: &GrpcMethod) -> Option<RpcResul
     Some(Err(error))
 }
 
-/// Adds what a received detail says to `error`. This reverses [`details`].
+/// Adds a received detail to `error`. Traitwire's `ErrorInfo` says whether the request was executed, and carries the
+/// details that are only JSON. The method's own error becomes the typed error. Any other message is kept, in base64.
 fn add_detail(mut error: RpcError, detail: &Any, method: &GrpcMethod) -> RpcError {
     if let Some(info) = error_info(detail)
         && info.domain == DOMAIN

@@ -91,7 +91,8 @@ impl<'de> Visitor<'de> for OnlyField<'_> {
     }
 }
 
-/// Refuses the unknown fields that `policy` names. Other mistakes are left to [`arguments`].
+/// Fails if the arguments have an unknown field that `policy` refuses. Other mistakes are not reported here, but when
+/// the arguments are decoded for use.
 #[cold]
 pub(crate) fn refuse_unknown<A: DeserializeOwned>(
     method: &'static MethodDescriptor,
@@ -99,6 +100,7 @@ pub(crate) fn refuse_unknown<A: DeserializeOwned>(
     policy: UnknownFields,
 ) -> RpcResult<()> {
     let seen = Seen::default();
+    // A single parameter may have been sent without the object around it.
     let json = message(method, json);
     // The arguments are decoded only for a side effect: the decoder records a refusal in `seen.search`.
     seen.search.replace(Search { policy, method: Some(method), ..Search::default() });
@@ -155,6 +157,7 @@ pub(crate) fn in_place<'de, A: Deserialize<'de>>(json: &'de str) -> Option<(A, b
         // The list may stand in place of an object. Finding that out needs a type that can be encoded again.
         return None;
     }
+    // Serde skips the value of an unknown field.
     Some((arguments, seen.skipped()))
 }
 
@@ -177,6 +180,7 @@ where
         // needs a further check.
         Ok(arguments) if !seen.buffered_list() => Ok((arguments, seen.skipped())),
         Ok(arguments) => Ok((reject_misplaced_lists(method, json, arguments)?, true)),
+        // The second attempt accepts integers such as `1.0`, or else locates the mistake.
         Err(error) => Ok((decode_again(method, json, &error)?, true)),
     }
 }
@@ -264,6 +268,7 @@ where
 {
     let seen = Seen::default();
     match decode_exact::<A>(json, &seen) {
+        // A list that serde has buffered, as for an untagged enum, may stand in place of an object.
         Ok(arguments) if seen.buffered_list() => reject_misplaced_lists(method, json, arguments),
         Ok(arguments) => Ok(arguments),
         Err(Refusal::NotJson) => Err(RpcError::invalid_argument(format!(

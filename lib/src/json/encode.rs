@@ -48,7 +48,8 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned>(message: &T) -> Result<Stri
     typed_into(message, String::new())
 }
 
-/// Like [`typed`], and writes the text into `buffer`, which must be empty.
+/// Encodes a message into `buffer`, which must be empty, for a receiver that decodes it as the same type. Fails for a
+/// value that JSON cannot hold, such as NaN or `Some(None)`, unless the type's own decoding restores it.
 #[inline]
 pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: String) -> Result<String, Unencodable> {
     let (json, may_have_lost) = writer::write(message, buffer).map_err(Unencodable::Failed)?;

@@ -49,6 +49,7 @@ pub(super) fn transcode(
     let begin = out.len();
     let mut writer = Writer { types, out, role, depth: 0, key: "", compared: 0, seen: Vec::new() };
     // Replies try a faster parser first. It lacks the checks for duplicate and unknown fields that requests need.
+    // It returns `None` if it gives up.
     if role == Role::Reply && direct::transcode(&mut writer, &types[message], text).is_some() {
         return Ok(());
     }
@@ -57,6 +58,7 @@ pub(super) fn transcode(
     writer.depth = 0;
     writer.key = "";
     let mut deserializer = serde_json::Deserializer::from_str(text);
+    // The seed writes the binary form while it reads the JSON.
     let written = MessageSeed { writer: &mut writer, message_type: &types[message] }.deserialize(&mut deserializer);
     let ended = written.and_then(|()| deserializer.end());
     ended.map_err(|error| Mistake::Invalid { path: writer.key.to_owned(), why: error.to_string(), is_damaged: false })
@@ -80,12 +82,17 @@ impl<'a> Writer<'a> {
     /// Writes a field whose length is only known after `write` has written its content.
     #[inline]
     fn delimited<E>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Result<(), E>) -> Result<(), E> {
-        self.delimited_if(number, |writer| write(writer).map(|()| true))?;
+        self.delimited_or_undo(number, |writer| write(writer).map(|()| true))?;
         Ok(())
     }
 
-    /// Like [`Self::delimited`], but leaves the field out if `write` returns `false`. Returns whether it was written.
-    fn delimited_if<E>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Result<bool, E>) -> Result<bool, E> {
+    /// Writes the field `number`: its key, its length, and the content that `write` appends. If `write` returns
+    /// `false`, all of that is removed again. Returns whether the field was kept.
+    fn delimited_or_undo<E>(
+        &mut self,
+        number: u32,
+        write: impl FnOnce(&mut Self) -> Result<bool, E>,
+    ) -> Result<bool, E> {
         let before = self.out.len();
         push_key(self.out, number, WireType::LengthDelimited);
         // Most lengths take one byte.
@@ -131,6 +138,7 @@ impl<'a> Writer<'a> {
             let key = KeySeed { owner: message_type, next, denies_unknown };
             let Some(found) = self.next_field(&mut map, key, names.as_mut())? else { break };
             let Some(index) = found else {
+                // The member is unknown, so its value is skipped.
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
@@ -155,6 +163,7 @@ impl<'a> Writer<'a> {
             next = index + 1;
         }
         self.seen.truncate(own_start);
+        // An unknown member is refused if it is probably a mistake: a typo, say, or a field of the items of a list.
         if let Some(names) = names
             && let Some(refusal) =
                 names.refusal(UnknownFields::Typos, |list, name| self.items_have(message_type, list, name))
@@ -183,6 +192,7 @@ impl<'a> Writer<'a> {
         let Some(names) = names else { return map.next_key_seed(key) };
         let Some(name) = map.next_key::<String>()? else { return Ok(None) };
         let fields = &key.owner.fields;
+        // The name has been read already, so the seed only looks up its index.
         let found = key.visit_str::<A::Error>(&name)?;
         // An alias counts as the name of its field.
         names.note(found.map_or(name.as_str(), |index| &fields[index].key), &mut self.compared);
@@ -211,6 +221,7 @@ impl<'a> Writer<'a> {
             let seed = MessageSeed { writer: self, message_type };
             return deserializer.deserialize_map(seed).map_err(A::Error::custom);
         }
+        // Each variant is a field of the message, and the value of the tag is the key of that field.
         let variant_name = KeySeed { owner: message_type, next: 0, denies_unknown: true };
         let index = map.next_value_seed(variant_name)?.ok_or_else(no_tag)?;
         let Field { element: Element::Message(content), number, .. } = message_type.fields[index] else {
@@ -224,7 +235,7 @@ impl<'a> Writer<'a> {
         if wire_type(field.element) == WireType::LengthDelimited {
             return self.elements(field.element, Some(field.number), items);
         }
-        self.delimited_if(field.number, |writer| -> Result<bool, A::Error> {
+        self.delimited_or_undo(field.number, |writer| -> Result<bool, A::Error> {
             let before = writer.out.len();
             writer.elements(field.element, None, items)?;
             // An empty list is left out.
@@ -233,7 +244,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes all elements of a list, each with the key of the field `number` if there is one.
+    /// Writes all elements of a list, each after the key of the field `number`. Without a `number`, they are packed:
+    /// they follow each other with no keys.
     fn elements<'de, A: SeqAccess<'de>>(
         &mut self,
         element: Element,
@@ -248,11 +260,15 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes a map, with one nested message for each pair.
+    /// Writes a JSON object as a Protobuf map: `field` occurs once for each pair, as a nested message with the key and
+    /// the value. Fails if `field` is not a map.
     fn pairs<'de, A: MapAccess<'de>>(&mut self, field: &Field, mut map: A) -> Result<(), A::Error> {
-        let Label::Map(key) = field.label else { return Err(A::Error::custom("it is an object instead of a list")) };
+        let Label::Map(key_type) = field.label else {
+            return Err(A::Error::custom("it is an object instead of a list"));
+        };
+        // Reads the next pair, and returns whether there was one. Each seed writes what it reads, even a zero.
         let mut write_pair = |writer: &mut Self| -> Result<bool, A::Error> {
-            let key_seed = ElementSeed { writer, element: key, number: Some(MAP_KEY), skips_zero: false };
+            let key_seed = ElementSeed { writer, element: key_type, number: Some(MAP_KEY), skips_zero: false };
             if map.next_key_seed(key_seed)?.is_none() {
                 return Ok(false);
             }
@@ -261,7 +277,9 @@ impl<'a> Writer<'a> {
             Ok(true)
         };
         loop {
-            let had_pair = self.delimited_if(field.number, &mut write_pair)?;
+            // The nested message must be begun before its key is read, and only that read finds the end of the object.
+            // So the last round begins one message too many, which is removed when `write_pair` returns `false`.
+            let had_pair = self.delimited_or_undo(field.number, &mut write_pair)?;
             if !had_pair {
                 return Ok(());
             }
@@ -350,6 +368,7 @@ impl<'de> Visitor<'de> for FieldSeed<'_, '_> {
             Label::Repeated => deserializer.deserialize_seq(self),
             Label::Map(_) => deserializer.deserialize_map(self),
             Label::Single | Label::Optional => {
+                // proto3 leaves out a zero, except in an optional field, where it differs from a missing value.
                 let skips_zero = label == Label::Single;
                 ElementSeed { writer: self.writer, element, number: Some(number), skips_zero }.deserialize(deserializer)
             }
@@ -379,6 +398,7 @@ impl<'de> DeserializeSeed<'de> for ElementSeed<'_, '_> {
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         let Self { writer, element, number, skips_zero } = self;
         let types = writer.types;
+        // Only the elements of a packed list lack a field number, and messages are never packed.
         if let (Element::Message(type_index), Some(number)) = (element, number) {
             let message_type = &types[type_index];
             return writer.delimited(number, |writer| MessageSeed { writer, message_type }.deserialize(deserializer));

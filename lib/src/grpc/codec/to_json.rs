@@ -62,6 +62,7 @@ pub(super) fn transcode(
     // A guess, since JSON adds names and punctuation.
     let out = Vec::with_capacity((input.len() + input.len() / 4 + 64).min(max_bytes));
     let mut reader = Reader { types, input, entries, out, role, max_bytes, depth: 0 };
+    // The range selects that one entry.
     reader.message(&types[message], 0..1)?;
     reader.check_size()?;
     Ok(reader.out)
@@ -96,9 +97,10 @@ impl<'a> Reader<'a> {
         find: impl Fn(u32, WireType) -> Option<usize>,
     ) -> Result<Range<usize>, Mistake> {
         let first = self.entries.len();
-        for part in parts {
-            let part = self.entries[part];
+        for part_index in parts {
+            let part = self.entries[part_index];
             let mut rest = self.bytes(part);
+            // Where the unread bytes of this part begin in the whole input.
             let offset_of = |rest: &[u8]| part.end - rest.len() as u32;
             while !rest.is_empty() {
                 let (number, wire_type) = decode_key(&mut rest).map_err(malformed)?;
@@ -129,6 +131,7 @@ impl<'a> Reader<'a> {
             return Err(Mistake::invalid(format_args!("messages are nested more than {DEPTH_MAX} deep")));
         }
         self.depth += 1;
+        // A field with the wrong wire type counts as unknown, as in Protobuf.
         let find_field =
             |number, found| find(message_type, number).filter(|index| accepts(&message_type.fields[*index], found));
         let refuses_unknown = message_type.denies_unknown && self.role == Role::Request;
@@ -163,6 +166,7 @@ impl<'a> Reader<'a> {
         for (index, field) in message_type.fields.iter().enumerate() {
             // `own` shrinks from the front, so it begins with the entries of this field, if there are any.
             let count = self.entries[own.clone()].iter().take_while(|entry| usize::from(entry.field) == index).count();
+            // A required field is in the JSON even if the binary message lacks it, as it does for a zero.
             if count == 0 && !field.is_required {
                 continue;
             }
@@ -189,6 +193,7 @@ impl<'a> Reader<'a> {
     fn variant(&mut self, message_type: &'a Type, own: Range<usize>) -> Written {
         let entries = &self.entries[own.clone()];
         let Some(last) = entries.last() else {
+            // No variant is set. Only an object and JSON of any form can express that.
             self.out.extend_from_slice(match message_type.form {
                 Form::Object => b"{}",
                 Form::Untagged => b"null",
@@ -227,6 +232,7 @@ impl<'a> Reader<'a> {
                 }
             }
             _ => {
+                // The variant is the only key of an object: `{"name":content}`.
                 self.out.push(b'{');
                 self.key(field);
                 write_content(self)?;
@@ -243,7 +249,8 @@ impl<'a> Reader<'a> {
             (Label::Map(key), element) => self.map(key, element, entries)?,
             (_, element) if !entries.is_empty() => self.element(element, entries)?,
             (Label::Optional, _) => self.out.extend_from_slice(b"null"),
-            // A missing scalar is zero, but a missing message has no default, except for a unit and JSON of any form.
+            // A missing scalar is zero, but a missing message has no default, except for a unit and JSON of any form
+            // (the types imported from `google/protobuf/struct.proto`).
             (Label::Single, Element::Message(type_index))
                 if self.types[type_index].form != Form::Unit && !self.types[type_index].is_imported() =>
             {
@@ -262,6 +269,7 @@ impl<'a> Reader<'a> {
         let expected = wire_type(element);
         // Of several occurrences of a scalar, the last one wins.
         let last = entries.last().map(|last| self.bytes(self.entries[last]));
+        // `text` writes strings and bytes; `number` writes all other scalars from their raw bits.
         match (expected, last) {
             (WireType::LengthDelimited, bytes) => self.text(element, bytes.unwrap_or_default()),
             (_, None) => self.number(element, 0),
@@ -280,6 +288,7 @@ impl<'a> Reader<'a> {
                 self.separate()?;
                 continue;
             }
+            // The only other wire type that the scan accepts is that of packed numbers.
             let mut packed = self.bytes(entry);
             while !packed.is_empty() {
                 self.number(element, next_bits(expected, &mut packed)?)?;
@@ -300,6 +309,7 @@ impl<'a> Reader<'a> {
         let find_in_pair = |number, found| pair_fields.iter().position(|field| *field == (number, found));
         self.out.push(b'{');
         for index in entries {
+            // The entries of the key and the value go onto the stack. Either may be missing or repeated, in any order.
             let pair = self.scan(index..index + 1, OnUnknown::Skip, find_in_pair)?;
             self.entries[pair.clone()].sort_by_key(|entry| entry.field);
             let value_start = pair.start + self.entries[pair.clone()].partition_point(|entry| entry.field == 0);

@@ -42,7 +42,8 @@ fn find(sent: &Value, understood: &Value, path: &mut String) -> bool {
     }
 }
 
-/// Like [`find`], for values that are one `step` below `path`.
+/// Whether a list in `sent` is an object in `understood`, for values that are one `step` below `path`. If so, `path`
+/// leads to that list afterwards; otherwise it is unchanged.
 fn find_below(sent: &Value, understood: &Value, path: &mut String, step: &str) -> bool {
     let length = path.len();
     path.push_str(step);

@@ -129,6 +129,7 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
         if type_name::<V::Value>() == type_name::<Value>() {
             return self.inner.deserialize_any(visitor);
         }
+        // This notes in `seen` if the value is a list.
         let visitor = Buffering(self.wrap(visitor));
         self.inner.deserialize_any(visitor)
     }
@@ -177,6 +178,7 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
         visitor: V,
     ) -> Result<V::Value, D::Error> {
         if P::FINDS_UNKNOWN {
+            // `Screened` compares the keys of the object with `known`, and records in `search` why it is refused.
             let search = &self.seen.search;
             return self.deserialize_map(Screened { visitor, known, search });
         }

@@ -118,6 +118,8 @@ impl<'a> FieldNames<'a> {
     /// items of a list that was left out.
     fn likely_mistake(&self, name: &str, items_have: impl Fn(&str, &str) -> bool) -> Option<String> {
         let shown = Excerpt(name);
+        // `nearest` picks the fewest edits, but is stricter than `resembles`. If it finds none, any similar name will
+        // do.
         let mut similar = self.left_out.iter().copied().filter(|known| resembles(name, known));
         if let Some(meant) = nearest(name, similar.clone()).or_else(|| similar.next()) {
             return Some(format!("`{shown}` is an unknown field; did you mean `{meant}`?"));

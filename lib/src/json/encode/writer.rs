@@ -29,6 +29,7 @@ const SPARE_BYTES: usize = 64;
 pub(super) fn write<T: Serialize + ?Sized>(message: &T, buffer: String) -> Result<(String, bool)> {
     let mut writer = Writer { out: buffer.into_bytes(), may_have_lost: false, is_verbatim: false };
     writer.out.reserve(FIRST_BYTES);
+    // This asks whether the linked serde_json still marks raw JSON with the private name that this writer looks for.
     if verbatim::is_understood() {
         message.serialize(&mut writer)?;
     } else {

@@ -40,6 +40,7 @@ fn message<'a>(writer: &mut Writer<'a>, message_type: &'a Type, json: &mut &str)
     }
     writer.depth += 1;
     if message_type.form == Form::Value {
+        // The JSON is the value of the only field, with no object around it.
         field(writer, &message_type.fields[0], json)?;
     } else {
         // Keys usually come in the order of the fields, so the search begins after the previous one and wraps around.
@@ -70,7 +71,7 @@ fn separated(json: &mut &str, [open, close]: [char; 2], mut part: impl FnMut(&mu
     }
 }
 
-/// Takes the value of a field, and writes the field.
+/// Takes the value of a field, and writes the field. A null that stands for an absent field writes nothing.
 fn field<'a>(writer: &mut Writer<'a>, field: &'a Field, json: &mut &str) -> Option<()> {
     let Field { label, element, number, .. } = *field;
     if field.is_nullable
@@ -80,7 +81,9 @@ fn field<'a>(writer: &mut Writer<'a>, field: &'a Field, json: &mut &str) -> Opti
         return Some(());
     }
     let types = writer.types;
+    // proto3 leaves out a zero, except in an optional field, where it differs from a missing value.
     let skips_zero = label == Label::Single;
+    // Takes one message, and writes it after the key of this field and its length.
     let mut nested = |type_index: usize, json: &mut &str| {
         writer.delimited(number, |writer| message(writer, &types[type_index], json).ok_or(())).ok()
     };
@@ -100,13 +103,14 @@ fn field<'a>(writer: &mut Writer<'a>, field: &'a Field, json: &mut &str) -> Opti
             scalar.visit_u64::<serde_json::Error>(value).ok()
         }
         _ => {
+            // There is no shortcut for this value: serde_json finds its end, and the usual seed writes it.
             let value: &RawValue = by_serde(json)?;
             FieldSeed { writer, field }.deserialize(value).ok()
         }
     }
 }
 
-/// Takes a string, and writes it. One with escapes is left to serde_json.
+/// Takes a string, and writes it as the field that `scalar` describes. One with escapes is decoded by serde_json.
 fn text(scalar: Scalar<'_>, json: &mut &str) -> Option<()> {
     let inside = json.strip_prefix('"')?;
     let quote_or_escape = memchr::memchr2(b'"', b'\\', inside.as_bytes())?;

@@ -90,7 +90,9 @@ impl<'de> Visitor<'de> for MessageSeed<'_, '_> {
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
         match &self.message_type.form {
+            // Each member becomes a field. A keyed enum has one member, which is its variant.
             Form::Object | Form::Keyed => self.writer.members(self.message_type, map),
+            // The member `tag` names the variant, and the other members are its content.
             Form::Tagged(tag) => self.writer.tagged(self.message_type, tag, map),
             Form::Untagged => self.collection_variant(ValueKind::Object, |writer, field| writer.pairs(field, map)),
             _ => Err(self.wrong_kind()),
@@ -113,6 +115,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_, '_> {
         }
     }
 
+    /// Writes a string: the name of a unit variant (a field with `is_bare`), or else a `google.protobuf.Value`.
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         match self.message_type.fields.iter().find(|field| field.is_bare && field.key == text) {
             // A unit variant is its name in JSON, and an empty message in Protobuf.
@@ -121,6 +124,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_, '_> {
         }
     }
 
+    /// Writes `null`: a unit, which is a message without fields, or else a `google.protobuf.Value`.
     fn visit_unit<E: Error>(self) -> Result<(), E> {
         if self.message_type.form == Form::Unit {
             return Ok(());

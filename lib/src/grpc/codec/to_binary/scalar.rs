@@ -71,7 +71,7 @@ impl Scalar<'_> {
     }
 }
 
-/// The bits of `value` on the wire; `None` if it is out of range for its type.
+/// The bits of `value` on the wire; `None` if it is out of range for its type. A wide type has 64 bits, any other 32.
 fn integer_bits(integer: Integer, value: i128) -> Option<u64> {
     let fits = match (integer.is_signed(), integer.is_wide()) {
         (true, true) => i64::try_from(value).is_ok(),
@@ -93,10 +93,12 @@ fn integer_bits(integer: Integer, value: i128) -> Option<u64> {
 impl<'de> DeserializeSeed<'de> for Scalar<'_> {
     type Value = ();
 
+    /// Reads one JSON value and writes it. Most elements go through the `visit_` method for the kind of that value.
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         let raw = |deserializer| <&RawValue>::deserialize(deserializer).map(RawValue::get);
         match self.element {
             Element::ByteList => self.bytes(&Vec::deserialize(deserializer)?),
+            // Protobuf has no type for these, so their JSON text is sent as a string.
             Element::Json | Element::Decimal => self.bytes(raw(deserializer)?.as_bytes()),
             // By way of a double, some floats would be rounded twice.
             Element::Float => match raw(deserializer)?.trim_matches('"').parse::<f32>() {
@@ -116,6 +118,7 @@ impl Visitor<'_> for Scalar<'_> {
         write!(f, "a value of `{}`", self.element.name(self.types))
     }
 
+    /// Writes `null` as a `google.protobuf.NullValue`, an enum whose only value is 0. No other element can be null.
     fn visit_unit<E: Error>(self) -> Result<(), E> {
         if self.element != Element::Null {
             return Err(E::invalid_type(Unexpected::Unit, &self));
@@ -152,6 +155,7 @@ impl Visitor<'_> for Scalar<'_> {
         Ok(())
     }
 
+    /// Writes a JSON string as the element's type: a text, bytes in base64, the name of an enum's value, or a number.
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         match self.element {
             Element::String => self.bytes(text.as_bytes()),
@@ -161,6 +165,7 @@ impl Visitor<'_> for Scalar<'_> {
             }
             Element::Enum(type_index) => {
                 let enum_type = &self.types[type_index];
+                // The seed finds the index of the value with this name. An unknown name is an error, never `None`.
                 let key = KeySeed { owner: enum_type, next: 0, denies_unknown: true };
                 let index = key.visit_str(text)?;
                 self.bits(index.map_or(0, |index| enum_type.fields[index].number.into()));

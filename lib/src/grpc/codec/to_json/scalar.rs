@@ -8,7 +8,9 @@ use traitwire_schema::grpc::{Element, Form, Integer, Type};
 use super::{Mistake, Reader, Written, find};
 
 impl Reader<'_> {
-    /// Writes an element that is delimited by its length, and is not a message.
+    /// Writes the JSON of a Protobuf `string` or `bytes`. A `Decimal` is a string with the digits of an integer, and a
+    /// `Json` one with any JSON: both are written without quotes. If they are empty, as a missing field is, they become
+    /// `0` and `null`.
     pub(super) fn text(&mut self, element: Element, bytes: &[u8]) -> Written {
         let text = || std::str::from_utf8(bytes).map_err(|_| Mistake::damaged("it is not valid UTF-8"));
         // Checked before writing, so that a long value is not copied in vain. A decimal may shrink: `007` becomes `7`.
@@ -57,6 +59,7 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Writes the number that the raw `bits` on the wire stand for in the Protobuf type `integer`.
     fn integer(&mut self, integer: Integer, bits: u64) {
         // This reverses ZigZag encoding: 0, 1, 2, 3 become 0, -1, 1, -2.
         let from_zigzag = |bits: u64| (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed();
@@ -75,6 +78,7 @@ impl Reader<'_> {
         match u32::try_from(number).ok().and_then(|number| find(enum_type, number)) {
             Some(index) => self.out.extend_from_slice(enum_type.fields[index].quoted_key.as_bytes()),
             None if enum_type.form == (Form::Enum { is_open: true }) => self.json(&number.to_string()),
+            // A missing field is read as 0, so the sender has probably not set it.
             None if number == 0 => {
                 return Err(Mistake::invalid(format_args!("it needs a value of `{}`", enum_type.name)));
             }
