@@ -141,9 +141,11 @@ impl DynRsm {
         config: RsmConfig,
     ) -> Arc<Self> {
         let snapshots = &raft.snapshot_access().snapshots;
+        // `None` says that the node's memory is unknown, so the cache of the tables gets its largest size.
         let rows = new_row_store(snapshots, None);
         // If this fails, so does the restore of the snapshot, which stops the node.
         let _ = open_base(&rows, snapshots);
+        // The empty set says that no entry is skipped.
         let state = AppliedState::new(machine, BTreeSet::new(), rows);
         let start = Start::new(state, raft.newest_snapshot().as_ref());
         Self::start_with(raft, apply_stream, start, config)
@@ -162,7 +164,8 @@ impl DynRsm {
         let budget = Arc::new(Budget::new());
         let reporter = Arc::new(Reporter { status: status.clone(), budget: budget.clone(), supported, holds_version });
 
-        // Raft asks the state machine when it receives a snapshot, sends one, or is polled by its leader.
+        // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
+        // full snapshots for followers, and one answers the leader's polls.
         raft.check_snapshots(|snapshot| machine_type.check_for(Use::Receive, snapshot).map(drop));
         let access = raft.snapshot_access();
         access.sender.get_or_init(|| Box::new(Transfers::new(access.snapshots.clone(), handles.tables.store.clone())));
@@ -170,11 +173,11 @@ impl DynRsm {
         raft.report_with(move || polled.report());
 
         let (stops, stop_requests) = mpsc::channel(1);
-        let (result, ended) = watch::channel(None);
+        let (result_sender, ended) = watch::channel(None);
         let leader = Arc::new(LeaderTasks::new(raft.clone(), state.clone(), handles.clone(), reporter.clone()));
         let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
         let leading = tokio::spawn(leader.clone().run());
-        tokio::spawn(supervise(applying, leading, raft.clone(), waiters.clone(), result));
+        tokio::spawn(supervise(applying, leading, raft.clone(), waiters.clone(), result_sender));
         Arc::new(Self {
             machine_type,
             raft,
@@ -202,6 +205,7 @@ impl DynRsm {
         }
         // The rows are closed first, because the directory is free for another node once Raft has stopped.
         let rows = self.handles.tables.store.clone();
+        // Closing blocks, so `with_disk` runs it on another thread.
         let _ = self.raft.with_disk(move || rows.close()).await;
         self.raft.stop().await;
     }
@@ -226,7 +230,8 @@ impl DynRsm {
     }
 }
 
-/// Waits for the applier to end, stops the rest of the node if that has panicked, and publishes its result.
+/// Waits for the applier to end, aborts the leader's tasks, and publishes the applier's result in `ended`. An applier
+/// that has panicked could not fail the waiting commands and stop Raft, so this does that for it.
 async fn supervise(
     applying: JoinHandle<Result<(), FatalError>>,
     leading: JoinHandle<()>,
@@ -260,6 +265,7 @@ impl DynRsm {
         let name = hash_of((self.session_secret, fastrand::u64(..)));
         // The name is also the id of the entry, from which each node takes it.
         let reply = self.submit_action(name, Some(self.session_owner()), Action::OpenSession).await?;
+        // The reply is that name, as JSON text.
         reply.get().parse().map_err(|_| ReplyErr::NoAnswer {
             message: "the reply is not the name of a session".into(),
             submitted: true,
@@ -335,6 +341,7 @@ impl DynRsm {
         if status.role != RaftRole::Leader {
             return None;
         }
+        // `stamp` reads the clock of this term, and starts it at the time of the last applied entry if necessary.
         Some(Duration::from_millis(self.handles.clock.stamp(status.term)))
     }
 
@@ -406,7 +413,8 @@ fn hash_of(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// The error for a caller whose proposal or read Raft has refused.
+/// The error for a caller whose proposal or read Raft has refused. `submitted: false` tells the caller that the call
+/// has no effect, so that it can safely ask another node.
 fn refused(error: RaftError) -> ReplyErr {
     let not_here = |leader| ReplyErr::WrongLeader { leader, submitted: false };
     match error {

@@ -71,6 +71,7 @@ impl Backend {
         let to_storage_error = |error| self.storage_error(needed.number, error);
         let opened = self.open_by_number(needed.number).map_err(to_storage_error)?;
         // An older base lacks changes that the checkpoint lacks too, and a newer one has changes from after it.
+        // `require` reports either as damage.
         let base_index = opened.base.view().index();
         require(
             (needed.after..=index).contains(&base_index),
@@ -100,7 +101,8 @@ impl Backend {
         Ok(OpenBase { number: Some(number), base, damage })
     }
 
-    /// Checks every byte of the base that a snapshot needs, and changes nothing.
+    /// Checks every byte of the base that a snapshot needs, and changes nothing. A full snapshot needs none, and
+    /// passes.
     #[cfg(feature = "cli")]
     pub(crate) fn check(&self, header: &super::TablesHeader) -> Result<(), StorageError> {
         let Some(NeededBase { number, .. }) = header.base else { return Ok(()) };

@@ -63,6 +63,8 @@ struct EngineInner {
 /// Checks every byte of a base, and changes nothing.
 #[cfg(feature = "cli")]
 pub(super) fn check(directory: &Path) -> io::Result<()> {
+    // Opening a tree removes the files that it does not need. So this opens a temporary directory with links to the
+    // files, and without a cache.
     let mirror = directory::mirror(directory)?;
     let engine = Engine::open(mirror.path(), 0, Arc::default())?;
     engine.verify_all_files()
@@ -76,7 +78,9 @@ impl Engine {
         Self::open_unchecked(directory, cache_bytes, damage)
     }
 
-    /// Opens an existing base.
+    /// Opens an existing base. Fails if its manifest (the engine's list of its files) is damaged, or if it has a file
+    /// that is foreign or would crash the engine. The content of the files is verified only after an earlier read
+    /// error.
     pub(super) fn open(directory: &Path, cache_bytes: u64, damage: Arc<Damage>) -> io::Result<Self> {
         check_manifest(directory)?;
         check_files(directory)?;
@@ -85,11 +89,12 @@ impl Engine {
 
     /// Opens the tree, or creates one if the directory is empty. Unlike `open`, it does not check the directory first.
     ///
-    /// A read error in an earlier run leaves a marker file, `suspect`. If that exists, this verifies every byte of the
-    /// base, and removes the marker if all is intact.
+    /// A read error in an earlier process leaves a marker file, `suspect`. If that exists, this verifies every byte of
+    /// the base, and removes the marker if all is intact.
     fn open_unchecked(directory: &Path, cache_bytes: u64, damage: Arc<Damage>) -> io::Result<Self> {
         // An earlier process may have created or renamed files without syncing the directory. That must be durable
         // first, because opening the tree removes the files of older manifests (the engine's lists of its files).
+        // `RealDisk::view` opens a directory without creating it, and `sync_names` syncs that directory.
         RealDisk::view(directory).sync_names()?;
         if let Some(parent) = directory.parent() {
             RealDisk::view(parent).sync_names()?;
@@ -258,6 +263,7 @@ impl EngineInner {
     /// removes the files that it has left unfinished, and returns its error.
     fn change_files(&self, work: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
         let file_creation = self.file_creation.read();
+        // `call_engine` turns the engine's errors and panics into I/O errors.
         let result = call_engine(work);
         self.renew_view()?;
         // The removal below takes this lock exclusively.
@@ -287,6 +293,7 @@ impl EngineInner {
         let version = self.lsm.current_version();
         // The work may have failed after its manifest reached the disk, which then has another number than this
         // version. The next start would need its files, so nothing is removed.
+        // `check_manifest` returns the number on the disk.
         require(check_manifest(&self.directory)? == version.id(), "the manifest on disk may need them")?;
         let listed: BTreeSet<String> = version.iter_tables().map(|file| file.id().to_string()).collect();
         let files = RealDisk::view(&self.directory.join(FILES_NAME));

@@ -46,6 +46,7 @@ impl FrozenRows {
         stream: &mut dyn Read,
     ) -> io::Result<Option<Self>> {
         let Some(opened) = store.base() else { return Ok(None) };
+        // Each base has a random number, by which a checkpoint names it.
         let needed_number = header.base.map(|needed| needed.number);
         if opened.number != needed_number {
             return Ok(None);
@@ -58,6 +59,7 @@ impl FrozenRows {
         let frozen = if is_flushed { FrozenLayers::default() } else { FrozenLayers::read(header, stream)? };
         Ok(Some(Self {
             store: store.clone(),
+            // These are all rows, so their header names no base.
             header: TablesHeader { base: None, ..header.clone() },
             lower: LowerLayers { frozen, base: Some(opened), ..LowerLayers::default() },
             view: Some(view),

@@ -19,7 +19,7 @@ pub(super) struct Gaps {
 impl Gaps {
     /// Records that a range has no rows. It absorbs the gaps that it overlaps or touches.
     pub(super) fn add(&mut self, mut gap: KeyRange) {
-        // The neighbours are absorbed from the highest to the lowest.
+        // The neighbours are absorbed from the highest to the lowest, until one ends below the new gap.
         while let Some((start, end)) = self.last_starting_up_to(&gap.end) {
             if *end < gap.start {
                 break;
@@ -36,6 +36,7 @@ impl Gaps {
     pub(super) fn split_at_row(&mut self, key: &Bytes) {
         let Some((start, end)) = self.containing(key) else { return };
         let below = KeyRange { start: start.clone(), end: key.clone() };
+        // A range excludes its end, and the successor is the least key above `key`. So neither part has the row.
         let above = KeyRange { start: KeyRange::successor(key), end: end.clone() };
         self.ends_by_start.remove(&below.start);
         self.insert(below);

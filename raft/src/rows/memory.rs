@@ -62,6 +62,7 @@ impl MemoryBase {
         let line = serde_json::to_string(&(view.index, header))? + "\n";
         let mut content = line.into_bytes();
         let rows = view.tables.iter().flat_map(|(id, rows)| Changes::clone(rows).into_iter().map(|row| Ok((*id, row))));
+        // `write_rows` returns a reader of the encoded rows, which are appended to the line.
         write_rows(rows).read_to_end(&mut content)?;
         let checksum = crc32fast::hash(&content).to_le_bytes();
 
@@ -83,6 +84,7 @@ impl Base for MemoryBase {
     /// them the old rows.
     fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()> {
         let mut view = MemoryView { index, tables: self.view.lock().tables.clone() };
+        // A table that the header lacks has been dropped.
         view.tables.retain(|id, _| header.tables.contains_key(id));
         for change in changes {
             let (id, (key, value)) = change?;

@@ -137,6 +137,7 @@ impl RawTable {
         let mut lower = store.lower.lock();
         if inner.stored.is_none() && (stores_new_tables || inner.was_stored) {
             lower.last_id += 1;
+            // The lower layers have no keys of this table yet, which an empty `max_key` says.
             inner.stored = Some(Stored { store: store.clone(), id: lower.last_id, max_key: Some(Bytes::default()) });
         }
         let stored = inner.stored.as_mut()?;
@@ -146,6 +147,7 @@ impl RawTable {
         // A table without current changes needs no layer.
         if let Some((highest_key, _)) = inner.current.last_key_value() {
             stored.raise_max_key(highest_key);
+            // The number of the running freeze, by which a flush later knows the layers that it has written.
             let freeze = lower.last_freeze;
             lower.frozen.insert(stored.id, freeze, std::mem::take(&mut inner.current));
         }
@@ -188,6 +190,7 @@ impl Inner {
             Some(stored) => stored.store.layer_iters(stored.id, range, direction),
             None => Vec::new(),
         };
+        // A merge takes its layers newest first, and the current changes are the newest.
         layers.insert(0, iter_layer(self.current.clone(), range.clone(), direction));
         merge(layers, direction)
     }
@@ -277,6 +280,7 @@ impl RawScan<'_> {
     /// If it passes many tombstones, it records their keys in the table as a gap: a range without rows, which later
     /// scans skip.
     pub(crate) fn next(&mut self, direction: Direction) -> Option<(Bytes, Bytes)> {
+        // This unwinds if the call is a query whose time is up.
         meter::note_read();
         let mut inner = self.table.0.lock();
         let mut searched = self.remaining.clone();
@@ -309,6 +313,7 @@ impl RawScan<'_> {
         let row = loop {
             // Gaps are looked up only at the start and after a tombstone, so a scan over plain rows pays nothing.
             let may_be_in_gap = merged.is_none() || tombstones > 0;
+            // If `remaining` begins within a gap, `skip` advances it past that gap and returns true.
             if may_be_in_gap && inner.gaps.skip(&mut self.remaining, direction) {
                 // A merge cannot seek, so a new one begins behind the gap.
                 *merged = None;

@@ -190,6 +190,7 @@ pub(crate) enum Representation {
 pub(crate) fn representation(table: &RawTable, key_kind: fn() -> String) -> Representation {
     CONTEXT.with_borrow_mut(|context| match context {
         Some(SerdeContext::Freeze { store, stores_new_tables, header }) => {
+            // A table gets no id if it may not be stored yet, or belongs to another store. It is saved with its rows.
             let Some(id) = table.freeze(store, *stores_new_tables) else { return Representation::Inline };
             header.tables.insert(id, TableInfo { key: key_kind(), totals: table.totals() });
             Representation::Reference(format!("{REFERENCE_PREFIX}{id}"))
@@ -218,6 +219,7 @@ pub(crate) fn resolve(reference: &str, key_kind: &str, check: CheckRow) -> Optio
         let Some(SerdeContext::Restore { store, header, restored }) = context else { return None };
         let id = reference.strip_prefix(REFERENCE_PREFIX)?.parse().ok()?;
         let info = header.tables.get(&id)?;
+        // `info.key` is the kind of keys with which the table was stored. `Excerpt` makes it fit for a message.
         if info.key != key_kind {
             let stored_kind = traitwire::log::Excerpt(&info.key);
             return Some(Err(format!(

@@ -117,6 +117,7 @@ impl RowStore {
             return Ok(value.clone());
         }
         let Some(view) = lower.view() else { return Ok(None) };
+        // The base may read from the disk, which must not happen under the lock.
         drop(lower);
         view.get(table, key)
     }
@@ -147,7 +148,7 @@ impl RowStore {
     }
 
     /// A verifier for each file of the base. If the manifest is damaged or a file is missing, this records the damage
-    /// and returns none.
+    /// and returns none. After another error, such as a lack of file descriptors, it only returns none.
     pub(crate) fn file_verifiers(&self) -> Vec<FileVerifier> {
         let Some(opened) = self.base() else { return Vec::new() };
         match opened.base.file_verifiers() {
@@ -182,6 +183,7 @@ impl RowStore {
         self.set_frozen(FrozenLayers::default());
         self.lower.lock().last_id = header.last_id;
         if header.is_full() {
+            // This closes the old base, and leaves its files.
             self.set_base(None);
         } else {
             self.open(index, header).map_err(io::Error::other)?;

@@ -64,6 +64,7 @@ impl<I: Iterator<Item = io::Result<TableChange>>> RowWriter<I> {
 }
 
 impl<I: Iterator<Item = io::Result<TableChange>>> Read for RowWriter<I> {
+    /// Reads from the current piece, and encodes the next one once that is used up. Returns 0 after the last piece.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.piece.read(buffer)?;
         if count > 0 || buffer.is_empty() {
@@ -123,7 +124,7 @@ impl<R: Read> RowReader<'_, R> {
                 return self.decode_row(key_bytes).map(Some);
             }
             // A record without a key holds the id of the next table. An id of the wrong length becomes one that no
-            // table has.
+            // table has, which `begin_table` refuses.
             let table = self.record.as_slice().try_into().map_or(TableId::MAX, TableId::from_le_bytes);
             if table == END {
                 self.check_complete()?;
@@ -151,7 +152,7 @@ impl<R: Read> RowReader<'_, R> {
     }
 
     /// Returns the row or tombstone in `self.record`, whose key has this length, and counts it. Fails if its key is not
-    /// above the last one, or if a full snapshot has a tombstone.
+    /// above the last one, if no table has begun yet, or if a full snapshot has a tombstone.
     fn decode_row(&mut self, key_bytes: usize) -> io::Result<TableChange> {
         let (key, value) = self.record.split_at(key_bytes);
         require(self.table != END && *self.last_key < *key, "its rows are out of order")?;

@@ -93,6 +93,7 @@ impl Applier {
     pub(super) fn new(raft: Arc<RaftHandle>, start: Start, waiters: Waiters, config: RsmConfig) -> Self {
         let Start { mut state, initial, marker, failure, .. } = start;
         let last_index = raft.status().last_index;
+        // The entries up to here are older than this process, so applying them counts as a replay.
         state.lookahead.history_end = last_index;
         state.cluster = Some(raft.cluster().into());
 
@@ -100,7 +101,7 @@ impl Applier {
         // A replay that has failed may have left the state half changed, so no query may read it.
         status.set_rebuilding(failure.is_some());
         status.applied.set(state.position.index);
-        // A snapshot holds only commands that a quorum has run or aborted.
+        // A command is settled once a quorum has run or aborted it. The restored snapshot holds only such commands.
         status.note_settled(state.restored.index);
         let applier = Self {
             snapshotter: Snapshotter::new(raft.clone(), config, &state),
@@ -137,9 +138,11 @@ impl Applier {
         };
         self.waiters.close(&stopping());
         self.snapshotter.abort();
-        // This fails only while the runtime shuts down.
+        // Closing blocks, so `with_disk` runs it on another thread. That fails only while the runtime shuts down.
         let _ = self.raft.with_disk(move || rows.close()).await;
 
+        // This node has other replies than a quorum. `withdraw` removes the marker that records them, which would keep
+        // the right binary from starting. In any other case, `finish` waits for the marker's last write.
         if let Err(FatalError::Diverged { index, .. }) = result {
             self.status.summary().checks.last_result = Some(StateCheck { index, agreement: Agreement::Differs });
             if let Some(marker) = self.marker.take() {
@@ -166,7 +169,8 @@ impl Applier {
         if let Some(failure) = self.recovery.start_failure.take() {
             return Err(failure);
         }
-        // The log may still have entries before the snapshot, and they need not be applied.
+        // A state that is behind the newest snapshot restores it now, which `rebuild` does. The log may still have
+        // entries before that snapshot, and they need not be applied.
         if self.raft.newest_snapshot().is_some_and(|meta| meta.last_index > self.status.applied.get()) {
             self.rebuild().await?;
         }
@@ -179,7 +183,7 @@ impl Applier {
                 biased;
                 Some(request) = stops.recv() => self.on_stop_request(request)?,
                 committed = stream.next() => {
-                    // The node makes progress again, whatever snapshot it has refused.
+                    // The node makes progress again, so this clears any report that it has refused a snapshot.
                     self.raft.problems().set(self.raft.id(), MachineProblem::RefusedSnapshot, None);
                     match committed {
                         None => return Ok(()),
@@ -196,6 +200,7 @@ impl Applier {
                     // Another snapshot may have become due meanwhile, and no further entry may come to notice it.
                     self.persist_progress();
                 }
+                // `persist_progress` writes the marker and begins a snapshot, as far as they are due.
                 () = sleep_until_some(wake_up) => self.persist_progress(),
                 () = self.handles.snapshot_requests.changed() => self.persist_progress(),
             }
@@ -234,7 +239,9 @@ impl Applier {
     /// Handles committed entries that begin at the index `first`. While a command that has panicked blocks the applier,
     /// it only reads the decisions in them. A rebuild later reads these entries from the log, and applies them.
     async fn on_entries(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
+        // The state must be rebuilt if a command in it is aborted, or if the cluster has replaced entries in it.
         let needs_rebuild = self.look_ahead(first, entries)?;
+        // Their bytes count toward the next snapshot.
         self.snapshotter.count_entries(first, entries);
         // This comes before the rebuild, which applies the log up to `seen`, and so includes these entries.
         self.seen = first + entries.len() as u64 - 1;
@@ -265,6 +272,7 @@ impl Applier {
             self.leader_term = None;
             self.waiters.end_up_to(status.term, &deposed(status.leader));
         } else if self.leader_term != Some(status.term) {
+            // This node has just been elected. The waits of its new term go on, and only earlier ones end.
             self.leader_term = Some(status.term);
             self.waiters.end_up_to(status.term - 1, &deposed(status.leader));
         }
@@ -302,6 +310,7 @@ impl Applier {
         let published = self.status.applied.get();
         let mut state = self.state.lock();
         let turn = Self::apply_entries(&mut state, first, entries, published);
+        // The flag keeps queries away from a state that a halt may have half changed, or that is behind `published`.
         if turn.halt.is_some() {
             self.status.set_rebuilding(true);
         } else if state.position.index >= published {
@@ -315,9 +324,11 @@ impl Applier {
         }
         self.publish(&state);
         let applied = state.position.index;
+        // Under an older version of `rsm`, no decision aborts a command, so a panic ends the node.
         let aborts_panics = state.versions.rsm().aborts_panicked_commands();
         drop(state);
 
+        // `for_caller` parses the reply, so it is passed as a closure, which runs only if a caller waits here.
         self.waiters.resolve(turn.outcomes.into_iter().map(|entry| (entry.id, || entry.outcome.for_caller())));
         self.status.applied.set(applied.max(published));
         match turn.halt {
@@ -338,6 +349,7 @@ impl Applier {
     fn apply_entries(state: &mut AppliedState, first: Index, entries: &[raft::Entry], answered: Index) -> Turn {
         let deadline = state.handles.tables.are_stored().then(|| Instant::now() + TURN_TIME);
         let prepared: Vec<_> = entries.iter().map(PreparedEntry::new).collect();
+        // This is only a hint, by which the state machine may load the data of these commands into the CPU's cache.
         state.prefetch(&prepared);
 
         let mut turn = Turn { entry_count: 0, outcomes: Vec::with_capacity(entries.len()), halt: None };
@@ -351,6 +363,7 @@ impl Applier {
                         turn.outcomes.push(applied);
                     }
                 }
+                // The entry has no outcome for a caller.
                 Ok(None) => {}
                 Err(halt) => {
                     turn.halt = Some(halt);
@@ -372,10 +385,13 @@ impl Applier {
         if state.position.index < self.status.applied.get() {
             return;
         }
+        // A used state may differ from the initial one. Its cluster is not new, so commands need not wait for the entry
+        // that begins a cluster.
         if state.position.is_used {
             self.status.note_begun();
         }
         self.status.set_rsm_version(state.versions.rsm());
+        // A new count wakes the live queries.
         self.handles.effects.note_changes(state.position.change_count);
 
         let mut summary = self.status.summary();
@@ -401,6 +417,7 @@ impl Applier {
         let state = self.state.lock();
         if !self.may_persist(&state) {
             if let Some(marker) = &mut self.marker {
+                // This cancels a postponed write, whose time would otherwise wake the applier again and again.
                 marker.pause();
             }
             return;
@@ -412,10 +429,12 @@ impl Applier {
         if state.position.index > self.seen {
             return;
         }
+        // This begins a snapshot if one is due and allowed, and returns what snapshots need from the leader.
         let snapshots = self.snapshotter.step(&state);
         drop(state);
 
         let mut summary = self.status.summary();
+        // The leader's task is woken only when the need is new.
         if snapshots.needs.check && !summary.snapshots.needs.check {
             self.status.check_wanted.notify_one();
         }
@@ -449,6 +468,7 @@ impl Applier {
             }
             marker.finish().await;
         }
+        // Dropping the senders tells those who wait that the node may stop.
         drop(shutdown.waiting);
     }
 }

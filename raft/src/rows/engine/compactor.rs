@@ -109,8 +109,9 @@ impl EngineInner {
         let file_bytes = self.view().file_bytes();
         // The engine gives each set of files a new version.
         let version_before = self.lsm.current_version().id();
+        // The tables header of the last flush. Until the first flush of this process, it is empty, with 0 as its
+        // highest table id, so the size of the rows is unknown.
         let header = self.live_tables.header.lock().clone();
-        // Until the first flush of this process, the header is empty, so the size of the rows is unknown.
         let has_flushed = header.last_id > 0;
         // The overhead is divided by this, so it must not be zero.
         let row_bytes = header.totals().bytes.max(1);
@@ -119,6 +120,7 @@ impl EngineInner {
             expected_bytes: has_flushed.then_some((row_bytes as f64 * *overhead) as u64),
             free_bytes: RealDisk::view(&self.directory).free_bytes().unwrap_or(u64::MAX),
         };
+        // `change_files` runs the compaction, and then lets readers see its result.
         match choose_compaction(&usage) {
             Some(Compaction::Major) => {
                 self.change_files(|| self.lsm.major_compact(FILE_BYTES, SeqNo::MAX))?;

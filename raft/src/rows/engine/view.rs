@@ -62,12 +62,14 @@ impl BaseView for EngineView {
         self.index
     }
 
+    /// The value of a row. `None` if no run has its key, or if the newest one that does has a tombstone.
     fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
         let key = engine_key(table, key);
         let bloom_hash = Bloom::get_hash(&key);
         for run in &self.runs {
             let Some(file) = find_file(run, &key) else { continue };
-            // The newest run that has the key decides, even with a tombstone.
+            // The newest run that has the key decides, even with a tombstone. `SeqNo::MAX` asks for the newest version
+            // in the file, and the hash lets its Bloom filter rule the key out.
             if let Some(item) = call_engine(|| file.get(&key, SeqNo::MAX, bloom_hash))? {
                 return Ok(into_value(item));
             }

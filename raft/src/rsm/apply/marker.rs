@@ -91,15 +91,18 @@ impl AppliedMarker {
         // The end of a longer, older line may follow.
         let line = bytes[..length].split(|byte| *byte == b'\n').next().unwrap_or_default();
         let envelope = serde_json::from_slice(line).ok().filter(Envelope::is_intact);
-        // The checksum does not cover the format's number. A flipped bit there must not look like a later release.
+        // The checksum does not cover the format's number. If that is one bit away from ours (`is_flipped`) and the
+        // rest is intact, the file is damaged, and must not look like one of a later release.
         if envelope.as_ref().is_some_and(|envelope| format::is_flipped(envelope.format, FORMAT)) {
             return Ok(None);
         }
+        // This fails only for a higher format. It reads the line itself, since a later envelope may look different.
         if let Err(error) = format::check(line, FORMAT) {
             return Err(StorageError::Foreign { path: disk.path(APPLIED_MARKER_NAME), what: error.to_string() });
         }
         let Some(envelope) = envelope else { return Ok(None) };
         let Ok(marker) = serde_json::from_str::<Self>(envelope.marker.get()) else { return Ok(None) };
+        // A marker of another incarnation was written for another log.
         if marker.incarnation != incarnation || !marker.is_in(log) {
             return Ok(None);
         }
@@ -112,7 +115,8 @@ impl AppliedMarker {
             return true;
         }
         let offset = self.index.checked_sub(log.first_in_memory());
-        // Older entries are evicted from memory, and only their terms are still known there.
+        // An index and a term identify an entry. Older entries are evicted from memory, which keeps only the term of
+        // each span of them.
         let term = match offset.and_then(|offset| log.entries.get(offset as usize)) {
             Some(entry) => Some(entry.term),
             None => log.evicted.span_from(self.index).map(|span| span.term),
@@ -207,6 +211,7 @@ impl MarkerWriter {
         if state.position.index <= self.written_index {
             return false;
         }
+        // This binary takes the file over once it leads, or once a consistency check has confirmed its replies.
         if leader_term.is_some() || state.digests.is_binary_confirmed {
             self.is_inherited = false;
         }
@@ -218,6 +223,7 @@ impl MarkerWriter {
             // Replies that are in dispute must not keep another binary from starting.
             0
         } else {
+            // `calls` has the indexes of the first and the last entry of each method.
             replies.calls.values().map(|(first, _)| *first).min().unwrap_or(0)
         };
         self.written_index = state.position.index;
@@ -261,6 +267,8 @@ fn start_of_burst(now: Instant) -> Instant {
 async fn write_each(disk: Arc<dyn Disk>, mut to_write: watch::Receiver<Option<AppliedMarker>>) {
     while to_write.changed().await.is_ok() {
         let Some(marker) = to_write.borrow_and_update().clone() else { continue };
+        // A simulated disk never blocks, and needs no thread. The outer result is that of the thread, and the inner one
+        // that of the write. A failed write only leaves the next start with less to check.
         let written = if disk.is_immediate() {
             Ok(marker.write(&*disk))
         } else {

@@ -113,15 +113,18 @@ impl Applier {
     /// # Errors
     /// If a command has panicked here and a quorum has run it, or the other way round.
     pub(super) fn look_ahead(&mut self, first: Index, entries: &[raft::Entry]) -> Result<bool, FatalError> {
+        // `learn_abort` must know which entries are older than this process.
         self.learn_history_end();
         let mut needs_rebuild = self.forget_replaced_entries(first, entries);
         for (entry_index, entry) in (first..).zip(entries) {
             let Some(decision) = Decision::peek(entry) else { continue };
+            // Only some decisions show an index up to which a quorum has run or aborted all commands.
             let Some(settled) = decision.settled_index() else { continue };
             if let Decision::Abort { index, nodes } = decision {
                 needs_rebuild |= self.learn_abort(entry_index, index, nodes)?;
             }
-            // A quorum is past the command that has panicked here. Unless it was aborted, they have run it.
+            // A quorum is past the command that has panicked here. An abort of that command or an earlier one has asked
+            // for a rebuild. Without a rebuild to come, the quorum has run what this node cannot.
             let settled_panic = self.recovery.panicked.take_if(|panicked| panicked.index <= settled);
             if let Some(panicked) = settled_panic
                 && !needs_rebuild
@@ -139,6 +142,7 @@ impl Applier {
         if self.recovery.knows_history_end {
             return;
         }
+        // The highest commit index that this node knows of, its own or a leader's. It is 0 while it knows none.
         let committed = self.raft.status().leader_commit_index;
         self.recovery.knows_history_end = committed > 0 || self.leader_term.is_some();
         let lookahead = &mut self.state.lock().lookahead;
@@ -178,7 +182,7 @@ impl Applier {
     fn learn_abort(&mut self, entry_index: Index, index: Index, nodes: Vec<NodeId>) -> Result<bool, FatalError> {
         let mut state = self.state.lock();
         self.recovery.last_abort_entry = entry_index;
-        // No snapshot contains an aborted command.
+        // The restored snapshot is past the command, and no snapshot contains the effect of an aborted one.
         if index <= state.restored.index {
             return Ok(false);
         }
@@ -188,6 +192,7 @@ impl Applier {
         }
 
         let has_run_here = index <= state.position.index;
+        // Entries after `history_end` were written since this node started.
         if entry_index > state.lookahead.history_end {
             self.raft.metrics().aborted_commands.inc();
             tracing::warn!(index, ?nodes, "a command has panicked on a quorum of the nodes, and has no effect");
@@ -196,6 +201,7 @@ impl Applier {
                 return Err(FatalError::Diverged { index, agreed: nodes });
             }
         }
+        // A node that has panicked at this command or a later one has at least begun to run it.
         let has_panicked_here = self.recovery.panicked.as_ref().is_some_and(|panicked| index <= panicked.index);
         Ok(has_run_here || has_panicked_here)
     }
@@ -213,6 +219,7 @@ impl Applier {
         if *index <= summary.checks.settled_index {
             return Err(panicked.into());
         }
+        // The node's report now names the panic. If this node leads, the task that decides about panics is woken.
         summary.checks.panicked = Some(*index);
         self.status.check_wanted.notify_one();
         let text = format!("the command at index {index} has panicked, and waits for the other nodes: {command}");
@@ -230,10 +237,12 @@ impl Applier {
         self.recovery.is_abandoned = false;
         let applied = self.status.applied.get();
         let last = self.seen.max(applied);
+        // The entries up to here are applied a second time, so their log lines would be repeats.
         self.state.lock().lookahead.reapplied_end = applied;
 
         // This begins again if a newer snapshot replaces the one that is read, or the entries after it.
         loop {
+            // Only a test of the simulator switches on the bug, which goes on with the half changed state.
             let restored = match panicked_at {
                 Some(index) if VersionBug::PanicWithoutRebuild.is_seeded() => Some(index - 1),
                 Some(_) | None => self.restore().await?,
@@ -260,6 +269,8 @@ impl Applier {
     /// Reads the entries after `applied` and up to `last` from the log, and applies them.
     async fn reapply(&mut self, mut applied: Index, last: Index) -> Result<Reapplied, FatalError> {
         while applied < last && !self.recovery.is_blocked() {
+            // This may return only the first of the entries. `None` means that the log no longer has them, or that the
+            // node has stopped.
             let Some(entries) = self.raft.read_entries(applied + 1, last).await? else {
                 let has_newer_snapshot = self.raft.newest_snapshot().is_some_and(|meta| meta.last_index > applied);
                 return Ok(if has_newer_snapshot { Reapplied::Superseded } else { Reapplied::NodeStopped });
@@ -281,8 +292,10 @@ impl Applier {
         let mut superseded = None;
         let snapshot: Box<dyn Read + Send> = match meta {
             Some(meta) => {
+                // With a snapshot, no rebuild needs the initial state any more.
                 self.recovery.initial = InitialSnapshot::Gone;
                 let file = self.raft.read_snapshot(meta);
+                // A flag that outlives the reader, and is set if a newer snapshot replaces the file.
                 superseded = Some(file.superseded());
                 // The two wrappers only count bytes: for the progress of the load, and for the size of the snapshot.
                 Box::new(self.raft.loading.follow(index, self.snapshotter.measure(file)))
@@ -294,6 +307,7 @@ impl Applier {
         self.status.set_rebuilding(true);
         let state = self.state.clone();
         let restore = move || state.lock().restore(index, term, io::BufReader::new(snapshot));
+        // `with_disk` runs the restore on another thread. A failure of that thread counts as one of the restore.
         match self.raft.with_disk(restore).await.map_err(io::Error::other).flatten() {
             Ok(()) => {}
             Err(_) if superseded.is_some_and(|superseded| superseded.get()) => return Ok(None),
@@ -306,9 +320,11 @@ impl Applier {
     /// Tells the snapshotter and the other tasks that the state is now that of the snapshot at `index`.
     fn note_restored(&mut self, index: Index) {
         let mut state = self.state.lock();
+        // Commands before the snapshot are never applied again, so their aborts can be forgotten.
         state.lookahead.aborted.retain(|aborted| *aborted >= index);
         self.snapshotter.note_restored(&state);
         self.publish(&state);
+        // A snapshot holds only commands that a quorum has run or aborted.
         self.status.note_settled(index);
         // An older snapshot is only the start of a rebuild, and queries must wait for the rest.
         if index >= self.status.applied.get() {

@@ -66,8 +66,8 @@ fn replay_to(state: &mut AppliedState, opened: &Opened, last: Index) -> Result<(
             return Err(ReplayError::Unreadable(FatalError::Snapshot { index, error: error.into() }));
         }
     }
-    let restored = state.position.index;
-    let entries = || opened.entries_from(restored + 1).take(last.saturating_sub(restored) as usize);
+    let snapshot_index = state.position.index;
+    let entries = || opened.entries_from(snapshot_index + 1).take(last.saturating_sub(snapshot_index) as usize);
     let unreadable = |error: StorageError| ReplayError::Unreadable(FatalError::Disk(error.into()));
 
     // A command is aborted by a later entry, so a first pass finds those.
@@ -77,6 +77,7 @@ fn replay_to(state: &mut AppliedState, opened: &Opened, last: Index) -> Result<(
             state.lookahead.aborted.insert(index);
         }
     }
+    // The whole log is older than this process, so applying it counts as a replay.
     state.lookahead.history_end = opened.restored.last_index();
     for read in entries() {
         let (index, entry) = read.map_err(unreadable)?;
@@ -89,7 +90,9 @@ fn read_snapshot(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
     io::BufReader::new(SnapshotReader::new(opened.storage.snapshots(), meta.clone()))
 }
 
-/// Checks that this binary has the rules of all versions in a data directory.
+/// Checks that this binary has the rules of all versions in a data directory. Those of the snapshot must be neither too
+/// new nor too old (`can_run`), and those that the log sets must not be too new (`knows`). The error is a message for
+/// the operator.
 pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> Result<(), String> {
     let supported = &state.supported;
     // A header that cannot be read stops the node when it is restored.
@@ -167,7 +170,8 @@ pub(in crate::rsm) fn verify_replay(
     }
     // Whether the node has started with `--accept-changed-replies`.
     let are_accepted = state.lookahead.accepted_replies_end > 0;
-    // If the snapshot holds some of the marker's replies, the replay has not repeated them.
+    // The marker covers the replies from the entry `first_reply` on, which is 0 if it has none to check. If the
+    // restored snapshot holds some of them, the replay has not repeated those.
     let is_comparable = marker.digest_format == DIGEST_FORMAT && marker.first_reply > state.restored.index;
     if is_comparable
         && !are_accepted
@@ -232,10 +236,12 @@ pub(crate) fn inspect_state<T>(
     let tables_header = header.tables_header();
     let SnapshotBody { mut plain, mut rows } = header.split(snapshot)?;
     let store = RowStore::new(Backend::Memory);
+    // No checkpoint will refer to this temporary store, so the index of the snapshot does not matter.
     store.restore(0, &tables_header, &mut rows)?;
     // The timers, the events and the idempotency keys precede the state machine's bytes.
     header.effects.skip(&mut plain)?;
     header.skip_keys(&mut plain)?;
+    // Within this call, each table that `inspect` deserializes finds its rows in `store`.
     let (result, _tables) = serde_context::restore(&store, &tables_header, || inspect(&mut plain));
     result
 }

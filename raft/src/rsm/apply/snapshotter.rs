@@ -115,8 +115,9 @@ impl Snapshotter {
     }
 
     /// Call this right after a decision was applied. If that has begun a consistency check, this restarts the count of
-    /// log bytes since the last check.
+    /// log bytes since the last check. If the check also compares the states, it restarts that count too.
     pub(super) fn note_decision(&mut self, state: &AppliedState) {
+        // `mark` is the index of the entry that has begun the check.
         if let Some(check) = &state.digests.open_check
             && check.mark == state.position.index
         {
@@ -143,6 +144,7 @@ impl Snapshotter {
             self.log.since_snapshot = 0;
             self.log.in_unsaved_snapshots = 0;
         }
+        // Index 0 is the initial state, and no snapshot. `permit` limits how often the line is logged.
         if index > 0 && INSTALLED_LOG.permit().is_some() {
             tracing::info!(index, bytes = self.newest_bytes(), "snapshot installed");
         }
@@ -203,6 +205,7 @@ impl Snapshotter {
                 self.log.in_unsaved_snapshots = 0;
             }
             Err(error) if error.is_panic() => return Err(FatalError::MachinePanicked),
+            // The task has failed and reported that itself, or was cancelled.
             Ok(None) | Err(_) => {}
         }
         Ok(())
@@ -223,19 +226,23 @@ impl Snapshotter {
         self.resolve_unconfirmed(state);
         let limit = self.log_limit(state);
         let replies = state.digests.check_state();
+        // A snapshot may hold only confirmed replies. Followers cannot begin a check, so the leader begins one for them
+        // after enough log. The states are compared after as much log as lies between two snapshots.
         let mut needs = LeaderNeeds {
             check: replies == CheckState::Unchecked && followers_need_check(self.config, self.log.since_check),
             state_check: limit.is_some_and(|limit| self.log.since_state_check >= limit),
             successor: false,
         };
         if let Some(reason) = self.reason(state, limit) {
-            // A node that stops hands over anyway.
+            // A leader whose freeze takes so long that it might lose its leadership hands over first. A node that stops
+            // hands over anyway.
             let needs_successor = self.shutdown.is_none() && state.handles.freeze_time.needs_successor(&self.raft);
             match next_step(replies, needs_successor) {
                 Step::HandOver => needs.successor = true,
                 Step::Save => self.save(self.freeze(state, reason)),
                 Step::FreezeUntilConfirmed(check) => self.unconfirmed = Some((check, self.freeze(state, reason))),
                 Step::AwaitCheck => needs.check = true,
+                // The replies are disputed, and no snapshot is taken until a check finds a quorum for them.
                 Step::AwaitAgreement => {}
             }
         }
@@ -249,6 +256,7 @@ impl Snapshotter {
     /// Saves the frozen state if its check has confirmed it, and drops it if that check has failed or was given up.
     fn resolve_unconfirmed(&mut self, state: &AppliedState) {
         let Some((check, _)) = self.unconfirmed else { return };
+        // A check is known by the index at which it begins, its `mark`. It is open until its result is applied.
         let is_open = state.digests.open_check.as_ref().is_some_and(|digests| digests.mark == check);
         let is_confirmed = state.digests.confirmed_check == check;
         if is_open && !is_confirmed {
@@ -257,7 +265,8 @@ impl Snapshotter {
         if let Some((_, mut frozen)) = self.unconfirmed.take()
             && is_confirmed
         {
-            // The base gets only the frozen changes, since a start applies the later entries again.
+            // The base must get only the frozen changes, since a start applies the later entries again. Only a test of
+            // the simulator switches on this bug, which flushes the later changes too.
             if TableBug::UnconfirmedChangeInBase.is_seeded() {
                 (_, frozen.flush) = state.checkpoint();
             }
@@ -268,6 +277,8 @@ impl Snapshotter {
     /// Why a snapshot is due now. `None` if none is, or if one is under way.
     fn reason(&self, state: &AppliedState, log_limit: Option<usize>) -> Option<SnapshotReason> {
         let tables = &state.handles.tables;
+        // Another node could not restore the newest snapshot. If that has timers which are gone by now, they may be the
+        // cause, and a new snapshot would help.
         let is_refused = self.raft.contacts().has_refused_snapshot(self.newest.index);
         snapshot_due(&SnapshotInputs {
             applied: state.position.index,
@@ -303,6 +314,8 @@ impl Snapshotter {
         if !self.is_enabled() {
             return None;
         }
+        // The more bytes a snapshot writes, the longer the log may grow. `plain_bytes` is `Some` only with stored
+        // tables. It is the size of the state without their rows, which each checkpoint writes again.
         let cost = match state.handles.tables.plain_bytes() {
             Some(plain_bytes) => {
                 let bytes = plain_bytes + self.newest.extras.bytes + state.handles.effects.timer_bytes();
@@ -317,6 +330,7 @@ impl Snapshotter {
     fn expected_snapshot_bytes(&self, state: &AppliedState) -> usize {
         let last_bytes = self.newest_bytes();
         // The size of a small state does not affect the limit, so the state machine need not be asked after each turn.
+        // The log may grow to `snapshot_ratio` times the size of a snapshot, but at least to `snapshot_log_bytes`.
         if last_bytes.saturating_mul(self.config.snapshot_ratio) <= self.config.snapshot_log_bytes {
             return last_bytes;
         }
@@ -362,12 +376,14 @@ impl Snapshotter {
         // Sending all rows is expensive, so as many bytes of log stay for a follower that is behind.
         let row_bytes = flush.rows.totals().map_or(0, |totals| totals.bytes);
         let kept_log_bytes = usize::try_from(row_bytes).unwrap_or(usize::MAX);
+        // This only notes that the checkpoint is being saved. It returns `None` if the base has nothing to receive.
         let flush = flush.begin();
         let flushes = flush.is_some();
         // Pauses leave the disk to the log. But a stop waits for its snapshot, and changed rows fill the memory.
         let is_paced = self.shutdown.is_none() && !flushes;
         let saving = Saving { check: Some(verify), is_paced, kept_log_bytes };
 
+        // Once the snapshot is read to its end, `measure` stores its length in `size`.
         let bytes = self.measure(bytes);
         let raft = self.raft.clone();
         let size = self.newest.bytes.clone();
@@ -412,6 +428,7 @@ async fn flush_rows(raft: &RaftHandle, flush: Option<Flush>, index: Index) -> Re
             Ok(()) => None,
             Err(error) => Some((error, flush)),
         });
+        // The `?` is for a failure of the thread itself. `None` means that the flush has succeeded.
         let Some((error, failed)) = attempt.await.map_err(|error| error.to_string())? else { return Ok(()) };
         let problem = describe("changed rows could not be written, so they stay in memory", &error);
         if !failed.must_be_retried() {

@@ -69,6 +69,7 @@ impl Transfers {
         offset: u64,
         bytes_max: usize,
     ) -> io::Result<(SnapshotBytes, bool)> {
+        // A transfer of another snapshot, or one that is too old, is dropped.
         slot.take_if(|transfer| transfer.meta != *meta || transfer.began.elapsed() >= TRANSFER_TIME_MAX);
         let mut transfer = match slot.take_if(|transfer| transfer.offset <= offset) {
             Some(transfer) => transfer,
@@ -95,6 +96,8 @@ impl Transfers {
         if tables_header.is_full() {
             return Ok(Box::new(open_file()));
         }
+        // The plain state, which is all but the rows of tables, is copied as it is. The changes in the checkpoint are
+        // merged with the base, and the resulting rows take their place.
         let SnapshotBody { mut plain, rows: mut changes } = header.split(&mut checkpoint)?;
         let mut plain_bytes = Vec::new();
         plain.read_to_end(&mut plain_bytes)?;
@@ -131,15 +134,17 @@ impl SnapshotSender for Transfers {
     /// Reads a piece of the full snapshot for the follower `to`, and says whether it is the last. `Ok(None)` tells the
     /// caller that this snapshot cannot be sent any more.
     fn read(&self, to: NodeId, meta: &SnapshotMeta, offset: u64, bytes_max: usize) -> Piece {
-        // Without a base, the file holds all rows.
+        // Without a base, the file holds all rows. But a follower that has a transfer continues with that.
         if !self.store.has_files() && !self.followers.lock().contains_key(&to) {
             return self.files.read(meta, offset, bytes_max);
         }
+        // A damaged base cannot supply all rows.
         if self.store.damage().is_some() {
             return Ok(None);
         }
         let slot = self.slot_of(to);
         let piece = self.read_piece(&mut slot.lock(), meta, offset, bytes_max);
+        // An error in reading the checkpoint's file wraps a `StorageError`, which `downcast` returns as `Ok`.
         match piece.map_err(io::Error::downcast::<StorageError>) {
             Ok(piece) => Ok(Some(piece)),
             Err(Ok(error_of_checkpoint)) => Err(error_of_checkpoint),

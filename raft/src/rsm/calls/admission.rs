@@ -57,6 +57,7 @@ impl DynRsm {
     pub(super) async fn admit(&self, commands: &[Submission<'_>]) -> Result<Option<Admitted<'_>>, ReplyErr> {
         let bytes =
             commands.iter().map(|submission| submission.command.get().len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
+        // `is_full` says whether `TIMERS_MAX` timers are pending. Any command might set another.
         let has_room_for_timers = !self.effects().is_full();
         if let Some(admitted) = self.budget.try_admit(bytes)
             && has_room_for_timers

@@ -38,12 +38,15 @@ impl DynRsm {
         if names.is_empty() {
             return Ok(());
         }
+        // A new cluster first needs the entry with its versions, which this writes if necessary.
         self.wait_until_begun().await?;
-        // This node may have just started, and not have applied the entry that names them yet.
+        // This node may have just started, and not have applied the entry that names them yet. `confirm_read` waits
+        // until it has applied all that is committed.
         self.confirm_read().await?;
         if self.handles.commands.are_named() {
             return Ok(());
         }
+        // Whatever becomes of this entry, the caller's own command is in no log, and the error must say so.
         self.know_commands(&names).await.map_err(ReplyErr::not_submitted)
     }
 

@@ -27,12 +27,14 @@ impl DynRsm {
     /// space. This does not look at the key: after `Exhausted`, `submit` still answers a known one with `replay_or`.
     pub(super) async fn admit_key(&self, command: &str) -> Result<(), ReplyErr> {
         if !self.status.rsm_version().keeps_idempotency_keys() {
-            // A new leader may not have applied the entry that has raised the version.
+            // A new leader may not have applied the entry that has raised the version. `confirm_read` waits until it
+            // has applied all that is committed.
             Box::pin(self.confirm_read()).await?;
             if !self.status.rsm_version().keeps_idempotency_keys() {
                 return Err(key_header::not_available());
             }
         }
+        // A command that frees space may exceed the limit by a quarter.
         let frees_space = || self.state_if_consistent().is_some_and(|state| state.machine.frees_space_raw(command));
         self.key_usage().check_room(self.key_bytes_max(), frees_space)
     }
@@ -48,12 +50,13 @@ impl DynRsm {
 
     /// Whether this node has lately run a command with the same text, or cannot rule that out.
     pub(crate) async fn may_have_run(&self, command: &RawValue) -> bool {
-        // The first copy may be in the log, and not applied yet.
+        // The first copy may be in the log, and not applied yet. So this briefly waits for the whole log to be applied.
         if !self.catches_up(self.raft.status().last_index).await {
             return true;
         }
         match self.state_if_consistent() {
             Some(state) => state.dedup.recent.may_contain(command.get()),
+            // The state is half changed or being rebuilt, so it cannot be asked.
             None => true,
         }
     }

@@ -39,12 +39,15 @@ impl DynRsm {
         }
     }
 
-    /// Like `freeze`, without a time limit.
+    /// Waits without a time limit until this node has applied the log up to `index`, and freezes its state at that
+    /// index or a later one. Returns once the node's disk has the log up to the frozen state.
     async fn freeze_once_applied(&self, index: Index) -> Result<Frozen, ReplyErr> {
         let stopping = || not_submitted("the node is stopping");
         if !self.status.applied.reach(index).await {
             return Err(stopping());
         }
+        // This does nothing unless this node leads, and a freeze takes so long that the others might elect a new
+        // leader.
         self.leader.hand_over_for_freeze().await;
         for _ in 0..TRIES {
             let freeze =
@@ -56,6 +59,7 @@ impl DynRsm {
                 return Err(stopping());
             }
             let meta = self.raft.inspect(move |core| meta_at(core, applied)).await.ok_or_else(stopping)?;
+            // Without metadata, a snapshot has replaced the entry meanwhile. The next try freezes a newer state.
             if let Some(meta) = meta {
                 return Ok(Frozen { meta, state: Box::new(snapshot), bytes_estimate });
             }

@@ -19,7 +19,8 @@ pub(crate) fn deadline(command_bytes: usize) -> Instant {
     deadline_within(WAIT_MAX + time_for(command_bytes))
 }
 
-/// The same for a call that may take up to `wait_max`.
+/// The time limit of a wait: `wait_max` from now, or nine tenths of the time that the current caller has left, if that
+/// is less.
 pub(crate) fn deadline_within(wait_max: Duration) -> Instant {
     let now = Instant::now();
     let Some(callers_deadline) = CallContext::current_deadline() else { return now + wait_max };

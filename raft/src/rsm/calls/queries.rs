@@ -47,7 +47,8 @@ thread_local! {
 }
 
 impl DynRsm {
-    /// Like [`DynRsm::confirm_read`], and cheaper for each of many callers.
+    /// Confirms with a quorum that this node leads, and waits until it has applied everything that was committed before
+    /// this call. Unlike `confirm_read`, it shares that work with other queries of this thread.
     pub(crate) async fn confirm_query(self: &Arc<Self>) -> Result<(), ReplyErr> {
         let (query, confirmed) = oneshot::channel();
         join_group(self, query, deadline(0));

@@ -69,6 +69,8 @@ impl DynRsm {
 
     /// Answers a query in JSON from this node's state as it is. The caller must have confirmed the read.
     async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
+        // The `?` takes the errors of the node. Of the two that remain, the outer one says that the query is invalid,
+        // and the inner one is that of its method.
         let answer = match self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await? {
             Ok(Ok(answer)) => answer,
             Ok(Err(failure)) => return Err(ReplyErr::Failed(failure)),
@@ -80,6 +82,7 @@ impl DynRsm {
         } else {
             RawValue::from_string(answer)
         };
+        // `false` says that no command was submitted.
         raw.map_err(|error| undecodable(&error, false))
     }
 
@@ -92,7 +95,8 @@ impl DynRsm {
         query: &impl Hash,
         read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
-        // The permit comes before the read, so that only a few large values are in memory at a time.
+        // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
+        // large values are in memory at a time. If the wait for it is given up, this thread encodes the answer.
         let mut large = None;
         if let Some(expected_bytes) = self.large.expected_bytes(query)
             && let Some(permit) = self.large.permit().await
@@ -116,6 +120,7 @@ impl DynRsm {
                 answer
             }
         };
+        // The size decides where the next answer to this query is encoded.
         self.large.note(query, answer.as_ref().map_or(0, String::len));
         Ok(Ok(answer))
     }
@@ -164,7 +169,8 @@ impl DynRsm {
         Some(read(&state.query_context(), &*state.machine))
     }
 
-    /// Like `try_peek`, but blocks the thread during a restore, and may see a state that a panic has half changed.
+    /// Calls `read` on this node's state, which may be behind. Unlike `try_peek`, it blocks the thread during a
+    /// restore, and may see a state that a panic has half changed.
     pub(crate) fn peek_at<T>(&self, read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> T {
         let state = self.state.lock();
         read(&state.query_context(), &*state.machine)
@@ -187,7 +193,10 @@ impl DynRsm {
         self.confirm_read_by(deadline(0)).await
     }
 
-    /// Like `confirm_read`, with this deadline.
+    /// Confirms with a quorum that this node leads, and waits until it has applied everything that was committed before
+    /// this call. Fails if it does not lead, or at `deadline`.
+    ///
+    /// Each seeded bug leaves out a step. Only tests of the simulator switch them on.
     pub(super) async fn confirm_read_by(&self, deadline: Instant) -> Result<(), ReplyErr> {
         let confirmation = async {
             if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.is_leader() {
@@ -198,7 +207,7 @@ impl DynRsm {
             if RsmBug::ReadTooEarly.is_seeded() {
                 return Ok(());
             }
-            // Until then, the state may lack acknowledged commands.
+            // Until it has applied that index, the state may lack acknowledged commands.
             if !self.status.applied.reach(index).await {
                 return Err(not_submitted("the node is stopping"));
             }
@@ -216,7 +225,8 @@ impl DynRsm {
         self.catches_up_within(CATCH_UP_TIME, index).await
     }
 
-    /// Like `catches_up`, and waits for up to `time`.
+    /// Waits up to `time` for this node to apply the log up to `index`. Returns whether it has, and has no problem that
+    /// keeps it from taking part in its cluster.
     pub(crate) async fn catches_up_within(&self, time: Duration, index: Index) -> bool {
         let has_caught_up = timeout(time, self.status.applied.reach(index)).await == Ok(true);
         has_caught_up && self.raft.problems().own().is_none()

@@ -56,13 +56,15 @@ impl DynRsm {
     pub(crate) async fn submit(&self, submission: Submission<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let key = submission.key;
         match (self.submit_all(&mut [submission]).await, key) {
-            // A retry must get its stored reply even if there is no room for a new command.
+            // A retry must get its stored reply even if there is no room for a new command. `replay_or` returns that
+            // reply if the idempotency key is known, and the refusal otherwise.
             (Err(refusal @ ReplyErr::Exhausted(_)), Some(key)) => Box::pin(self.replay_or(key, refusal)).await,
             (outcomes, _) => only_outcome(outcomes?),
         }
     }
 
-    /// Submits a client's batch of commands, which share a session and each have a serial number. See `submit_all`.
+    /// Submits a client's batch of commands, which share a session and each have a serial number. Waits until they are
+    /// applied, and returns their outcomes in order. If one of them is refused, none is submitted.
     pub(crate) async fn submit_batch(&self, batch: SubmitBatchArgs) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let SubmitBatchArgs { session, answered_below, commands } = batch;
         self.raft.metrics().batched_commands.inc_by(commands.len() as u64);
@@ -84,9 +86,12 @@ impl DynRsm {
             return Ok(Vec::new());
         }
         self.validate(submissions)?;
+        // A new leader or a new cluster may not be ready for commands yet.
         self.wait_until_begun().await?;
         self.check_against_log(submissions).await?;
 
+        // Three limits may delay or refuse the commands: the memory of changed rows, the bytes that are on their way to
+        // the leader's disk, and the space budget.
         self.wait_out_write_stall().await?;
         let bytes = submissions.iter().map(|submission| submission.command.get().len()).sum();
         let unwritten = self.reserve_log_space(bytes).await?;
@@ -99,6 +104,7 @@ impl DynRsm {
     fn validate(&self, submissions: &mut [Submission<'_>]) -> Result<(), ReplyErr> {
         for submission in submissions {
             if submission.checked.is_none() {
+                // This refuses an invalid command, and returns the name of its method, if the state machine has names.
                 submission.checked = (self.machine_type.check_command)(submission.command.get())?;
             }
             if submission.caller.is_some_and(|name| name.len() > CALLER_BYTES_MAX) {
@@ -109,7 +115,8 @@ impl DynRsm {
         Ok(())
     }
 
-    /// Checks that the cluster can take each method and each key, and replaces the names of sessions by their ids.
+    /// Checks that every voter knows each method, and that the cluster can keep each idempotency key. Also replaces the
+    /// name of each session, the random number that its client knows, by the id that it has in the log.
     async fn check_against_log(&self, submissions: &mut [Submission<'_>]) -> Result<(), ReplyErr> {
         // Neighbours mostly have the same method and the same session, so the last of each is not looked up again.
         let mut last_method = None;
@@ -174,12 +181,14 @@ impl DynRsm {
         let is_replaying = self.status.applied.get() < self.status.last_index_at_start;
         // An entry that this node has yet to apply may raise the version, and commands then need their callers.
         let may_lack_version = !self.status.rsm_version().stamps_callers_and_dates();
+        // `has_dates` says whether a timer is set for a date, which may have passed while there was no leader.
         if is_replaying || may_lack_version || self.effects().has_dates() {
             Box::pin(self.leader.wait_until_ready()).await?;
         }
         if self.status.has_begun() {
             return Ok(());
         }
+        // The cluster is new. The outer error is the timeout, and the inner one is that of its first entry.
         match Box::pin(timeout_at(deadline(0), self.leader.begin_cluster())).await {
             // Whatever has become of the first entry, the caller's command is in no log.
             Ok(Err(ReplyErr::NoAnswer { message, .. })) => Err(not_submitted(message)),
@@ -194,7 +203,8 @@ impl DynRsm {
         if let Some(id) = names.find(name) {
             return Ok(id);
         }
-        // A new leader may not have applied the entry that opened it yet.
+        // A new leader may not have applied the entry that opened it yet. `confirm_read` waits until it has applied all
+        // that is committed.
         Box::pin(self.confirm_read()).await?;
         names.find(name).ok_or(ReplyErr::NoSession)
     }
@@ -225,6 +235,7 @@ impl DynRsm {
     async fn propose_and_wait(&self, proposal: Proposal) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let Proposal { ids, entries, unwritten } = proposal;
         let deadline = deadline(entries.iter().map(Command::bytes).sum());
+        // The waiters know a caller by the id of its first entry.
         let first_id = ids[0];
         let count = ids.len() as u64;
         // The wait begins before the proposal, so that no reply can come first.

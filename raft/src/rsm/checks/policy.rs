@@ -32,6 +32,8 @@ pub(in crate::rsm) struct CheckInputs {
     pub(in crate::rsm) log_needs_state_check: bool,
 }
 
+/// Whether the leader should begin a check now. A snapshot hastens it only while replies are unconfirmed, because it
+/// needs no check otherwise.
 pub(in crate::rsm) fn is_check_due(inputs: &CheckInputs) -> bool {
     if inputs.has_unconfirmed_replies {
         inputs.snapshot_needs_check || inputs.since_last_check >= BUSY_INTERVAL

@@ -50,6 +50,7 @@ pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, ch
     let mut state_sums = BTreeMap::new();
     for (node, report) in reports {
         let Some(digests) = &report.digests else { continue };
+        // `mark` is the index of the check that the digests are for. Those of another format cannot be compared.
         if membership.is_voter(*node) && digests.mark == check && digests.format == DIGEST_FORMAT {
             reply_sums.insert(*node, &digests.replies);
             if let Some(state) = &digests.state {
@@ -58,6 +59,7 @@ pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, ch
         }
     }
     let replies = compare(&reply_sums, membership)?;
+    // Not every check compares the states, so there is a result even without this one.
     let state = compare(&state_sums, membership);
 
     let mut awaited = Vec::new();
@@ -70,6 +72,8 @@ pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, ch
 
 /// Whether no quorum can report digests for a check any more. A node that has installed a later snapshot has none.
 pub(in crate::rsm) fn is_lost(reports: &Reports, membership: &Membership, check: Index) -> bool {
+    // A node may still report if it has not been heard, has the digests of this check (their `mark` is its index), or
+    // has yet to reach it.
     let may_report = |node: NodeId| {
         let Some(report) = reports.get(&node) else { return true };
         let has_digests = report.digests.as_ref().is_some_and(|digests| digests.mark == check);
@@ -102,6 +106,7 @@ fn compare(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option
     let mut agreeing = Vec::new();
     let mut first_difference = None;
     for (node, sums) in digests {
+        // This is the first field that both have, and in which they differ.
         match difference(sums, &agreed) {
             None => agreeing.push(*node),
             Some(field) => first_difference = first_difference.or(Some(field)),

@@ -109,6 +109,7 @@ impl DigestTracker {
         if self.findings.replies.is_some() {
             return CheckState::Disputed;
         }
+        // An open check covers only the replies before its `mark`, the index at which it has begun.
         match &self.open_check {
             Some(digests) if !has_new_replies => CheckState::AwaitingResult(digests.mark),
             Some(_) | None => CheckState::Unchecked,
@@ -156,6 +157,7 @@ impl DigestTracker {
         let Some(own) = self.open_check.take_if(|digests| digests.mark == check) else { return Ok(false) };
         // A release with another format of digests has written this result. It cannot be held against this node.
         let is_comparable = digest_format == DIGEST_FORMAT;
+        // Traitwire's own steps are recorded under the name `MACHINERY`.
         let has_service_replies = self.before_check.calls.keys().any(|method| method != MACHINERY);
         self.findings.check = check;
 
@@ -209,7 +211,8 @@ impl ReplyDigests {
             return None;
         }
         let has_changed = |method: &str| changed_paths.iter().any(|path| is_path_of(method, path));
-        // If one side has skipped a command, only Traitwire's own sum differs. Any method may then be the cause.
+        // If one side has skipped a command, only Traitwire's own sum (`MACHINERY`) differs. Any method may then be the
+        // cause.
         let knows_method = self.calls.keys().any(|method| method != MACHINERY && has_changed(method));
         let suspects = self.calls.iter().filter(|(method, _)| !knows_method || has_changed(method));
 
@@ -244,6 +247,7 @@ fn describe_state_difference(check: Index, comparison: Comparison, own: &Sums) -
     const CAUSE: &str = "A command depends on its node, or stores something else than before without a new `version`";
     match comparison {
         Comparison::Agreed { nodes, sums } => {
+            // Without a field that differs, this node agrees with the quorum.
             let field = Excerpt(difference(own, &sums)?);
             let text = format!(
                 "at index {check} the state of this node differs in `{field}` from that of the nodes {nodes:?}, which \
