@@ -81,7 +81,7 @@ pub(super) struct Driver {
     apply_stream: mpsc::Sender<Committed>,
     /// The last index that was handed to the state machine.
     handed_out: Index,
-    /// Whether the entries after it are being loaded.
+    /// Whether the entries after `handed_out` are being loaded from the disk.
     loads_committed: bool,
     /// The last token that was given to a request, a read or a change. The core returns it with the result.
     last_token: Token,
@@ -125,6 +125,7 @@ impl Driver {
         let disk = Disk::start(storage, metrics.clone())?;
         let state_log = StateLog::new(core.id());
         let disk_space = disk.report().space;
+        // No leader has announced a commit index yet, hence the 0.
         let (status, watcher) = watch::channel(status_of(&core, disk_space, 0));
         let (membership, membership_watch) = watch::channel(Arc::default());
         let backlog = VecDeque::from([Input::Disk(disk_space)]);
@@ -197,6 +198,7 @@ impl Driver {
             // Wait for the state machine only if its queue lacks slots. If it has them although entries are left, a
             // snapshot must reach the disk first, and this loop would spin.
             let awaited_slots = self.slots_needed().filter(|slots| *slots > apply_stream.capacity());
+            // The wait ends after one heartbeat interval at the latest, and sooner while remote calls gather.
             let deadline = self.clock.begin_wait(self.core.next_deadline());
             let wake_at = self.remote_calls.due_by(deadline);
             let mut inbox_is_closed = false;
@@ -216,6 +218,7 @@ impl Driver {
             if disk_has_room {
                 self.remote_calls.join(&mut round);
             }
+            // If the process did not get to run during the wait, the core's clock leaves that time out.
             self.clock.end_wait();
             let flow = if inbox_is_closed { Break(Ok(())) } else { self.handle_round(&mut round) };
             if let Break(result) = flow {
@@ -300,6 +303,8 @@ impl Driver {
                     self.step(Input::Read(token));
                 }
                 Inbound::SnapshotSaved { snapshot, obsolete, kept_log_bytes } => {
+                    // Tells the compaction which entries must go, and how many bytes may stay for nodes that are
+                    // behind.
                     self.core.limit_kept_log(obsolete, kept_log_bytes);
                     self.step(Input::SnapshotSaved(snapshot));
                 }
@@ -362,6 +367,7 @@ impl Driver {
         for (to, request) in requests {
             let time = Duration::from_micros(self.core.time_limit_us(to, &request));
             let bounds = Bounds { time, piece_bytes: self.core.piece_bytes(to) };
+            // The call runs in the background. An error means that it could not even begin.
             if let Err(sent) = self.peers.send(to, request, bounds) {
                 self.backlog.push_back(Input::Failed { to, sent });
             }

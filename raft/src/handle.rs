@@ -221,7 +221,7 @@ impl RaftHandle {
     /// bound the wait.
     ///
     /// # Errors
-    /// If this node does not lead.
+    /// If this node does not lead, has too many reads waiting, or has stopped.
     pub async fn read_index(&self) -> Result<Index, RaftError> {
         let read = |answer| Inbound::Read { answer: Answer::new(answer) };
         match self.inbox.request(read).await.ok_or(RaftError::Stopped)? {
@@ -234,12 +234,14 @@ impl RaftHandle {
     /// not a command, if a snapshot has replaced it, or if it is evicted and the disk cannot read it. Each call for an
     /// evicted entry reads a whole segment of the log.
     pub async fn get_committed(&self, index: Index) -> Option<Command> {
+        // Yields the entry if it is in memory, and the span to read if it is only on the disk.
         let find = move |core: &Core| {
             if index > core.commit_index() {
                 return None;
             }
             Some((core.entry(index).cloned(), core.evicted(index)))
         };
+        // The outer `None` means that the node has stopped, the inner one that the index is not committed.
         let (in_memory, evicted) = self.inspect(find).await.flatten()?;
         let entry = match evicted {
             Some(span) => {
@@ -287,13 +289,13 @@ impl RaftHandle {
 
     /// Runs `look` on the core between two steps. Returns `None` if the node has stopped.
     pub async fn inspect<T: Send + 'static>(&self, look: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
-        let look = |answer: oneshot::Sender<T>| {
+        let message = |answer: oneshot::Sender<T>| {
             Inbound::Inspect(Box::new(move |core: &Core| {
                 // The caller may have stopped waiting.
                 let _ = answer.send(look(core));
             }))
         };
-        self.inbox.request(look).await
+        self.inbox.request(message).await
     }
 
     /// Runs work that may block on the disk, on a thread where it delays nothing else.

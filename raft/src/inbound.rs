@@ -136,6 +136,7 @@ impl RaftService {
 
     /// Checks a request, passes it to the core, and returns the reply once it is safe to send.
     async fn ask(&self, sender: &Sender, request: Request) -> RpcResult<Reply> {
+        // Refuses a sender that does not belong to this cluster. A new node joins the sender's cluster here.
         self.senders.admit(sender).await?;
         self.check(sender, &request)?;
         let reply = self.parts.inbox.ask(sender.from, request).await?;
@@ -196,12 +197,15 @@ impl RaftService {
             other => return Err(unexpected(other)),
         };
         let is_full = self.parts.status.borrow().disk == DiskSpace::Full;
+        // The core expects this piece if it asks for exactly its offset. Otherwise its reply tells the leader how to go
+        // on.
         if reply.progress != SnapshotProgress::Next(args.offset) || is_full {
             return Ok(Some(reply));
         }
         let snapshot = args.snapshot.clone();
         let offset = args.offset;
         let data = args.data.clone();
+        // Operators see this progress in the overview of the node.
         self.parts.loading.note(snapshot.last_index, LoadStep::Receiving, offset + data.0.len() as u64);
         let check = self.parts.snapshot_check.clone();
         let completed = self.parts.snapshots.run(move |snapshots| {
@@ -211,6 +215,7 @@ impl RaftService {
             };
             snapshots.complete(&snapshot, offset, &data.0, &check)
         });
+        // The outer error is that of the task, which has panicked or was cancelled. The inner one is the storage's.
         let completed = match completed.await {
             Ok(completed) => completed,
             Err(error) if error.is_panic() => Err(StorageError::Panicked),

@@ -75,6 +75,7 @@ impl Leadership {
         // The leader's own disk counts like any other: it writes while the messages are on their way
         // (Raft dissertation, 10.2.1).
         let reached = self.quorum_match(node, rules.own_match(&node.log));
+        // A majority commits an entry only if it is of this leader's term. All entries before it are committed with it.
         if reached > node.commit && rules.commits_by_counting(node.log.term_at(reached), node.term) {
             self.uncommitted_bytes -= node.log.bytes(node.commit, reached);
             node.commit = reached;

@@ -54,6 +54,7 @@ impl Core {
         if !self.node.may_campaign() {
             return;
         }
+        // Only a seeded bug skips the pre-votes.
         if self.node.rules().protect_live_leader() {
             self.pre_campaign();
         } else {
@@ -69,6 +70,7 @@ impl Core {
         for to in self.node.others() {
             self.request_vote(to);
         }
+        // A sole voter has its majority already.
         self.count_votes();
     }
 
@@ -77,7 +79,8 @@ impl Core {
         let id = self.node.id();
         self.node.enter_term(self.node.term + 1);
         self.node.vote_for(id);
-        // What was known or received in the old term belongs to its leader.
+        // Forget the old leader: when it was heard, its partly received snapshot, and its appends that wait for
+        // earlier ones.
         self.leader_heard_at = None;
         self.receiving = None;
         self.refuse_early();
@@ -208,6 +211,7 @@ impl Core {
         if needs_leader && !granted {
             self.hasten_election();
         }
+        // A grant names the requested term, so that the sender can tell which of its attempts it is for.
         let term = if granted { args.term } else { self.node.term };
         self.node.reply(token, Reply::PreVote(VoteReply { term, granted }));
     }
@@ -229,7 +233,7 @@ impl Core {
     pub(super) fn on_vote(&mut self, from: NodeId, token: Token, args: &VoteArgs) {
         self.note_vote_request();
         // A node that is protected from the candidate does not even enter its term, since that would depose
-        // the leader.
+        // the leader. `transfer` means that the leader itself has asked for this election.
         let disturbs = self.has_live_leader() && !args.transfer;
         if args.term > self.node.term && !disturbs {
             // The term comes first. The log decides only about the vote in it.
@@ -264,6 +268,7 @@ impl Core {
     /// Whether there is a leader as far as this node knows. Then it refuses to vote: the candidate has lost contact
     /// with a leader that the others still hear, and would only disturb them (Raft dissertation, 4.2.3).
     fn has_live_leader(&self) -> bool {
+        // A leader that has announced a long message may be silent for that much longer.
         let timeout_us = self.node.election_timeout_us() + self.node.links.leader_busy_us();
         let is_recent = |heard_at: super::Time| self.node.now < heard_at.after_us(timeout_us);
         let is_heard = self.node.leader.is_some() && self.leader_heard_at.is_some_and(is_recent);

@@ -57,6 +57,7 @@ impl Core {
             return;
         }
         // A leader begins with short messages, so only one that was heard before can be busy with a long one.
+        // `busy_ms` is how much longer than usual it expects to be silent.
         let mut delay = args.delay.unwrap_or_default();
         if self.leader_heard_at.is_none() {
             delay.busy_ms = 0;
@@ -93,12 +94,14 @@ impl Core {
         let vouched_for = if takes_entries { args.prev_index + args.entries.len() as u64 } else { args.prev_index };
         if takes_entries {
             let is_accepted = self.take_entries(args.prev_index, args.entries);
+            // No correct leader sends such entries. The reply acknowledges nothing and starts no search.
             if !is_accepted {
                 self.reply_to_append(token, args.round, AppendOutcome::OldTerm);
                 return;
             }
         }
         let rules = self.node.rules();
+        // Entries after `vouched_for` may be from an earlier leader, so the commit index stops there.
         let committable = rules.committable(&self.node.log, vouched_for);
         self.node.commit = self.node.commit.max(args.commit.min(committable));
         if takes_entries {
@@ -106,6 +109,7 @@ impl Core {
             let reply = AppendEntriesReply { term: self.node.term, round: args.round, outcome, digest: None };
             self.node.reply_when_durable(token, Reply::Append(reply));
         } else {
+            // This reply does not wait for entries to be written, so it acknowledges only what is durable already.
             let acknowledged = rules.acknowledged_by_heartbeat(&self.node.log, vouched_for);
             self.reply_to_append(token, args.round, AppendOutcome::Matched(acknowledged));
         }
@@ -114,7 +118,7 @@ impl Core {
     /// Whether a message has arrived before entries that are still in flight.
     fn is_early(&self, args: &AppendEntriesArgs, conflict: &Conflict) -> bool {
         // A leader's log only grows in its term, and so does the part of it that this node has. So what is missing
-        // before the message is on its way.
+        // before the message is on its way. A conflict with term 0 means that this log ends before `prev_index`.
         let is_beyond_the_log = conflict.term == 0 && !args.entries.is_empty();
         let bytes: usize = args.entries.iter().map(entry_bytes).sum();
         // As many may wait as a leader with these settings pipelines.
@@ -180,6 +184,8 @@ impl Core {
         if prev_index < log.base_index() || self.node.rules().contains_previous(log, args) {
             return None;
         }
+        // The hint is this log's term at `prev_index` and where that term begins, or term 0 and the next free index if
+        // the log is too short.
         Some(match log.term_at(prev_index) {
             Some(term) => Conflict { prev_index, term, first_index: log.first_index_of_run(prev_index) },
             None => Conflict { prev_index, term: 0, first_index: log.last_index() + 1 },
@@ -198,6 +204,7 @@ impl Core {
         let known = (prev_index + 1..).zip(&entries).take_while(is_known).count();
         entries.drain(..known);
         let first_new = if entries.is_empty() { None } else { Some(prev_index + 1 + known as u64) };
+        // `first` is `first_new`, except with a seeded bug. Without new entries, the log stays as it is.
         let Some(first) = self.node.rules().replace_from(log, prev_index, first_new) else { return true };
         // Terms never fall in a log, but a message that begins before the base could claim so.
         let falls = |entry: &Entry| log.term_at(first - 1).is_none_or(|before| before > entry.term);
@@ -227,11 +234,13 @@ impl Core {
         let progress = if self.accept_leader(from, args.term) {
             self.on_leader_heard();
             let progress = self.take_piece(args);
+            // An installed snapshot may have filled the gap before appends that are waiting.
             self.take_early();
             progress
         } else {
             SnapshotProgress::OldTerm
         };
+        // Any other reply tells the leader what this node has, so it waits for the disk.
         let is_promise = progress != SnapshotProgress::OldTerm;
         let reply = Reply::Snapshot(InstallSnapshotReply { term: self.node.term, round, last_index, progress });
         if is_promise && self.node.rules().write_snapshot_before_reply() {
@@ -254,6 +263,7 @@ impl Core {
         let received = match &self.receiving {
             Some((receiving, received)) if *receiving == snapshot => *received,
             Some((receiving, _)) if rules.is_late_piece(receiving, &snapshot) => {
+                // A late piece of an older snapshot must not discard what has arrived of the newer one.
                 return SnapshotProgress::Next(0);
             }
             Some(_) | None => 0,

@@ -169,7 +169,7 @@ impl Receiver<'_> {
         self.admit_by(sender, Rules::default())
     }
 
-    /// Like [`admit`](Self::admit), with a seeded bug that tests must find.
+    /// Whether a message from `sender` may be passed to the core of a node with a seeded bug that tests must find.
     #[cfg(feature = "bugs")]
     pub fn admit_with_bug(&self, sender: &Sender, bug: Option<Bug>) -> Admission {
         self.admit_by(sender, Rules::with_bug(bug))
@@ -263,6 +263,7 @@ impl Receiver<'_> {
         if is_member(self.membership, sender) || is_member(self.committed, sender) {
             return None;
         }
+        // `has` compares only ids, so a match here is a member with another incarnation.
         Some(if self.membership.has(from) {
             SenderRefusal::Replaced { from }
         } else {

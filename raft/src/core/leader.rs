@@ -64,6 +64,7 @@ impl Leadership {
             uncommitted_bytes: 0,
             known_from: node.commit,
         };
+        // Fills `progress` with the nodes that receive the log.
         leadership.follow_membership(node);
         if node.rules().needs_blank_entry(&node.log, node.commit) {
             node.append(vec![Entry { term: node.term, payload: Payload::Blank }]);
@@ -97,7 +98,8 @@ impl Leadership {
         self.transfer.take_if(|transfer| transfer.ends_at() <= node.now);
         let ids: Vec<_> = self.progress.keys().copied().collect();
         for id in ids {
-            // A heartbeat of one node is due independently of the others: distant nodes need fewer of them.
+            // `on_tick` says whether a message to this node is due. Each node has its own schedule, because distant
+            // nodes need fewer heartbeats.
             if self.progress_mut(id).on_tick(node.now) {
                 self.heartbeat(node, id);
             }
@@ -186,6 +188,7 @@ impl Leadership {
                 if id == node.id() { Round::MAX } else { self.progress.get(&id).map_or(0, Progress::answered) };
             rules.confirming_round(answered)
         };
+        // The newest round that a majority has answered. The two rules change their argument only with a seeded bug.
         let confirmed = rules.confirmed_before(node.quorum_value(answered));
         // A new leader may not know yet what its predecessors have committed, and a read must see all of it.
         if rules.knows_all_committed(node.commit, self.known_from) {
@@ -193,6 +196,7 @@ impl Leadership {
                 node.effects.reads.push((token, ReadResult::Ready(node.commit)));
             }
         }
+        // True if a read came too late for the confirmed round, and so needs another one.
         if self.reads.on_confirmed(confirmed) {
             self.confirm_leadership(node);
         }
@@ -235,12 +239,13 @@ impl Leadership {
             return;
         }
         let Some(transfer) = &mut self.transfer else { return };
+        // True only if `with` is the successor, and has not been asked yet.
         if transfer.on_complete_log(with) {
             node.request(with, Request::TimeoutNow(TimeoutNowArgs { term: node.term }));
         }
     }
 
-    /// The successor has not answered the request to campaign.
+    /// The successor has not answered the request to campaign. Repeats the request, at most `retries_max` times.
     pub(super) fn on_transfer_failed(&mut self, node: &mut Node, to: NodeId) {
         let Some(transfer) = &mut self.transfer else { return };
         if transfer.on_failed(to, node.config.retries_max) {

@@ -126,9 +126,10 @@ impl Link {
             let window = bytes as u64 * WINDOW_US / us.max(1);
             usize::try_from(window).unwrap_or(usize::MAX).clamp(WINDOW_MIN, WINDOW_MAX)
         };
-        // Few bytes can show that the link is faster than assumed. Only as many as fill the window can show that it is
-        // slower.
+        // Few bytes can show that the link is faster than assumed. Only as many as fill half the window, or a reply
+        // that takes half a second, can show that it is slower.
         let fills_window = 2 * bytes >= self.window_bytes;
+        // The round trip does not depend on the bytes, so only the rest of the time shows the speed of the link.
         let measured = window_at(took_us.saturating_sub(self.round_trip_us));
         if bytes >= MEASURABLE_BYTES.min(self.window_bytes / 2) {
             // For few bytes the round trip counts as time on the link, which gives a lower bound.
@@ -150,6 +151,7 @@ impl Link {
         // What fails at once, such as a refused connection, was not too large.
         if took_us >= WINDOW_US {
             self.window_bytes = (self.window_bytes / 2).max(WINDOW_MIN);
+            // If this is an outage, the window returns to this size afterwards: at most that of an unmeasured link.
             self.window_after_outage.get_or_insert(self.window_bytes.min(WINDOW_UNKNOWN));
         }
     }

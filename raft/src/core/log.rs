@@ -114,6 +114,7 @@ impl Log {
     /// The first entry of the same term as the entry at `index`.
     pub(super) fn first_index_of_run(&self, index: Index) -> Index {
         let Some(term) = self.term_at(index) else { return index };
+        // The last entry of any earlier term. Without one, the term reaches back to the base.
         let before = term.checked_sub(1).and_then(|earlier| self.last_index_up_to_term(earlier));
         before.map_or(self.base_index, |before| before + 1)
     }

@@ -78,6 +78,7 @@ impl Membership {
         if !members.is_sorted_by(|one, next| one.id < next.id) {
             return Some("describes its members out of order".to_owned());
         }
+        // `incoming` is the description that a demoted voter gets when the joint configuration ends.
         let mut described = members.iter().chain(incoming.as_deref());
         let long = described.find(|member| member.url.len() > URL_BYTES_MAX)?;
         Some(format!("has a URL of more than {URL_BYTES_MAX} bytes for node {}", long.id))

@@ -144,6 +144,7 @@ impl Node {
     pub(super) fn enter_term(&mut self, term: Term) {
         assert!(term > self.term, "the term did not grow");
         self.term = term;
+        // This is `None`, except with a seeded bug.
         self.voted_for = self.rules().vote_in_new_term(self.voted_for);
         self.forget_leader();
         self.persist_vote();
@@ -177,6 +178,7 @@ impl Node {
         self.persist(Op::Append { first, entries: entries.clone() });
         let position = self.next_position();
         self.log.append(entries, position);
+        // A membership among the new entries applies at once, before it is committed.
         for index in first..=self.log.last_index() {
             self.note_membership(index);
         }
@@ -188,7 +190,8 @@ impl Node {
         self.persist(Op::Truncate(first));
         self.log.truncate(first);
         if self.membership_index() >= first && self.rules().truncation_undoes_membership() {
-            // The node goes back to the membership before the removed one (Raft dissertation, 4.1).
+            // The node goes back to the membership before the removed one (Raft dissertation, 4.1). The one at index 0
+            // is from the settings and always stays.
             self.memberships.retain(|(since, _)| *since < first || *since == 0);
             self.note_new_membership();
         }
@@ -201,6 +204,7 @@ impl Node {
         let index = snapshot.last_index;
         let term = snapshot.last_term;
         let before = self.membership().clone();
+        // Whether the newest membership was known to be committed.
         let was_committed = self.committed_memberships().len() == self.memberships.len();
         let keep_suffix = self.rules().keep_entries_after(&self.log, &snapshot);
         self.persist(Op::Install { snapshot: snapshot.clone(), keep_suffix });
@@ -239,6 +243,7 @@ impl Node {
         let last_trailing = behind.unwrap_or(snapshot.last_index);
         // The last entry to remove.
         let mut index = self.log.before_trailing(last_trailing, trailing_entries, trailing_bytes_max);
+        // Obsolete entries go even if they would trail, as far as the snapshot covers them.
         index = index.max(self.obsolete.min(snapshot.last_index));
         // A transfer may take minutes. If the entries after it were removed meanwhile, its receiver would
         // need yet another snapshot, and might never catch up.

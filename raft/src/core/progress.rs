@@ -255,7 +255,7 @@ impl Progress {
             self.rtt_us = if self.rtt_us == 0 { took_us } else { (7 * self.rtt_us + took_us) / 8 };
         }
         // A node that has what follows the base needs no snapshot any more. It may have received the entries
-        // from an earlier leader.
+        // from an earlier leader. A match at 0 proves nothing, because every log contains that index.
         let agrees = match &self.state {
             ProgressState::Probe => round >= self.probing_since,
             ProgressState::Snapshot { .. } => self.matched >= base_index && self.matched > 0,
@@ -270,6 +270,7 @@ impl Progress {
     /// The node's log does not contain the entry at `prev_index`, which came before those of a message. The search goes
     /// on before `next`, in the state `Probe`, unless the result is `Outdated`.
     pub(super) fn on_conflict(&mut self, round: Round, prev_index: Index, next: Index, at: Moment) -> ConflictOutcome {
+        // A conflict is outdated if its message belongs to an earlier search, or the search has moved below it since.
         let is_news = round >= self.probing_since && prev_index < self.next;
         if !is_news || matches!(self.state, ProgressState::Snapshot { .. }) {
             return ConflictOutcome::Outdated;
@@ -279,6 +280,7 @@ impl Progress {
             if round <= self.matched_round {
                 // The entries before the message had not arrived then, and have since. The message itself was not
                 // taken.
+                // If its entries are no longer in flight, there is nothing to send again.
                 if self.inflight.sent_ago_us(round, at.now).is_none() {
                     return ConflictOutcome::Outdated;
                 }
@@ -309,6 +311,7 @@ impl Progress {
     /// Notes that the message of `round` got no reply, and returns what the caller must send again at once. After
     /// `retries_max` repetitions, nothing is repeated until the next heartbeat.
     pub(super) fn on_failed(&mut self, round: Round, retries_max: u32, at: Moment) -> Repeat {
+        // `inflight` tracks only messages with entries or a piece of a snapshot.
         let was_in_flight = self.inflight.sent_ago_us(round, at.now).is_some();
         let is_awaited = match &self.state {
             ProgressState::Probe | ProgressState::Snapshot { .. } => self.waits_for == Wait::Reply(round),
@@ -338,7 +341,7 @@ impl Progress {
         Repeat::Append
     }
 
-    /// The membership names this incarnation of the node.
+    /// Remembers the incarnation that the membership names for the node, unless one is known already.
     pub(super) fn on_incarnation(&mut self, incarnation: Option<Incarnation>) {
         self.incarnation = self.incarnation.or(incarnation);
     }

@@ -66,6 +66,7 @@ impl Leadership {
         check_no_other_change(node, change)?;
         // The new membership is computed from the newest one, which is committed by now.
         let step = node.membership().changed(change, node.id(), node.rules())?;
+        // Any other step means that the membership is as requested already.
         let Step::Next(next) = step else {
             node.effects.changes.push((token, ChangeResult::Done(node.membership_index())));
             return Ok(());
@@ -88,8 +89,8 @@ impl Leadership {
         Ok(())
     }
 
-    /// Whether the rules allow a change now. If the log has no entry of the leader's own term, one is appended, so that
-    /// the answer will soon be yes.
+    /// Whether a change may begin, which takes a committed entry of the leader's own term. If the log has no entry of
+    /// that term, a blank one is appended, so that the answer will soon be yes.
     pub(super) fn may_begin_change(&mut self, node: &mut Node) -> bool {
         if node.rules().may_begin_change(node.log.term_at(node.commit), node.term) {
             return true;
@@ -151,6 +152,7 @@ fn check_no_other_change(node: &Node, change: &MembershipChange) -> Result<(), C
         // member that has moved must be found.
         MembershipChange::Rejoin(_) | MembershipChange::Describe { .. } => return Ok(()),
     };
+    // A candidate is a learner that is catching up to become a voter. Until it is one, only changes about it pass.
     match membership.candidates().next() {
         Some(candidate) if candidate != about => Err(ChangeRefusal::InProgress { node: Some(candidate) }),
         Some(_) | None => Ok(()),
@@ -164,6 +166,7 @@ fn changing_node(node: &Node) -> Option<NodeId> {
         return newest.changing_voter();
     }
     let before = node.membership_before()?;
+    // The newest membership leaves a joint configuration, and so completes the change that began with it.
     if before.is_joint() {
         return before.changing_voter();
     }

@@ -62,6 +62,7 @@ impl Leadership {
             if *progress.state() != ProgressState::Replicate {
                 self.maybe_send_append(node, id);
             } else if node.has_quorum(|voter| quorum.contains(&voter)) && is_small(progress, node) {
+                // The quorum is complete without this node, and it lacks little. Its entries wait for a later message.
                 let flush_at = node.now.after_us(delay_us);
                 self.progress_mut(id).flush_by(flush_at);
             } else {
@@ -104,7 +105,7 @@ impl Leadership {
         let progress = self.progress_mut(to);
         match progress.state() {
             // Entries that may still be in flight are not sent again: either their reply comes, or the news that they
-            // failed.
+            // failed. If they have been compacted meanwhile, the next arm begins a snapshot without waiting.
             ProgressState::Probe if progress.awaits_reply() && progress.next() > node.log.base_index() => {}
             ProgressState::Probe => {
                 self.send(node, to);
@@ -119,6 +120,7 @@ impl Leadership {
                     // The piece is sent again, and shorter. If the first one arrives after all, its reply says so.
                     node.links.get_mut(to).on_bulk_failure(late_us);
                 }
+                // A piece may take long to arrive, so a short message goes first.
                 self.send_heartbeat(node, to);
                 if !awaits_reply || is_late {
                     self.send(node, to);
@@ -135,8 +137,8 @@ impl Leadership {
     fn send(&mut self, node: &mut Node, to: NodeId) -> bool {
         let progress = self.progress_mut(to);
         let next = progress.next();
-        let has_entries = next > node.log.base_index();
-        if matches!(progress.state(), ProgressState::Snapshot { .. }) || !has_entries {
+        let is_in_log = next > node.log.base_index();
+        if matches!(progress.state(), ProgressState::Snapshot { .. }) || !is_in_log {
             progress.drop_loaded();
             self.send_snapshot(node, to);
             return true;
@@ -144,6 +146,7 @@ impl Leadership {
         // A message that takes long blocks the heartbeats behind it, so a slow link gets small messages.
         let bytes_max = node.config.append_bytes_max.min(node.window_bytes(to));
         let entries = if let Some(span) = node.log.evicted(next) {
+            // Evicted entries are only on the disk. The host reads them, one load at a time, and `on_loaded` goes on.
             let Some(entries) = progress.loaded(node.config.append_entries_max, bytes_max) else {
                 if progress.begin_load() {
                     node.effects.loads.push((to, span));
@@ -185,7 +188,7 @@ impl Leadership {
             ProgressState::Replicate => progress.next() - 1,
             ProgressState::Snapshot { .. } => 0,
         };
-        // Every log contains index 0.
+        // The term of a compacted entry is unknown, so index 0 takes its place, which every log contains.
         let prev_index = if known < node.log.base_index() { 0 } else { known };
         let bytes = progress.inflight().bytes();
         self.send_append(node, to, Append::empty(prev_index), bytes);
@@ -272,6 +275,7 @@ impl Leadership {
         let progress = self.progress_mut(from);
         // No node shares more than there is, whatever a reply claims.
         let acknowledged = index.min(node.log.last_index());
+        // This is `acknowledged`, except with a seeded bug.
         let matched = node.rules().matched(acknowledged, progress.next());
         let carried = progress.on_match(round, matched, node.log.base_index(), moment);
         measure(node, from, carried);

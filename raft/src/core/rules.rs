@@ -196,7 +196,7 @@ impl Rules {
         if self.has(Bug::ReadWithoutQuorum) { Round::MAX } else { answered }
     }
 
-    /// The reads that were requested before this round are confirmed, where a majority has answered `answered`.
+    /// The round before which all reads are confirmed: `answered`, the newest one that a majority has answered.
     pub(super) fn confirmed_before(self, answered: Round) -> Round {
         let excess = if self.has(Bug::ReadConfirmedByOldRound) { 3 } else { 0 };
         answered.saturating_add(excess)

@@ -25,8 +25,6 @@ impl Leadership {
 
     /// Makes `progress` contain exactly the nodes that receive the log. A member with a new incarnation is a new node.
     pub(super) fn follow_membership(&mut self, node: &Node) {
-        // A new node starts with a new `Progress`: nothing that its predecessor has acknowledged counts for
-        // it.
         let peers = replicated_to(node);
         self.progress.retain(|id, _| peers.contains(id));
         let next = node.log.last_index() + 1;
@@ -35,6 +33,7 @@ impl Leadership {
             let incarnation = node.membership().member(*id).and_then(|member| member.incarnation);
             let progress = self.progress.entry(*id);
             let progress = progress.or_insert_with(|| Progress::new(next, moment, incarnation));
+            // A new incarnation starts over: nothing that its predecessor has acknowledged counts for it.
             if progress.is_replaced_by(incarnation) {
                 *progress = Progress::new(next, moment, incarnation);
                 self.reconfiguration.catch_ups.remove(id);
@@ -42,6 +41,7 @@ impl Leadership {
             progress.on_incarnation(incarnation);
         }
         self.reconfiguration.peers = peers.len();
+        // Exactly the learners that are to become voters have a catch-up, and only voters still have to be demoted.
         let candidates: BTreeSet<_> = node.membership().candidates().collect();
         self.reconfiguration.catch_ups.retain(|id, _| candidates.contains(id));
         for id in candidates {
@@ -94,8 +94,10 @@ impl Leadership {
         // The successor of a joint configuration depends only on that configuration, so it does not matter which leader
         // appends it.
         let joint = node.membership();
+        // The membership after leaving the joint one.
         let next = joint.left();
-        // What the old incarnation has acknowledged, known or not, says nothing about the new one.
+        // `incoming` is a demoted voter as it will be described from now on. If it has a new incarnation, what the old
+        // one has acknowledged says nothing about it, so it gets a new `Progress`.
         if let Some(incoming) = joint.incoming.as_deref() {
             let old_incarnation = joint.member(incoming.id).and_then(|old| old.incarnation);
             if old_incarnation != incoming.incarnation {
@@ -108,6 +110,7 @@ impl Leadership {
     /// Sends removed nodes one more message, from which they learn that the removal is committed, and forgets them.
     fn dismiss_removed(&mut self, node: &mut Node) {
         let members: BTreeSet<_> = members_to_replicate_to(node, node.membership()).collect();
+        // `progress` has all members, so any further node in it has been removed.
         if self.progress.len() == members.len() {
             return;
         }
@@ -121,6 +124,7 @@ impl Leadership {
     /// A leader that the committed membership does not name as a voter hands over, or stops at once if no other node
     /// can take over (Raft dissertation, 4.2.2).
     fn leave(&mut self, node: &mut Node) {
+        // `hands_over` records that a transfer was tried, so there is only one attempt.
         if self.transfer.is_none() && !self.reconfiguration.hands_over {
             self.reconfiguration.hands_over = true;
             self.begin_transfer(node, None);
@@ -177,6 +181,7 @@ impl Leadership {
                 return;
             }
             let Some(member) = node.membership().member(id).cloned() else { continue };
+            // This fails for the last voter. The node that has lost data does not count for the majorities.
             let demoted = node.membership().with_demoted(member);
             if let Ok(joint) = demoted
                 && self.check_majority(node, &joint, Some(id)).is_ok()
@@ -191,6 +196,7 @@ impl Leadership {
     /// learner begins to catch up again. In a cluster that does not know its members' incarnations nobody is demoted.
     pub(super) fn on_lost_data(&mut self, node: &mut Node, id: NodeId) {
         let membership = node.membership();
+        // Only a cluster with an id knows the incarnations.
         if membership.cluster_id.is_some() && membership.voters.contains(&id) {
             self.reconfiguration.lost.insert(id);
             self.reconfiguration.is_unsettled = true;

@@ -38,6 +38,7 @@ impl Leadership {
         let round = self.next_round(node, to);
         let progress = self.progress_mut(to);
         progress.on_sent_piece(node.piece_bytes(to), node.now);
+        // The node does not count as unreachable while the piece fills its link.
         excuse_while_busy(progress, node, to);
         let term = node.term;
         // The host fills in the bytes.
@@ -46,7 +47,8 @@ impl Leadership {
         node.request(to, Request::Snapshot(args));
     }
 
-    /// The host no longer has the snapshot that it should have sent.
+    /// The host no longer has the snapshot that it should have sent. Begins to send a newer one if this node knows of
+    /// one, and otherwise leaves the next attempt to the next heartbeat.
     pub(super) fn on_snapshot_gone(&mut self, node: &mut Node, to: NodeId, round: Round) {
         let moment = self.moment(node);
         let newest = node.snapshot.clone();
@@ -83,16 +85,20 @@ impl Leadership {
     /// A node has answered a piece of a snapshot: it names the offset that it needs next, or has installed
     /// the whole.
     pub(super) fn on_snapshot_reply(&mut self, node: &mut Node, from: NodeId, reply: &InstallSnapshotReply) {
+        // Notes that the node is alive. False if this leader did not send that round to this incarnation.
         if !self.on_answer(node, from, reply.round) {
             return;
         }
         let moment = self.moment(node);
         let progress = self.progress_mut(from);
+        // The reply is about a transfer that has ended or was replaced.
         if !progress.receives_snapshot(reply.last_index) {
             return;
         }
         match reply.progress {
             SnapshotProgress::Installed => {
+                // No node shares more than there is, whatever a reply claims. `carried` is a sample of the link's
+                // speed.
                 let carried = progress.on_installed(reply.last_index.min(node.log.last_index()), moment);
                 measure(node, from, carried);
                 self.on_progress(node, from);

@@ -24,6 +24,7 @@ impl Node {
 
     /// How long it takes to reach a majority and receive its replies; 0 while that is unknown.
     pub(super) fn round_trip_us(&self) -> u64 {
+        // Followers measure no links to each other, so what a leader has announced is a lower bound.
         let announced = self.links.announced_round_trip_us(self.now);
         let slowest = self.links.slowest_round_trip_us(self.now);
         let is_short = ROUND_TRIPS_OF_SPREAD * slowest <= self.config.election_timeout_us();

@@ -35,6 +35,7 @@ impl Core {
     /// or not yet on this node's disk.
     pub fn snapshot_meta(&self, index: Index) -> Option<SnapshotMeta> {
         let rules = self.node.rules();
+        // `last_in_snapshot` is the last entry on this node's disk.
         let is_safe = index > 0 && index <= self.node.commit.min(rules.last_in_snapshot(&self.node.log));
         if !is_safe {
             return None;
@@ -115,6 +116,7 @@ impl Core {
         let State::Leader(leadership) = &self.state else { return false };
         let commit = self.node.commit;
         let last = self.node.log.last_index();
+        // Even if this node's disk had the whole log, a majority would have nothing beyond the commit index.
         commit < last && leadership.quorum_match(&self.node, last) <= commit
     }
 
@@ -228,7 +230,7 @@ impl Core {
     /// How long the host should wait for the reply to a request that it has just received, in microseconds. After that
     /// it reports [`Input::Failed`](super::Input::Failed).
     pub fn time_limit_us(&self, to: NodeId, request: &Request) -> u64 {
-        // Only a leader's bulky messages queue up behind each other.
+        // Only a leader's bulky messages queue up behind each other. 0 bytes would select the limit for small ones.
         let bytes = match &self.state {
             State::Leader(leadership) if request.is_bulk() => leadership.inflight_bytes(to).max(1),
             State::Leader(_) | State::Follower | State::PreCandidate(_) | State::Candidate(_) => 0,

@@ -34,6 +34,7 @@ impl Node {
     /// committed, so all but the newest are. The first membership of a bootstrapped cluster follows an empty one, so
     /// nothing could replace it.
     pub(super) fn committed_memberships(&self) -> &[(Index, Membership)] {
+        // Whether the newest one is committed. If it is the only one, it is from a snapshot or from the settings.
         let is_committed = match &self.memberships[..] {
             [.., (_, before), (newest, _)] => *newest <= self.commit || before.nodes().is_empty(),
             _ => true,
@@ -94,6 +95,7 @@ impl Node {
         let votes = self.is_voter() || self.membership_before().is_some_and(was_voter);
         let is_committed_member = committed.iter().any(|(_, membership)| self.is_named_by(membership));
         let is_electable = votes && is_committed_member;
+        // The second argument matters only with a seeded bug.
         self.rules().may_campaign(is_electable, self.membership().is_voter(self.id()))
     }
 

@@ -40,6 +40,7 @@ impl Driver {
     /// Passes the newest membership to the transport and to everything that watches it.
     pub(super) fn follow_membership(&mut self) {
         let known = KnownMembership::new(&self.core);
+        // Updates the set of nodes that can be called, and yields those that are no longer in it.
         let removed = self.peers.follow(&self.core.peers(), &known);
         for node in removed {
             self.metrics.forget(node);

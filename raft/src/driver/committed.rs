@@ -27,6 +27,8 @@ impl Driver {
     ///
     /// Batches from the disk are large, so one is loaded only while at most one other waits.
     pub(super) fn slots_needed(&self) -> Option<usize> {
+        // `handed_out` is the last entry that the state machine was sent. Nothing is due while the next ones are
+        // loaded.
         let is_due = self.handed_out < self.core.commit_index() && !self.loads_committed;
         if !is_due || self.apply_stream.is_closed() {
             return None;
@@ -89,8 +91,9 @@ impl Driver {
     /// Reports that the snapshot for another node cannot be read. To the core, the request has failed.
     pub(super) fn on_unreadable_snapshot(&mut self, to: NodeId, sent: Sent, error: &StorageError) {
         static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
-        let is_noted = self.problems.note_damage(self.core.id(), error);
-        if !is_noted && THROTTLE.permit().is_some() {
+        // Damage that a task will repair is reported as a problem of the node. Any other error is logged here.
+        let will_be_repaired = self.problems.note_damage(self.core.id(), error);
+        if !will_be_repaired && THROTTLE.permit().is_some() {
             tracing::error!(peer = to, "cannot read the snapshot that another node needs: {error}");
         }
         self.step(Input::Failed { to, sent });
@@ -117,8 +120,9 @@ impl Driver {
                 if matches!(consumer, Consumer::StateMachine) {
                     return Err(error);
                 }
-                let is_noted = self.problems.note_damage(self.core.id(), &error);
-                if !is_noted {
+                // Wakes the task that repairs files. False if there is none, or the error is not damage.
+                let will_be_repaired = self.problems.note_damage(self.core.id(), &error);
+                if !will_be_repaired {
                     return Err(error);
                 }
                 self.load_after(DAMAGE_PAUSE, consumer, span);
@@ -129,6 +133,7 @@ impl Driver {
             Consumer::Node(to) => self.step(Input::Loaded { to, span, entries }),
             Consumer::StateMachine => {
                 self.loads_committed = false;
+                // Without entries, the next `hand_out` finds what has replaced them.
                 if !entries.is_empty() {
                     self.deliver(Committed::Entries { first: span.first, entries });
                 }

@@ -94,6 +94,7 @@ impl Disk {
     pub(super) fn start(mut storage: Box<dyn Storage>, metrics: Arc<RaftMetrics>) -> std::io::Result<Self> {
         let first = Report { durable: 0, space: storage.space(), failed: None, batches: 0 };
         let (reports_in, reports) = watch::channel(first);
+        // An immediate storage never blocks, so the driver's own task can write to it.
         let is_immediate = storage.is_immediate();
         let watch = DiskWatch::new();
         let writer = Writer { storage, reports: reports_in, has_idle_work: false, watch: watch.clone(), metrics };
@@ -176,6 +177,7 @@ impl Disk {
     pub(super) async fn close(self) -> Result<(), Arc<StorageError>> {
         let panicked = match self.mode {
             WriterMode::Thread { jobs, thread } => {
+                // Closing the queue makes the thread write what is left, and end.
                 drop(jobs);
                 let joined = tokio::task::spawn_blocking(move || thread.join()).await;
                 matches!(joined, Ok(Err(_)))
@@ -257,6 +259,7 @@ impl Writer {
             batches += 1;
         }
         let began = Instant::now();
+        // The closure runs as soon as the sync is done, before the storage allocates its next segment.
         self.storage.sync_then(&mut || {
             self.metrics.synced(began.elapsed());
             self.reports.send_modify(|report| {

@@ -109,6 +109,7 @@ impl Inbox {
     /// full inbox needs.
     pub(crate) fn send(&self, message: Inbound) -> impl Future<Output = bool> {
         let is_call = matches!(message, Inbound::Propose { .. } | Inbound::Read { .. });
+        // Calls from another runtime have their own queue, so that they need not wake the driver one by one.
         let is_remote = is_call && Handle::try_current().is_ok_and(|runtime| runtime.id() != self.runtime.id());
         let queue = if is_remote { &self.remote_calls } else { &self.messages };
         // If the queue is full or closed, the error is a boxed future that waits for room.

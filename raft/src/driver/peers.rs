@@ -122,6 +122,7 @@ impl Peers {
                 Err(_) => Err(RpcError::deadline_exceeded("no answer in time").into()),
             };
             drop(permit);
+            // Records whether the node answers.
             match &outcome {
                 Ok(reply) => contacts.note(to, Ok(reply)),
                 Err(RequestError::Failed(error)) => contacts.note::<Reply>(to, Err(error)),
@@ -192,14 +193,14 @@ fn log_snapshot_sent(to: NodeId, outcome: &Result<Reply, RequestError>) {
 }
 
 /// The message that tells the driver how a request has ended. `since` is when it was sent, if it measures a round trip.
-fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since: Option<Instant>) -> Inbound {
+fn inbound(peer: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since: Option<Instant>) -> Inbound {
     match outcome {
-        Ok(reply) => Inbound::Reply { from, reply, round_trip: since.map(|since| since.elapsed()) },
-        Err(RequestError::SnapshotGone) => Inbound::SnapshotGone { to: from, sent },
-        Err(RequestError::Unreadable(error)) => Inbound::SnapshotUnreadable { to: from, sent, error },
+        Ok(reply) => Inbound::Reply { from: peer, reply, round_trip: since.map(|since| since.elapsed()) },
+        Err(RequestError::SnapshotGone) => Inbound::SnapshotGone { to: peer, sent },
+        Err(RequestError::Unreadable(error)) => Inbound::SnapshotUnreadable { to: peer, sent, error },
         Err(RequestError::Failed(error)) => {
-            tracing::debug!(to = from, ?sent, "no answer: {error}");
-            Inbound::Failed { to: from, sent }
+            tracing::debug!(to = peer, ?sent, "no answer: {error}");
+            Inbound::Failed { to: peer, sent }
         }
     }
 }
@@ -216,10 +217,12 @@ async fn fill_snapshot_piece(
     let snapshot = args.snapshot.clone();
     let offset = args.offset;
     let sender = snapshots.sender.clone();
+    // A `sender` is set if the snapshot's files are not the whole state. It then reads the pieces in their place.
     let read = snapshots.run(move |files| match sender.get() {
         Some(sender) => sender.read(to, &snapshot, offset, piece_bytes),
         None => files.read(&snapshot, offset, piece_bytes),
     });
+    // From the outside in: the task may not finish, the read may fail, and the snapshot may be gone.
     let piece = read.await.map_err(|_| RpcError::internal("reading the snapshot was interrupted"))?;
     let piece = piece.map_err(RequestError::Unreadable)?;
     let (data, last) = piece.ok_or(RequestError::SnapshotGone)?;

@@ -56,6 +56,7 @@ impl Driver {
     pub(super) fn propose(&mut self, proposals: Proposals) {
         let now = self.clock.now();
         let effects = self.core.step(now, Input::Propose(proposals.commands));
+        // The core gives a result for every proposal, so the refusal is only a fallback.
         let proposed = effects.proposed.unwrap_or(ProposalResult::Refused(ClientRefusal::NotLeader(None)));
         // The number of commands of earlier callers.
         let mut before = 0;

@@ -8,17 +8,17 @@ use crate::services::raft::{Command, Index, Term};
 use crate::{COMMAND_BYTES_MAX, RaftError, RaftHandle};
 
 impl RaftHandle {
-    /// Appends a command to the log and returns its index and term, or `None` if this node does not lead. The command
-    /// is committed once [`ApplyStream`] returns the entry at that index with that term. If that entry has another
-    /// term, the command is lost.
+    /// Appends a command to the log and returns its index and term, or `None` on any `RaftError`, such as when this
+    /// node does not lead. The command is committed once [`ApplyStream`] returns the entry at that index with that
+    /// term. If that entry has another term, the command is lost.
     ///
     /// [`ApplyStream`]: crate::ApplyStream
     pub async fn submit(&self, command: Command) -> Option<(Index, Term)> {
         self.propose(vec![command]).await.ok()
     }
 
-    /// Like [`RaftHandle::submit`], for several commands with consecutive indices. The error says why they were
-    /// refused.
+    /// Appends commands to the log at consecutive indices, and returns the index of the first one and their term. They
+    /// are not committed yet: see [`RaftHandle::submit`].
     ///
     /// # Errors
     /// See [`RaftError`].
@@ -35,8 +35,8 @@ impl RaftHandle {
         }
     }
 
-    /// Like [`RaftHandle::propose`], but passes the result to a callback instead of waiting for it. A caller that only
-    /// waits for the commit is then woken once instead of twice.
+    /// Proposes commands, and passes their place in the log or the refusal to a callback. A caller that only waits for
+    /// the commit is then woken once, instead of twice as with [`RaftHandle::propose`].
     ///
     /// The callback runs before [`ApplyStream`] returns the entries. It must be quick, because it blocks the node. If
     /// the node stops first, the callback is dropped.

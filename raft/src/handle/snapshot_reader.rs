@@ -95,9 +95,10 @@ impl RaftHandle {
         self.save_as(index, state, Saving { check: None, is_paced: true, kept_log_bytes: 0 }, 0).await
     }
 
-    /// Like [`RaftHandle::save_snapshot`], with a choice of how it is saved. Entries up to `obsolete` leave the log,
-    /// even if nodes that are behind lack them. It first waits until the entry at `index` is on this node's disk. It
-    /// returns `Ok` without saving if a newer snapshot has compacted that entry meanwhile, or the node has stopped.
+    /// Saves the state after the entry at `index` as a snapshot, as `saving` says, and has the log compacted. Entries
+    /// up to `obsolete` leave the log, even if nodes that are behind lack them. It first waits until the entry at
+    /// `index` is on this node's disk. It returns `Ok` without saving if a newer snapshot has compacted that entry
+    /// meanwhile, or the node has stopped.
     pub(crate) async fn save_as(
         &self,
         index: Index,
@@ -114,6 +115,8 @@ impl RaftHandle {
         let Some(meta) = meta else { return Ok(()) };
         let logged = self.metrics().logged_bytes.clone();
         let before = logged.get();
+        // The closure says how much the log has grown, by which saving is paced. The outer result is that of the task,
+        // the inner one that of the disk.
         match self.snapshots.save(meta, state, saving, move || logged.get() - before).await {
             Ok(saved) => {
                 let saved =

@@ -82,6 +82,7 @@ impl Entries {
         self.held_bytes -= self.range(len..self.len()).map(entry_bytes).sum::<usize>();
         self.end = self.start + len.min(self.len());
         self.chunks.truncate(self.end.div_ceil(CHUNK_ENTRIES));
+        // There is no such chunk if the new end is the end of a full one.
         if let Some(last) = self.chunks.get_mut(self.end / CHUNK_ENTRIES) {
             last.truncate(self.end % CHUNK_ENTRIES);
         }
@@ -119,6 +120,7 @@ impl Entries {
             self.credit_bytes -= oldest_bytes;
             self.take_oldest();
         }
+        // All compacted entries are freed. Credit that was kept would free too many at once after the next compaction.
         self.credit_bytes = 0;
     }
 

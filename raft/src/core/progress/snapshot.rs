@@ -50,6 +50,7 @@ impl Progress {
     /// The node has installed the snapshot that it was sent, and so has the log up to `last_index`. It receives entries
     /// from now on. Returns how long the last piece took, if one was in flight.
     pub(in super::super) fn on_installed(&mut self, last_index: Index, at: Moment) -> Option<Carried> {
+        // The reply does not say how long the last piece was, so the measurement has 0 bytes.
         let carried = self.end_piece(0, at.now);
         self.matched = self.matched.max(last_index);
         // From now on, a conflict before this entry means that the node has lost data.
