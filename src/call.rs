@@ -174,6 +174,7 @@ impl Calls {
     ) -> Result<(String, Version), Failure<D::Missed>> {
         let mut pause = self.pause();
         loop {
+            // `within` cancels the attempt at the timer. After an error, `before_another` waits, or ends the call.
             match within(self.timer(deadline.at()), self.stub(deadline.at()).get(key)).await {
                 Ok(GetReply { value, version, err: None }) => return Ok((value, version)),
                 Ok(GetReply { err: Some(error), .. }) => return Err(Failure::Kv(error)),

@@ -37,7 +37,8 @@ pub(crate) fn example_of(name: &str, definitions: &Definitions, heights: &Height
     Examples { definitions, heights, path: vec![name] }.value(&definitions[name])
 }
 
-/// The same for each alternative of the definition, such as the variants of an enum.
+/// A small value for each alternative of the definition `name`, such as the variants of an enum, and all values that it
+/// lists. A definition that is more than a choice counts as one alternative. Those without a finite value are left out.
 pub(crate) fn examples_of(name: &str, definitions: &Definitions, heights: &Heights) -> Vec<Value> {
     let schema = definitions[name].resolved(definitions);
     let branches = match &schema.alternatives[..] {
@@ -110,6 +111,7 @@ fn height(schema: &Schema, heights: &Heights) -> Option<usize> {
         let lowest = alternatives.schemas.iter().filter_map(|branch| height(branch, heights)).min()?;
         highest = highest.max(lowest);
     }
+    // An example has the first type other than null, and needs all of its required fields or items.
     match schema.implied_types().into_iter().find(|name| *name != Type::Null) {
         Some(Type::Object) => {
             for required in schema.object.required.iter().filter_map(|name| schema.object.property(name)) {
@@ -245,6 +247,7 @@ impl<'a> Examples<'a> {
     fn object(&mut self, schema: &Schema) -> Value {
         let mut object = Map::new();
         for (name, property) in &schema.object.properties {
+            // An optional field is left out of a minimal example, and if its own example is null.
             let is_left_out = self.is_minimal() || property.examples.first().is_some_and(Value::is_null);
             let is_shown = schema.object.is_required(name) || !is_left_out;
             if is_shown && is_error_field(name, property) {
@@ -294,6 +297,7 @@ fn text(schema: &Schema) -> String {
     let length = schema.string.length;
     let min = saturating_usize(length.min);
     match schema.string.content_encoding.as_deref() {
+        // Bytes that are zero: three in base64, and one in hexadecimal unless a least length is given.
         Some("base64") => return "AAAA".to_owned(),
         Some("base16") => return "0".repeat(if min == 0 { 2 } else { min }),
         Some(_) | None => {}
@@ -319,6 +323,7 @@ fn text(schema: &Schema) -> String {
 
 /// The integer nearest to zero that is allowed.
 fn integer(schema: &Schema) -> Value {
+    // With `true`, the ends of the range are integers, and included.
     let range = schema.range(true);
     let end = |edge: Option<Edge>| match edge?.value {
         Exact::Integer(end) => Some(end),
@@ -335,12 +340,14 @@ fn integer(schema: &Schema) -> Value {
     // gives -10.
     let start = if nearest < 0 { nearest.div_euclid(step) * step } else { (nearest + step - 1) / step * step };
     let value = |number: i128| Number::from_i128(number).map_or(Value::Null, Value::Number);
+    // `not` can exclude single values, such as the 0 of a `NonZeroI32`.
     let is_forbidden = schema.not.as_ref().is_some_and(|not| not.values.contains(&value(start)));
     value(if is_forbidden { start + step } else { start })
 }
 
 /// The number nearest to zero that is allowed.
 fn number(schema: &Schema) -> Value {
+    // With `false`, the ends of the range are not rounded to integers.
     let range = schema.range(false);
     let low = range.low.map(|edge| edge.value.real());
     let high = range.high.map(|edge| edge.value.real());

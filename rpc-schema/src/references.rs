@@ -78,13 +78,13 @@ pub(crate) fn references(schema: &Value) -> Vec<&str> {
     target(schema).into_iter().chain(subschemas(schema).into_iter().flat_map(references)).collect()
 }
 
-/// `schema` with every reference to a definition replaced by the result of `target` for the definition's name.
-pub(crate) fn with_references(mut schema: Value, target: &dyn Fn(&str) -> String) -> Value {
-    if let Some(reference) = self::target(&schema).map(target) {
+/// `schema` with every reference to a definition replaced by the result of `rewrite` for the definition's name.
+pub(crate) fn with_references(mut schema: Value, rewrite: &dyn Fn(&str) -> String) -> Value {
+    if let Some(reference) = target(&schema).map(rewrite) {
         schema["$ref"] = Value::String(reference);
     }
     for part in subschemas_mut(&mut schema) {
-        *part = with_references(part.take(), target);
+        *part = with_references(part.take(), rewrite);
     }
     schema
 }

@@ -97,6 +97,7 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
             BlessError::Breaking(findings) => Report::new(findings).text(Style::Plain),
             BlessError::Unused(_) | BlessError::NoReason(_) => String::new(),
         };
+        // The refusal ends with the arguments to add, and `to` continues that sentence.
         panic!("{report}{refusal}\nto `{bless}`");
     }
     assert!(!has_changed, "the contract has compatible changes that {path} lacks: run `{bless}`");

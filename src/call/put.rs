@@ -33,7 +33,8 @@ impl PutAttempts {
         }
     }
 
-    /// Like `result`, for a whole reply. A definite refusal of the version carries the version that the key has.
+    /// The result of the put, given the reply to its last attempt. A refusal becomes `Maybe` if an earlier attempt may
+    /// have been executed. A definite refusal of the version carries the version that the key has.
     pub(crate) fn answered<Missed>(self, reply: PutReply) -> Result<(), Failure<Missed>> {
         let answer = match reply.err {
             None => Ok(()),

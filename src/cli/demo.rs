@@ -89,6 +89,7 @@ async fn failover(nodes: &mut Nodes, kv: &ClusterKvClient) -> Result<(), Failure
         }
     }
     let found = kv.try_get("greeting", STEP_TIME).await.map_err(Failure::new)?;
+    // An earlier step has left this key at version 2, before the leader was killed.
     if found.1 != 2 {
         return Err(Failure::new(format!("an acknowledged put is lost: {found:?}")));
     }
@@ -115,6 +116,7 @@ async fn lock(nodes: &Nodes) -> Result<(), Failure> {
         workers.push(tokio::spawn(increment_under_lock(kv)));
     }
     for worker in workers {
+        // Three results are nested: that of the timeout, that of the task, which may panic, and that of the put.
         let written = tokio::time::timeout(STEP_TIME, worker)
             .await
             .map_err(|_| Failure::new("a worker did not get the lock in time"))?

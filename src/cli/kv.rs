@@ -129,6 +129,7 @@ impl Kv {
 async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Failure> {
     // The reply to a get has no revision, so that takes another call.
     let (value, version, revision) = if with_revision {
+        // `failed` and `failure` both give an error the exit code of `kv`: that of a call, and that of the store.
         let entry = options.kv().entry(key).await.map_err(failed)?.ok_or_else(|| failure(KVError::NoKey.into()))?;
         (entry.value.unwrap_or_default(), entry.version, Some(entry.revision))
     } else {
@@ -142,6 +143,7 @@ async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Fa
         }
         return print_line(line);
     }
+    // A terminal gets escaped control characters and a line break. A pipe or a file gets exactly the value.
     if io::stdout().is_terminal() {
         print_line(value)?;
     } else {
@@ -165,6 +167,7 @@ pub(super) fn failure(error: CallError) -> Failure {
         }
         CallError::Rpc(error) => return Failure::rpc(error),
     };
+    // `with_code` sets the exit code, and `with` adds a field to the error that `--json` prints.
     let CallError::OtherVersion { version } = error else {
         return Failure::with_code(code, &error).with("code", name);
     };

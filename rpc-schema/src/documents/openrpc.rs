@@ -58,6 +58,7 @@ impl Catalogue {
         }))
     }
 
+    /// The entry of `method` in `methods`. Keys that do not apply to it are left out.
     fn openrpc_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor) -> Value {
         let messages = self.messages(method);
         let parameters = self.openrpc_parameters(&messages.arguments);
@@ -114,6 +115,7 @@ impl Catalogue {
         // OpenRPC wants required parameters first. If that changes the order, positions would not match the server's.
         let is_in_order = names.is_sorted_by_key(|name| !is_required(&name));
         let (required, optional): (Vec<_>, Vec<_>) = names.iter().partition(is_required);
+        // An open message also has keys that it does not name. These have no position.
         OpenrpcParameters {
             list: required.into_iter().chain(optional).map(|name| parameter(name)).collect(),
             structure: if is_in_order && !fields.is_open { "either" } else { "by-name" },

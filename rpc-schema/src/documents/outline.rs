@@ -37,6 +37,7 @@ pub(crate) struct Alternative<'a> {
 }
 
 impl<'a> Outline<'a> {
+    /// Splits `schema` into what documents show. The documentation of an alias is that of the type behind it.
     pub(crate) fn new(schema: &'a Schema, definitions: &'a Definitions) -> Self {
         let mut fields = Vec::new();
         if let Some(named) = Fields::new(schema, definitions) {
@@ -54,6 +55,7 @@ impl<'a> Outline<'a> {
         let mut alternatives = Vec::new();
         collect_alternatives(schema, &mut alternatives);
         let has_parts = !fields.is_empty() || !alternatives.is_empty();
+        // `others` is the type of the fields without a name, as in a flattened map. Only `whole` shows it.
         let parts_say_all = has_parts && schema.object.others().is_none();
         let whole = if parts_say_all { None } else { Some(pieces(schema)) };
         Self { docs: &schema.resolved(definitions).description, fields, alternatives, whole }
@@ -61,7 +63,8 @@ impl<'a> Outline<'a> {
 }
 
 impl Catalogue {
-    /// The outline of a message. If its type has a name, the section of that type lists the alternatives.
+    /// The outline of a message. If its type has a name, the section of that type lists the alternatives. The outline
+    /// then has only the fields, or a link to that section if there are none.
     pub(crate) fn message_outline<'a>(&'a self, message: &'a Message) -> Outline<'a> {
         let mut outline = Outline::new(&self.definitions()[&message.document], self.definitions());
         if self.types().contains_key(&message.document) {
@@ -87,6 +90,7 @@ fn collect_alternatives<'a>(schema: &'a Schema, alternatives: &mut Vec<Alternati
             values => alternatives.extend(values.iter().map(|value| alternative(value, docs))),
         }
     }
+    // A single value is a constant, not a choice.
     if schema.values.len() > 1 {
         alternatives.extend(schema.values.iter().map(|value| alternative(value, "")));
     }
@@ -116,6 +120,7 @@ fn notes(schema: &Schema) -> Vec<String> {
         let unit = if schema.string.counts_bytes { "bytes" } else { "characters" };
         notes.push(format!("{} {unit}", schema.string.length));
     }
+    // A tuple, which has `prefix_items`, shows its length by its type.
     if schema.array.prefix_items.is_empty() && schema.array.count != Count::default() {
         notes.push(format!("{} elements", schema.array.count));
     }

@@ -60,8 +60,8 @@ impl Catalogue {
         let contract = Contract::documented(self);
         let services = self.services().iter().map(|service| {
             let internal = if service.is_internal { INTERNAL_DOCS } else { "" };
-            let keys = super::keys::proto_note(service).unwrap_or_default();
-            ((service.name, service.prefix), [service.docs.to_owned(), internal.to_owned(), keys])
+            let idempotency_note = super::keys::proto_note(service).unwrap_or_default();
+            ((service.name, service.prefix), [service.docs.to_owned(), internal.to_owned(), idempotency_note])
         });
         let methods = self.methods().map(|(_, method)| (method.name, method.docs));
         files(&contract, self.field_numbers(), &Docs { services: services.collect(), methods: methods.collect() })
@@ -79,8 +79,8 @@ pub(crate) fn record_numbers(numbers: &mut FieldNumbers, contract: &Contract) {
     for package in packages(contract) {
         for message in &package.messages {
             let name = format!("{}.{}", package.name, message.name);
-            let recorded = numbers.for_message(&name, &message.field_names());
-            numbers.record(name, recorded);
+            let updated = numbers.for_message(&name, &message.field_names());
+            numbers.record(name, updated);
         }
     }
 }
@@ -132,6 +132,7 @@ impl<'a> Package<'a> {
     /// Names the service and its methods, and collects all messages that they need. `name` is that of the package.
     fn new(name: String, service: &'a ServiceContract, definitions: &Definitions) -> Self {
         let mut names = Names::default();
+        // `claim` returns the name, with a number appended if it is taken. The `""` stands between the two.
         let service_name = names.claim(&names::service(service), "");
         let methods = names::methods(service);
         // Inside a service, the name of a method hides a message of that name.
@@ -150,6 +151,7 @@ impl<'a> Package<'a> {
         let mut messages = Messages::new(&name, definitions, names);
         let mut declared = Vec::new();
         for ((name, contract), [request, response]) in methods.into_iter().zip(&message_names) {
+            // The result is the type to declare: the claimed name for an object, or else one of Protobuf's own.
             let request = messages.add_exchanged(request, &forms::parsed(&contract.arguments));
             let response = messages.add_exchanged(response, &forms::parsed(&contract.reply));
             declared.push(Method { name, contract, request, response });
@@ -165,6 +167,7 @@ impl<'a> Package<'a> {
     /// The text of the package's `.proto` file.
     fn text(&self, numbers: &FieldNumbers, docs: &Docs<'_>) -> String {
         let mut text = Text::head(&self.name);
+        // Only the files whose types are used are imported.
         let imports: Vec<_> = IMPORTS.into_iter().filter(|(_, types)| self.uses(types)).collect();
         if !imports.is_empty() {
             text.line("");

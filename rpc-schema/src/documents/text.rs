@@ -18,7 +18,7 @@ impl Catalogue {
     pub fn show(&self, name: &str, base_url: &str) -> Option<String> {
         let (service, method) = self.method(name)?;
         let messages = self.messages(method);
-        let arguments = self.example(&messages.arguments.document);
+        let example_arguments = self.example(&messages.arguments.document);
         let mut text = Text::default();
         text.line(&self.signature(method));
         text.indented(&badge_list(service, method).join(" | "));
@@ -37,13 +37,14 @@ impl Catalogue {
         let documents: Vec<&str> = messages.iter().map(|message| message.document.as_str()).collect();
         self.referenced_types(&documents, &mut text);
         text.blank();
-        text.line(&curl(base_url, method, &arguments));
+        text.line(&curl(base_url, method, &example_arguments));
         Some(text.0)
     }
 
     /// Describes the type document `name` in plain text: its documentation, its fields or alternatives and their types,
     /// an example, and the methods that use it. `None` if there is no such type.
     pub fn show_type(&self, name: &str) -> Option<String> {
+        // This only checks that the type exists.
         self.json_schema(name)?;
         let mut text = Text::default();
         text.line(name);
@@ -82,7 +83,7 @@ impl Catalogue {
         text.json(&self.example(&message.document));
     }
 
-    /// Describes failed calls.
+    /// Writes examples of failed calls: one that any method can return, and one for each code of its own error type.
     fn failures(&self, method: &MethodDescriptor, text: &mut Text) {
         text.blank();
         text.line(
@@ -124,6 +125,7 @@ impl Catalogue {
         for line in outline.docs.lines().filter(|line| !line.is_empty()) {
             text.indented(line);
         }
+        // `whole` is the entire type in words, where fields and alternatives do not say it all.
         if let Some(whole) = &outline.whole {
             text.entry(&type_words(whole), "", "");
         }
@@ -163,6 +165,7 @@ impl Catalogue {
             let mark = if fields.is_required(name) { "" } else { "?" };
             parameters.push(format!("{name}{mark}: {}", type_text(schema)));
         }
+        // The message also has keys that it does not name, as with a flattened map.
         if fields.is_open {
             parameters.push("...".to_owned());
         }

@@ -80,6 +80,7 @@ impl Catalogue {
         let messages = self.messages(method);
         let (mut input, wraps_arguments) = self.object_schema(&messages.arguments, Tool::VALUE);
         let (output, wraps_reply) = self.object_schema(&messages.reply, "result");
+        // A command gets an argument for its idempotency key, unless it has an argument of that name already.
         let takes_key = takes_key(service, method) && input["properties"].get(Tool::KEY).is_none();
         if takes_key {
             let description = format!(
@@ -139,6 +140,7 @@ fn first_undefined(schema: &Value) -> Option<String> {
 
 /// Whether a schema describes an object by named fields alone.
 fn is_plain_object(schema: &Value) -> bool {
+    // These keywords bring further fields, unless they are `false`, as in `additionalProperties: false`.
     let others =
         ["$ref", "additionalProperties", "allOf", "anyOf", "oneOf", "patternProperties", "unevaluatedProperties"];
     schema["type"] == "object" && others.iter().all(|keyword| schema.get(keyword).is_none_or(|value| value == false))

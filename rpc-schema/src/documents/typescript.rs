@@ -36,6 +36,7 @@ impl Catalogue {
     pub fn typescript(&self) -> String {
         let mut names = Names::for_types();
         let documents = self.document_names();
+        // The TypeScript name of each type document. Types and classes share `names`, so that none is used twice.
         let types = document_names(&documents, &mut names);
         let mut services = Vec::new();
         for &service in self.services() {
@@ -65,20 +66,20 @@ impl Catalogue {
     /// The class `Client`, with a field for each service. `services` has the name of the class of each.
     fn typescript_client(&self, services: &[(&ServiceDescriptor, String)]) -> String {
         let mut names = Names::for_members();
-        let mut declared = String::new();
-        let mut made = String::new();
+        let mut declarations = String::new();
+        let mut assignments = String::new();
         for (service, class) in services {
             let field = names.claim(&camel(&self.service_name(service)));
             let docs: Vec<String> = service.docs.lines().map(str::to_owned).collect();
-            declared.push_str(&format!("{}  readonly {field}: {class};\n", comment_lines(&docs, "  ")));
-            made.push_str(&format!("    this.{field} = new {class}(transport);\n"));
+            declarations.push_str(&format!("{}  readonly {field}: {class};\n", comment_lines(&docs, "  ")));
+            assignments.push_str(&format!("    this.{field} = new {class}(transport);\n"));
         }
         format!(
             "/**\n * All services of a server, such as `new Client(\"http://127.0.0.1:7101\")`.\n \
              * With a list of URLs, it makes idempotency keys, retries calls and changes nodes.\n */\n\
              export class Client {{\n\
-             {declared}\n  constructor(urls: string | readonly string[], options: ClientOptions = {{}}) {{\n    \
-             const transport = new Transport(urls, options);\n{made}  }}\n}}\n"
+             {declarations}\n  constructor(urls: string | readonly string[], options: ClientOptions = {{}}) {{\n    \
+             const transport = new Transport(urls, options);\n{assignments}  }}\n}}\n"
         )
     }
 
@@ -130,6 +131,7 @@ impl Catalogue {
             docs.push(format!("@deprecated {reason}"));
         }
         let fields = self.fields(&messages.arguments);
+        // The arguments are optional if they are an object with named fields only, and none of these is required.
         let may_be_left_out = fields.is_some_and(|fields| !fields.is_open && !fields.has_required());
         let default = if may_be_left_out { " = {}" } else { "" };
         let comment = comment_lines(&docs, "  ");

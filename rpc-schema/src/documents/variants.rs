@@ -64,7 +64,7 @@ impl Variants {
         }
     }
 
-    /// Moves the fields inside a variant to a component.
+    /// Moves each object with fields inside `variant` to a new component `{title}Fields`, and leaves a reference to it.
     fn move_fields(&mut self, variant: &mut Map<String, Value>, title: &str) {
         let Some(properties) = variant.get_mut("properties").and_then(Value::as_object_mut) else { return };
         for schema in properties.values_mut() {
@@ -106,6 +106,7 @@ impl Variants {
 /// The name of a variant according to its schema: the value of its tag, or else its only field. All variants without
 /// fields are one schema, a list of strings.
 fn variant_name(keywords: &Map<String, Value>) -> Option<String> {
+    // The one schema for all variants without fields, which Rust calls unit variants.
     if keywords.get("type").and_then(Value::as_str) == Some("string") && keywords.contains_key("enum") {
         return Some("Unit".to_owned());
     }

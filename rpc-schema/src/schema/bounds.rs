@@ -46,6 +46,7 @@ impl Number {
     pub(crate) fn moved_to(&self, new: &Self) -> Moved {
         let low = compare_ends(self.range.low, new.range.low, Edge::compare_low, Ordering::Less);
         let high = compare_ends(self.range.high, new.range.high, Edge::compare_high, Ordering::Greater);
+        // `low` and `high` compare the new end with the old one: `Greater` means that it has moved up.
         Moved {
             narrowed: low.is_gt() || high.is_lt() || (new.is_integer && !self.is_integer),
             widened: low.is_lt() || high.is_gt() || (self.is_integer && !new.is_integer),

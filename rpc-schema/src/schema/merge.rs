@@ -13,6 +13,7 @@ type Unsupported = BTreeMap<String, Value>;
 impl Schema {
     /// Adds the constraints of `other`. Its `$ref` and its `allOf` are ignored: callers merge the parts one by one.
     pub(crate) fn merge(&mut self, other: Self) {
+        // Of two defaults, the own one stays, unless it is null.
         if self.default.as_ref().is_none_or(Value::is_null) {
             self.default = other.default;
         }
@@ -28,6 +29,7 @@ impl Schema {
         self.not = self.not.take().or(other.not);
         let types = intersection(&self.types, other.types, common_type);
         let values = intersection(&self.values, other.values, |one, other| (one == other).then(|| one.clone()));
+        // Without a type or a listed value in common, the schema allows nothing, like the schema `false`.
         self.is_false |= types.is_none() || values.is_none();
         self.types = types.unwrap_or_default();
         self.values = values.unwrap_or_default();

@@ -41,6 +41,7 @@ impl Schema {
         let (least, most) = self.format.as_deref().map(format_range).unwrap_or_default();
         let lows = [edge(&bounds.minimum, false), edge(&bounds.exclusive_minimum, true), least.map(Edge::at)];
         let highs = [edge(&bounds.maximum, false), edge(&bounds.exclusive_maximum, true), most.map(Edge::at)];
+        // The tightest end on each side counts.
         Range {
             low: lows.into_iter().flatten().map(|edge| whole(edge, 1)).max_by(Edge::compare_low),
             high: highs.into_iter().flatten().map(|edge| whole(edge, -1)).min_by(Edge::compare_high),

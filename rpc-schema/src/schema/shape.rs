@@ -118,6 +118,7 @@ impl Shape {
         if flat.is_false {
             return;
         }
+        // Whether it has any rule for objects, apart from the number of their fields.
         let has_fields = flat.object != ObjectValidation { count: flat.object.count, ..Default::default() };
         match flat.alternatives.as_slice() {
             [] => self.add_simple(flat),
@@ -125,6 +126,7 @@ impl Shape {
             _ if has_fields => self.add_simple(flat),
             [group, rest @ ..] if depth > 0 && *budget >= group.schemas.len() => {
                 *budget -= group.schemas.len();
+                // Each alternative of the first group must hold together with the rest of the schema.
                 let base = Schema { alternatives: rest.to_vec(), ..flat.clone() };
                 for alternative in &group.schemas {
                     let mut whole = flatten(alternative, definitions);
@@ -133,7 +135,8 @@ impl Shape {
                 }
             }
             groups => {
-                // Too many to tell apart: they must not have changed at all.
+                // Too many to tell apart. They are kept as the text of an unsupported keyword, which a comparison of
+                // contracts accepts only if it has not changed at all.
                 self.any = true;
                 self.unsupported.insert("anyOf".to_owned(), format!("{groups:?}").into());
             }
@@ -154,6 +157,7 @@ impl Shape {
             }
             return;
         }
+        // A schema that neither names nor implies a type allows every value.
         self.any |= types.is_empty();
         for name in types {
             match name {
@@ -171,6 +175,7 @@ impl Shape {
 
     /// Drops what another part of the union allows already.
     fn simplify(&mut self) {
+        // `Number::any()` and `Text::default()` have no rules: they allow all numbers and all strings.
         if self.numbers.contains(&Number::any()) {
             self.numbers = vec![Number::any()];
         }

@@ -61,6 +61,7 @@ impl<'a> Words<'a> {
             return self.join(&alternatives.schemas, " | ", Self::schema);
         }
         let has_properties = !schema.object.properties.is_empty();
+        // A reference to the document as a whole has no name to show.
         if let Some(name) = schema.reference.as_ref().filter(|name| *name != ROOT) {
             self.0.push(Piece::Type(name));
             if !has_properties {

@@ -89,7 +89,8 @@ pub async fn run<W: Worker, E>(
     run_after(WARM_UP, workers, time, cpu_time, on_success).await
 }
 
-/// Like [`run`], with a warm-up of the given length.
+/// Lets the workers call for `warm_up` and then for `time`, and returns the figures of that time. `on_success` gets
+/// each successful call that ends within it. `cpu_time` reads the CPU time that has been used so far.
 ///
 /// # Errors
 /// If `cpu_time` fails.
@@ -133,6 +134,7 @@ async fn work<W: Worker>(mut worker: W, period: Period, counts: Arc<Mutex<Counts
         let begin = Instant::now();
         let is_good = worker.call().await;
         let call = Call { begin, end: Instant::now() };
+        // Calls that end during the warm-up do not count.
         if call.end >= period.begin {
             let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
             if !is_good {

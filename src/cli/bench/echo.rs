@@ -68,6 +68,7 @@ pub(super) async fn serve(case: Case) -> std::io::Result<()> {
     let url = format!("http://{}", listener.local_addr()?);
     // If nobody reads this line, the parent is gone, and the server stops with its standard input.
     let _ = print_line(json!({ "event": "listening", "url": url }));
+    // The `true` turns the watch on. This future completes when standard input is closed.
     let closed = stdin_closed(true)?;
     match case {
         Case::Traitwire => traitwire::serve(listener, EchoServer::new(Echoing), closed).await,

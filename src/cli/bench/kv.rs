@@ -88,6 +88,7 @@ impl Kv {
             let keys = (0..self.keys_per_worker).map(|key| (format!("bench-{round_id:x}-{worker}-{key}"), 0));
             let value = "v".repeat(self.value_bytes as usize);
             let mut worker = Worker { client: client.clone(), keys: keys.collect(), value, op, calls: 0 };
+            // A load with gets needs keys that exist.
             if op != Op::Put {
                 worker.put_all().await?;
             }

@@ -88,7 +88,7 @@ fn row(figures: &Figures, case: &str, concurrency: u32) -> String {
     )
 }
 
-/// The same as JSON.
+/// The figures of one case at one concurrency, as the object that `--json` prints.
 fn json(figures: &Figures, case: &str, concurrency: u32) -> Value {
     json!({
         "case": case,

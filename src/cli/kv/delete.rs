@@ -89,6 +89,7 @@ impl Delete {
             let deleted = kv.delete_if_revision(key, revision).await.map_err(write_failed)?;
             return deleted.ok_or_else(|| changed_since(revision));
         }
+        // Only `--version` is left, and clap requires one of the flags, so the 0 is never used.
         let reply = kv.stub().delete(key, self.version.unwrap_or(0), fence.clone()).await.map_err(write_failed)?;
         match reply.err {
             None => Ok(reply.revision),
@@ -114,9 +115,11 @@ impl Delete {
 
     /// Deletes keys in one transaction, whatever their versions.
     async fn delete_keys(&self, kv: &ClusterKvClient, keys: Vec<String>) -> Result<Deleted, Failure> {
+        // A transaction without conditions always runs its `then`.
         let then = keys.into_iter().map(|key| Operation::Delete { key }).collect();
         let txn = Txn { then, fence: self.fence.clone(), ..Txn::default() };
         let reply = kv.stub().txn(txn).await.map_err(write_failed)?;
+        // The result has the version that the key had, which is 0 if it did not exist.
         let existed = |result: &&OperationResult| matches!(result, OperationResult::Delete { version: 1.. });
         Ok(Deleted { revision: reply.revision, keys: reply.results.iter().filter(existed).count() })
     }

@@ -51,7 +51,7 @@ impl Export {
         let range = self.keys.range();
         let leased_keys = Leased::list(&kv, &range).await.map_err(failed)?;
         // A watch with `initial` (the `true`) begins with all keys at one revision, whereas each page of a list has its
-        // own.
+        // own. The `None` is `after`, and the `false` leaves out the previous values.
         let mut reports = kv.watcher().watch(vec![range], None, true, false).await.map_err(failed)?;
         let progress = progress();
         let mut keys = 0_u64;
@@ -59,6 +59,7 @@ impl Export {
         let incomplete =
             || Failure::new(format!("the connection broke, or the output was not read for too long: {ADVICE}"));
         let revision = loop {
+            // The stream must neither end nor fail before all current keys are reported.
             let report = reports.next().await.ok_or_else(incomplete)?.map_err(interrupted)?;
             // After a broken connection the watch begins again, but what is printed cannot be taken back.
             if report.restart && keys + leased > 0 {

@@ -108,6 +108,7 @@ impl Import {
                 writer.write(batch).await?;
             }
             writer.wait_until_pending(0).await?;
+            // The reader's own result comes last: its remarks, or the invalid line at which it has stopped.
             reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         };
         let outcome = import.await;
@@ -139,6 +140,7 @@ impl Import {
         let bytes = self.file.metadata().ok().filter(|file| file.is_file()).map(|file| file.len());
         let is_regular_file = bytes.is_some();
         if is_regular_file {
+            // This pass only checks the entries, and drops the batches.
             let remarks = read_batches(&name, open()?, |_| true)?;
             if remarks.is_blank {
                 let advice = "its export may have failed. If it is meant to have no keys, pass it on standard input";
@@ -166,6 +168,7 @@ fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> boo
             remarks.leased += 1;
             continue;
         }
+        // The key has flags in Consul, which this store cannot keep.
         if flags == Some(true) {
             remarks.flagged += 1;
         }
@@ -241,6 +244,7 @@ impl Writer<'_> {
         for url in endpoints.urls().filter(|url| !url.starts_with(ETCD.scheme)) {
             let node = endpoints.connect()(url).with(CallOptions::new().timeout(*timeout));
             match overwrite(&node, key, value).await {
+                // The put was too large by way of this node, or was not executed, so the next node may be tried.
                 Err(error) if error.code() == Code::InvalidArgument || error.executed() == Executed::No => {}
                 written => return written,
             }
@@ -255,6 +259,7 @@ impl Writer<'_> {
         while self.pending.len() > count
             && let Some((keys, written)) = self.pending.pop_front()
         {
+            // The outer error is a panic of the task, and the inner one is that of the transaction.
             written.await.map_err(Failure::new)?.map_err(write_failed)?;
             self.written += keys.len();
         }

@@ -36,6 +36,7 @@ impl Catalogue {
     /// the `.proto` files.
     pub fn connect_methods(&self) -> BTreeMap<String, ConnectMethod> {
         let contract = Contract::new(self);
+        // As in the `.proto` files, a type has one schema for the form that is read and the one that is written.
         let definitions = Arc::new(forms::united(&contract.types));
         let mut methods = BTreeMap::new();
         for (service, package) in contract.services.iter().zip(names::packages(&contract.services)) {
@@ -79,7 +80,9 @@ fn translate(values: Vec<&mut Value>, schema: &Schema, definitions: &Definitions
     // Where Protobuf has no exact type, the `.proto` file has one for all JSON, and the values stay as they are.
     let is_exact = match &described.kind {
         Kind::Any(_) => false,
+        // Only a field can be `repeated` or `map`, and only a plain one: where empty means the same as absent.
         Kind::List(_) | Kind::Map(_) => place.is_some_and(|place| is_plain(schema, &described, place)),
+        // Protobuf reads null as an absent field. A variant, an item or a whole message cannot be absent.
         Kind::Scalar(_) | Kind::Message(_) => {
             !described.is_nullable || matches!(place, Some(Place::Required | Place::Optional))
         }

@@ -95,11 +95,14 @@ impl Described {
         };
         let kinds: Vec<Type> = shape.kinds().into_iter().filter(|kind| *kind != Type::Null).collect();
         let kind = match kinds[..] {
+            // A reference that cannot be followed. `any` makes a stand-in, and notes what that loses of the shape.
             _ if shape.unsupported.contains_key("$ref") => any(Json::Value, &shape),
+            // A schema that allows at most null, or everything, keeps the kind for any JSON.
             [] => return described,
             _ if shape.any => return described,
             [Type::Boolean] => Kind::Scalar("bool"),
             [Type::String] => {
+                // `shape.texts` has the rules for free strings. Without any, only the listed values are allowed.
                 let texts = if shape.texts.is_empty() { texts(core.schema) } else { Vec::new() };
                 return Self { kind: Kind::Scalar("string"), texts, ..described };
             }
@@ -189,6 +192,7 @@ fn texts(schema: &Schema) -> Vec<String> {
 /// The Protobuf scalar for a shape that allows only numbers. `None` if it mixes several sorts, or has 128 bits.
 fn number(shape: &Shape) -> Option<&'static str> {
     match &shape.numbers[..] {
+        // `numbers` has the ranges that are allowed, and `values` the single numbers that an `enum` lists.
         [] => shape.values.values().all(Value::is_i64).then_some("int64"),
         [Number { is_integer: false, .. }] if shape.values.is_empty() => Some("double"),
         [Number { format, .. }] if shape.values.is_empty() => match format.as_deref() {
@@ -214,6 +218,7 @@ fn list(flat: Schema) -> Option<Schema> {
 /// schema.
 fn variants(schema: &Schema, definitions: &Definitions) -> Option<Kind> {
     let [group] = &schema.alternatives[..] else { return None };
+    // A `oneof` cannot express rules beside the alternatives, such as fields that all variants share.
     if schema.has_own_rules() {
         return None;
     }
@@ -226,6 +231,7 @@ fn variants(schema: &Schema, definitions: &Definitions) -> Option<Kind> {
         if !has_one_key || !flat.object.is_required(name) || !is_json_name(name) {
             return None;
         }
+        // The variant becomes a field, which takes over its documentation.
         let mut content = content.clone();
         if !variant.description.is_empty() {
             content.description.clone_from(&variant.description);

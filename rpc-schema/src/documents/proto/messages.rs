@@ -118,7 +118,8 @@ impl<'a> Messages<'a> {
         Field { name: name.to_owned(), type_text, docs, is_deprecated: schema.is_deprecated }
     }
 
-    /// The type of a field with its label, such as `repeated string`.
+    /// The type of `field` in `message` with its label, such as `repeated string`. Queues the messages that it refers
+    /// to. Where Protobuf has no exact type, it is a stand-in for arbitrary JSON, and `lost` is recorded as a gap.
     fn field_type(
         &mut self,
         message: &str,
@@ -144,6 +145,7 @@ impl<'a> Messages<'a> {
                 let lost = Some("list that differs from an absent one if it is empty".to_owned());
                 self.stand_in(message, field, lost, Json::ListValue)
             }
+            // A `Struct` is exactly a map of arbitrary JSON, so there is no gap.
             Kind::Map(values) if values.is_anything() => Json::Struct.as_str().to_owned(),
             Kind::Map(values) if is_plain => {
                 format!("map<string, {}>", self.element(message, field, values))
@@ -162,6 +164,7 @@ impl<'a> Messages<'a> {
     fn element(&mut self, message: &str, field: &str, schema: &Schema) -> String {
         let described = Described::new(schema, self.definitions);
         match &described.kind {
+            // A nullable stand-in that loses nothing is a `Value`, which can be null.
             Kind::Any(stand_in) if !described.is_nullable || stand_in.lost.is_none() => {
                 self.stand_in(message, field, stand_in.lost.clone(), stand_in.json)
             }
@@ -187,6 +190,7 @@ impl<'a> Messages<'a> {
             if depth > DEPTH_MAX {
                 return self.stand_in(message, field, Some("object deep inside of others".to_owned()), Json::Struct);
             }
+            // An object without a name is named after its place: `GetResponseEntry` for `entry` in `GetResponse`.
             let name = self.names.claim(&format!("{message}{}", type_name(field, "")), "");
             self.open.push_back(Open { name: name.clone(), described, depth });
             return name;
@@ -243,6 +247,7 @@ fn field_docs(schema: &Schema, described: &Described, place: Place) -> String {
     let takes_docs_of_type = schema.description.is_empty() && !matches!(described.kind, Kind::Message(_));
     let description = if takes_docs_of_type { &described.description } else { &schema.description };
     let mut docs = vec![description.clone()];
+    // An enum of texts is a mere `string` in Protobuf, so only the comment can list them.
     if !described.texts.is_empty() {
         docs.push(format!("One of `{}`.", described.texts.join("`, `")));
     }

@@ -112,7 +112,8 @@ pub(super) fn fields<'a>(in_json: impl Iterator<Item = &'a str>, names: &mut Nam
     in_json.map(|name| (name, names.claim(&snake(name), "_"))).collect()
 }
 
-/// `toJSON` as `to_json`, `$ref` as `ref`.
+/// `name` in snake case: `toJSON` as `to_json`, `$ref` as `ref`. Names in Protobuf must begin with a letter, so `2fa`
+/// becomes `field_2fa`.
 pub(in crate::documents) fn snake(name: &str) -> String {
     let letters: Vec<char> = name.chars().collect();
     let mut snake = String::with_capacity(name.len() + 4);

@@ -26,6 +26,7 @@ impl FileOptions {
         let declared =
             services.iter().filter_map(|service| Some((service.name, service.extensions().grpc()?.file_options)));
         let declared: Vec<_> = declared.collect();
+        // The value of an option, or `None` if no service sets it.
         let agreed = |option: &str| {
             let mut values = declared.iter().filter_map(|(service, options)| {
                 options.iter().find(|(name, _)| *name == option).map(|(_, value)| (service, *value))

@@ -78,7 +78,7 @@ impl Text {
         self.line("  }");
     }
 
-    /// The declaration of a message.
+    /// Writes the declaration of a message, with its fields in the order of `numbers`, which has one for each.
     pub(super) fn message(&mut self, message: &Message, numbers: &MessageNumbers) {
         self.line("");
         self.comment(&[&message.docs], "");
@@ -88,6 +88,7 @@ impl Text {
         let mut fields: Vec<_> = message.fields.iter().map(|field| (numbers.fields[&field.name], field)).collect();
         fields.sort_by_key(|(number, _)| *number);
         let mut names = Names::default();
+        // From the name of each field in JSON to its name in Protobuf, which is unique and in snake case.
         let own_names = names::fields(fields.iter().map(|(_, field)| field.name.as_str()), &mut names);
         self.line(&format!("message {} {{", message.name));
         self.reserved(&numbers.reserved, |name| own_names.values().any(|used| used == name));

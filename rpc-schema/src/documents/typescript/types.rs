@@ -46,7 +46,8 @@ impl Text {
 }
 
 impl Types<'_> {
-    /// The declaration of the type `name`.
+    /// The declaration of the type `name` with its comment: a union with a line for each alternative, an `interface`
+    /// for a plain object, or else a `type` alias.
     pub(super) fn declaration(&self, name: &str, schema: &Schema) -> String {
         let docs = comment(schema, "");
         if let Some(alternatives) = only_alternatives(schema) {
@@ -71,6 +72,7 @@ impl Types<'_> {
         if !schema.values.is_empty() {
             return union(schema.values.iter().map(|value| Text::atomic(literal(value))).collect());
         }
+        // A value must match all of these parts and the schema's own keywords, so the type is their intersection.
         let mut parts = Vec::new();
         if let Some(name) = &schema.reference {
             parts.push(Text::atomic(self.names.get(name.as_str()).map_or("unknown", String::as_str)));
@@ -131,7 +133,8 @@ impl Types<'_> {
         }
         if object.is_open() {
             let mut all = self.other_keys(object, indent);
-            // An index signature holds for all keys, including the named ones.
+            // An index signature holds for all keys, so it needs the types of the named ones too. `unknown` covers
+            // them.
             if all.iter().all(|value| value.text != "unknown") {
                 all.extend(types);
             }
@@ -167,11 +170,13 @@ impl Types<'_> {
             }
             return Text::atomic(list(rest()));
         }
+        // The elements beyond the least length are optional.
         let element = |(index, schema): (usize, &Schema)| {
             let text = self.text(schema, indent);
             if index < min { text.text } else { format!("{}?", text.inside()) }
         };
         let mut elements: Vec<String> = array.prefix_items.iter().enumerate().map(element).collect();
+        // More elements may follow, unless the greatest length or `items: false` forbids them.
         if max > elements.len() && array.items.as_ref().is_none_or(|items| !items.is_false) {
             elements.push(format!("...{}", list(rest())));
         }
@@ -198,6 +203,7 @@ fn is_plain_object(schema: &Schema) -> bool {
 
 /// The type for an integer: `number` if that holds every value of the schema exactly, and otherwise `WideInteger`.
 fn integer(schema: &Schema) -> &'static str {
+    // With `true`, this is the range of integers, by the bounds and the format. A missing end is unbounded.
     let range = schema.range(true);
     let is_safe = |edge: Option<Edge>| {
         edge.is_some_and(|edge| matches!(edge.value, Exact::Integer(end) if end.unsigned_abs() <= u128::from(SAFE_MAX)))

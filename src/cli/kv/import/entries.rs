@@ -146,6 +146,7 @@ fn parse(text: &[u8]) -> Result<Entry, String> {
         let error = error.to_string();
         format!("{}: {EXPECTED}", error.split(" at line ").next().unwrap_or_default())
     })?;
+    // Checks the length of the key.
     key(&entry.key)?;
     let about_key = |why: &str| format!("`{}`: {why}", Excerpt(&entry.key));
     if entry.flags.is_some() {
