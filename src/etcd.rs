@@ -168,11 +168,13 @@ impl Etcd<'_> {
         if reply.succeeded {
             return Ok(ConditionalWrite { revision, other_version: None });
         }
+        // The responses have the order of `reads`: the key, and then the lock.
         let mut found = reply.responses.iter().map(metadata);
         let current = found.next().unwrap_or_default();
         if let Some(fence) = fence
             && let Some(lock) = found.next()
         {
+            // A missing key has revision 0, which must not match a token of 0.
             let is_held = lock.revision > 0 && lock.revision == fence.token;
             if !is_held {
                 return Err(fence.broken());
@@ -214,6 +216,7 @@ impl Etcd<'_> {
         if let Some(after) = after {
             // No key lies between a key and that key with a zero byte appended.
             let successor = format!("{after}\0");
+            // `span.key` is the first key of the span.
             span.key = span.key.max(successor.as_str().into());
         }
         let limit = Int(limit.into());
@@ -245,6 +248,7 @@ impl Etcd<'_> {
         }
         let Txn { conditions, then, otherwise, fence, unknown: _ } = txn;
         let operations = |all: &[_]| all.iter().map(Request::from).collect();
+        // A condition becomes one comparison for each thing that it asks.
         let compare = conditions.iter().flat_map(Compare::all_of).collect();
         let request = TxnRequest { compare, success: operations(&then), failure: operations(&otherwise) };
         let reply = self.commit_fenced(request, fence).await?;
@@ -276,6 +280,7 @@ impl Etcd<'_> {
 
     /// Revokes a lease, and returns whether it existed.
     async fn revoke_lease(&self, KvRevokeLeaseArgs { lease, .. }: KvRevokeLeaseArgs) -> RpcResult<bool> {
+        // etcd gives no lease such a number, so there is nothing to ask.
         if check_lease(lease).is_err() {
             return Ok(false);
         }
@@ -360,6 +365,7 @@ fn get_reply(reply: &FoundKeys) -> RpcResult<GetReply> {
 fn operation_result(response: &Response) -> RpcResult<OperationResult> {
     match response {
         Response::Range(found) => Ok(OperationResult::Get(get_reply(found)?)),
+        // etcd reports only the key as it was before, with version 0 if it did not exist.
         Response::Put { prev_kv } => Ok(OperationResult::Put { version: prev_kv.version.0 + 1 }),
         Response::Delete { prev_kvs } => {
             let version = prev_kvs.first().map_or(0, |deleted| deleted.version.0);

@@ -164,6 +164,7 @@ impl Lock {
     pub async fn acquire(&self) -> FencingToken {
         let mut attempt = Attempt::new(self.kv.clone(), &self.name);
         loop {
+            // A step reads the key, and tries once to take the lock if it is free.
             match attempt.step().await {
                 Step::Won(version) => return self.record_win(&attempt, version),
                 Step::Again => {}
@@ -186,6 +187,7 @@ impl Lock {
                     Step::Won(version) => return Ok(version),
                     Step::Again => {}
                     Step::Occupied { value, version } => {
+                        // The key has somebody's data, which no release would ever free.
                         if KeyState::parse(&value) == KeyState::Ordinary {
                             return Err(NotALock::new(&self.name, &value, version).into());
                         }
@@ -238,7 +240,8 @@ impl Lock {
         match freed {
             Ok(()) => Released::Freed,
             Err(KVError::Maybe) => {
-                // Only the holder writes the key while the lock is held. If it has changed, the first copy was applied.
+                // The put may have been applied without an answer. Only the holder writes the key while the lock is
+                // held, so a higher version counts as proof of that.
                 let has_changed = self.kv.get(&self.name).await.is_ok_and(|(_, current)| current > version);
                 if has_changed { Released::Freed } else { Released::Lost }
             }
@@ -279,6 +282,7 @@ pub async fn break_lock(kv: &dyn KvClient, name: &str) -> Result<Broken, NotALoc
                     return Err(NotALock::new(name, &value, version));
                 }
             },
+            // These are not answers to a get.
             Err(KVError::Version | KVError::Maybe) => {}
         }
         tokio::time::sleep(RETRY_PAUSE).await;

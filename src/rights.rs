@@ -59,7 +59,8 @@ impl Rights {
         if self.read.is_empty() && self.write.is_empty() {
             return denied("call anything: its token has neither `read` nor `write`");
         }
-        // Such a caller could remove the keys of any lease anyway. It may do what a client with a certificate may.
+        // The empty prefix lets a caller change all keys, so it could remove those of any lease anyway. It may do what
+        // a client with a certificate may.
         if self.write.iter().any(String::is_empty) {
             return Ok(call.arguments.clone());
         }
@@ -68,6 +69,7 @@ impl Rights {
         }
         // The futures are boxed, or every call would keep room for them until its reply.
         let Needs { keys, arguments, is_known } = Box::pin(needs(name, call)).await?;
+        // A method that is not meant for clients has unknown needs, so it is refused.
         if !is_known {
             return denied(&format!("call `{}`", Excerpt(&call.method)));
         }

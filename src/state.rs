@@ -255,6 +255,7 @@ impl KvState {
         let (version, result) = store.put_at(*revision, key, value, expected, |previous| {
             changes.push(Event::new(*revision, key, expected + 1, Some(value), previous));
             *sum = sum.wrapping_add(record_hash(key, value, expected + 1));
+            // `escapes` is the number of bytes that JSON adds to a text.
             *escape_bytes += escapes(value);
             match previous {
                 Some(previous) => {
@@ -283,6 +284,7 @@ impl KvState {
         let (_, removed) = self.store.remove(key, version);
         debug_assert_eq!(removed, Ok(()), "the key has this version");
         self.names.remove(key);
+        // This detaches the key from its lease, if it has one.
         self.leases.attach(key, None);
         version
     }
@@ -426,6 +428,7 @@ impl Kv for KvState {
         let mut page = RangeReply { revision: cx.revision(), entries: Vec::new(), more: false };
         let mut bytes = 0;
         for key in self.names_in(&keys, after.as_deref()) {
+            // `find` may hide a key whose lease has expired.
             let Some(found) = self.find(cx, key) else { continue };
             if page.entries.len() >= limit as usize || bytes >= PAGE_BYTES {
                 page.more = true;
@@ -460,6 +463,7 @@ impl Kv for KvState {
 
     fn renew_lease(&mut self, cx: &ApplyContext, lease: u64, owner: Option<String>) -> RpcResult<LeaseReply> {
         let renewed = self.command(cx, |state| {
+            // The lease of another owner counts as missing. A call without an owner may use any lease.
             if !state.leases.is_of(lease, owner.as_deref()) {
                 return None;
             }
@@ -471,6 +475,7 @@ impl Kv for KvState {
 
     fn revoke_lease(&mut self, cx: &ApplyContext, lease: u64, owner: Option<String>) -> bool {
         self.command(cx, |state| {
+            // The lease of another owner counts as missing. A call without an owner may use any lease.
             if !state.leases.is_of(lease, owner.as_deref()) {
                 return false;
             }

@@ -95,6 +95,7 @@ impl Store {
         }
         let mut lookups = Vec::new();
         for hash in keys.map(|key| self.hash(key)) {
+            // A key may be in the base of its part or in the overlay of later writes, so both are loaded.
             for records in self.part(hash).layers() {
                 lookups.push((records, hash));
             }
@@ -108,8 +109,9 @@ impl Store {
         self.put_at(0, key, value, version, |_| {})
     }
 
-    /// Like [`put`](Self::put), but records `revision` as that of the write. If the put succeeds, `writing` is called
-    /// first with the value that the key had, if any.
+    /// Writes `value` at `revision` if `key` is at `version`; 0 stands for a key that does not exist. If the put
+    /// succeeds, `writing` is called first with the value that the key had, if any. Returns the version of the key
+    /// afterwards, and why nothing was written if that is the case.
     pub fn put_at(
         &mut self,
         revision: u64,
@@ -139,6 +141,7 @@ impl Store {
         match self.record(hash, key) {
             None => (0, Err(KVError::NoKey)),
             Some(before) if before.version == version => {
+                // Writing version 0 removes the key.
                 self.write(hash, key, Found { value: "", version: 0, revision: 0 }, Some(before.bytes()));
                 (0, Ok(()))
             }

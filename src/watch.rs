@@ -42,7 +42,7 @@ pub trait ReadState: Send + Sync + 'static {
     /// Calls `look` with the state and its revision.
     fn read(&self, look: &mut dyn FnMut(u64, &KvState));
 
-    /// The same, but does nothing instead of blocking while the state is being restored.
+    /// Calls `look` with the state and its revision, or does nothing while the state is being restored.
     fn try_read(&self, look: &mut dyn FnMut(u64, &KvState)) {
         self.read(look);
     }
@@ -116,6 +116,7 @@ impl<S: ReadState> Watching<S> {
 
     /// Reports the current keys, and returns their revision.
     async fn report_current(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
+        // `None` if the keys are too large for one report. Otherwise they are copied while the state is locked.
         let few = look(&*self.node, |revision, state| {
             let keys = state.few_keys(ranges, INITIAL_BYTES)?;
             let changes: Vec<_> = keys.into_iter().map(|(key, found)| current_key(key, found)).collect();
@@ -129,6 +130,7 @@ impl<S: ReadState> Watching<S> {
     /// Reports more current keys than fit into one report, and returns their revision. It reads them from a frozen copy
     /// of the store, so that commands can continue.
     async fn report_many(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
+        // A node allows only a few copies. This waits for a place, and `begin` then makes the copy.
         let begin = self.events.scan().await?;
         let (revision, scan) = look(&*self.node, |revision, state| (revision, begin(state.store(), revision)))?;
         // Only the first report has `restart`, and only the last one a revision.
@@ -149,6 +151,7 @@ impl<S: ReadState> Watching<S> {
             // The node does other work between parts.
             tokio::task::yield_now().await;
         }
+        // The place of the copy is given back first, because the last report may wait for a slow caller.
         drop(scan);
         items.send(Changes { revision: Some(revision), restart, changes: changes.into() }).await?;
         Ok(revision)
@@ -270,12 +273,14 @@ impl<S: ReadState> KvWatch for Watching<S> {
         previous: bool,
     ) -> RpcResult<RpcStream<Changes>> {
         check_ranges(&ranges)?;
+        // The node must have caught up before the stream begins. One that may be stale refuses the watch.
         tokio::select! {
             biased;
             error = self.node.outdated() => return Err(error),
             ready = self.prepare(after) => ready?,
         }
         let watching = Self { node: self.node.clone(), events: self.events.clone() };
+        // If the call has a permit to watch, the stream fails once that is revoked.
         Ok(WatchPermit::generate(move |items: ItemSender<Changes>| {
             watching.report(View { ranges, previous }, after, initial, items)
         }))

@@ -129,6 +129,7 @@ impl LockCommand {
     async fn reach(&self, client: &ClusterKvClient) -> Result<(), Failure> {
         let time = self.break_time().map_or(REACH_TIME, |time| time.min(REACH_TIME));
         match client.try_get(self.name(), time).await {
+            // A refusal such as "no such key" is an answer too.
             Ok(_) | Err(CallError::Kv(_) | CallError::OtherVersion { .. }) => Ok(()),
             Err(CallError::Rpc(error)) => Err(own_failure(error)),
         }
@@ -157,6 +158,7 @@ impl LockCommand {
         let name = Excerpt(self.name());
         match (acquired, signalled) {
             (Ok(guard), _) => Ok(Ok(guard)),
+            // The attempt could not revoke its lease, so it may hold the lock until that expires.
             (Err(LockError::Unsettled), signal) => {
                 note(format_args!(
                     "traitwire: stopped waiting for the lock `{name}` while the store did not answer; it may stay held \
@@ -188,10 +190,12 @@ impl LockCommand {
         let mut signalled = None;
         let ended = supervise(&guard, &mut running, signals, &mut signalled).await;
         let name = Excerpt(self.name());
+        // After a signal or a loss, `lock` should exit soon, so it waits only briefly for the release.
         let (code, release_time) = match ended {
             Ok(code) if signalled.is_some() => (code, HASTY_RELEASE_TIME),
             Ok(code) => (code, UNCONFIRMED_MAX),
             Err(loss) => {
+                // The command may have the terminal. `from_background` keeps this output from suspending `lock`.
                 from_background(|| note(format_args!("traitwire: {}: stopping the command", loss.text(&name))));
                 running.stop(signals, &mut signalled).await;
                 if matches!(loss, Loss::Taken) {
@@ -249,6 +253,7 @@ impl LockCommand {
     async fn break_it(&self, lock: &LeasedLock) -> Result<u8, Failure> {
         let name = Excerpt(self.name());
         let time = self.break_time().unwrap_or(UNCONFIRMED_MAX);
+        // The outer result is that of the time limit, and the inner one the answer of the store.
         match timeout(time, lock.break_lock()).await {
             Ok(Ok(Broken::WasHeld)) => note(format_args!("the lock `{name}` was held and is now free")),
             Ok(Ok(Broken::WasFree | Broken::NoKey)) => note(format_args!("nobody holds the lock `{name}`")),
@@ -305,6 +310,7 @@ async fn supervise(
             biased;
             signal = signals.next() => {
                 running.forward(signal, signalled);
+                // `forward` skips Ctrl-Z, which leads to the suspension below.
                 if signal != SIGTSTP {
                     continue;
                 }
@@ -335,6 +341,7 @@ async fn supervise(
 async fn lost(guard: &LockGuard) -> Loss {
     tokio::select! {
         loss = unconfirmed(async || guard.confirm().await) => loss,
+        // Stopping the command may take `GRACE`, so it must begin that long before the lease may expire.
         () = guard.lease().ends_within(GRACE) => Loss::Unconfirmed,
     }
 }

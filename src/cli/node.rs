@@ -24,8 +24,9 @@ pub(super) fn extras() -> Extras {
         services: Some(SERVICES.to_vec()),
         count_keys: Some(read_contents),
         key_permissions: Some(|read, write| Box::new(Prefixes(Rights { read, write }))),
-        // The key need not exist.
+        // The call that shows whether a server without a status serves. The key need not exist.
         probe: Some(("get", r#"{"key":"status"}"#)),
+        // Some commands also accept the URLs of etcd in `--endpoints`.
         foreign: Some(ETCD),
         console: Some(Console {
             main: include_str!("node/keys.html"),
@@ -33,8 +34,9 @@ pub(super) fn extras() -> Extras {
             dialogs: include_str!("node/dialogs.html"),
             script: include_str!("node/keys.js"),
         }),
-        // `lock` sets it for its command.
+        // Environment variables that belong to no option. `lock` sets this one for its command.
         variables: &["LOCK_TOKEN"],
+        // What `cluster --secure` shows: a command, the path and the arguments of a call, and the options of a token.
         examples: Some(["kv put colour blue", "range", "{}", "--write orders/"]),
     }
 }

@@ -202,7 +202,9 @@ impl Gateway {
         let logged_in = async { read(self.post_as(None, member, "auth/authenticate", log_in).await?).await };
         let token = match logged_in.await {
             Ok(LoggedIn { token }) => token,
+            // An empty token records that etcd needs none, so that later requests skip the log-in.
             Err(error) if error.message().contains("authentication is not enabled") => String::new(),
+            // Whatever has become of the log-in, the request itself was not executed.
             Err(error) => return Err(error.not_executed()),
         };
         *user.token.lock() = Some(token.clone());
@@ -220,6 +222,7 @@ impl Gateway {
         match request.send().await {
             Ok(response) if response.status() == StatusCode::OK => Ok(response),
             Ok(response) => Err(refusal(response).await),
+            // Without a connection, nothing was sent. After any other failure, the request may have arrived.
             Err(error) if error.is_connect() => Err(unreachable(&error).not_executed()),
             Err(error) => Err(unreachable(&error)),
         }

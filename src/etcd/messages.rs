@@ -78,7 +78,7 @@ impl KeyValue {
         self.listed(&self.key, "key")
     }
 
-    /// The same for the value.
+    /// The value for lists and watches. `None`, with a warning, if it is not text.
     pub(super) fn listed_value(&self) -> Option<String> {
         self.listed(&self.value, "value of")
     }

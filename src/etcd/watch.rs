@@ -144,6 +144,7 @@ impl Watch {
         loop {
             let mut changes = Vec::new();
             for found in &page.kvs {
+                // This skips keys that are not text, and those that lie in the span but between the watched ranges.
                 if let Some(key) = found.listed_key().filter(|key| self.has(key)) {
                     let revision = found.mod_revision.0;
                     let version = found.version.0;
@@ -205,6 +206,7 @@ impl Watch {
     /// The change for an event, unless its key is not watched or is not text.
     fn change(&self, WatchEvent { kind, kv, prev_kv }: WatchEvent) -> Option<Change> {
         let key = kv.listed_key().filter(|key| self.has(key))?;
+        // etcd leaves out the kind of a put.
         let is_put = kind.is_none_or(|kind| kind == "PUT");
         let value = if is_put { kv.listed_value() } else { None };
         let previous = prev_kv.and_then(|previous| previous.listed_value());
@@ -239,6 +241,7 @@ impl Watch {
             if is_progress || !whole.is_empty() {
                 items.send(Changes { revision: Some(revision), restart: false, changes: whole.into() }).await?;
             }
+            // What is left belongs to an incomplete revision, and must not fill the memory.
             if changes.iter().map(text_bytes).sum::<usize>() > REPLY_BYTES_MAX {
                 let message = format!("revision {last} has more than {REPLY_BYTES_MAX} bytes: begin with `initial`");
                 return Err(RpcError::new(Code::OutOfRange, message));
@@ -285,6 +288,7 @@ impl Reports {
             }
         };
         match report {
+            // etcd sets this field only if the watch begins before the oldest revision that it still has.
             WatchReply { compact_revision: Int(1..), .. } => {
                 let message = "etcd no longer has the changes after that revision: begin with `initial`";
                 Err(RpcError::new(Code::OutOfRange, message))

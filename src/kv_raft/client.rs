@@ -60,7 +60,8 @@ impl ClusterKvClient {
         Self::connecting(urls, move |url| ClusterTransport::node_client(url).client_id(client_id).build())
     }
 
-    /// The same, with clients that `connect` makes for these URLs and for those that the client learns.
+    /// Returns a client that starts with the nodes at these URLs, and follows all changes of the cluster's members.
+    /// `connect` makes the client of each node, also of those that it learns later.
     ///
     /// # Panics
     /// Panics if the list of URLs is empty.

@@ -41,6 +41,7 @@ pub(super) async fn expire_leases_until_upgraded(rsm: Weak<RsmHandle<Machine<KvC
             let must_record_time = time >= cx.time() + unrecorded_max;
             has_expired || must_record_time
         };
+        // `try_peek` gives `None` while the state is being restored. The next round looks again.
         if rsm.try_peek(is_due) == Some(true)
             && let Err(error) = rsm.submit_raw(&expire, None).await
         {

@@ -79,11 +79,11 @@ pub fn http(node: &KvNode) -> HttpServer {
             let last = AtomicU64::new(0);
             let rsm = rsm.clone();
             #[expect(clippy::cast_precision_loss, reason = "there are fewer than 2^53")]
-            let read = move || {
+            let sample = move || {
                 rsm.try_peek(|_, machine| last.store(read(machine.state()), Ordering::Relaxed));
                 last.load(Ordering::Relaxed) as f64
             };
-            registry.register(name, help, Reading::gauge(read));
+            registry.register(name, help, Reading::gauge(sample));
         };
         gauge("keys", "Keys in the store", |state| state.store().len() as u64);
         gauge("size_bytes", "Bytes of all keys and values", |state| state.store().bytes());

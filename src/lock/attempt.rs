@@ -64,7 +64,7 @@ impl Attempt {
         let (value, version) = match self.kv.get(&self.name).await {
             Ok(found) => found,
             Err(KVError::NoKey) => (String::new(), 0),
-            // These are not answers to a get.
+            // These are not answers to a get. `Occupied` makes the caller pause and look again.
             Err(KVError::Version | KVError::Maybe) => {
                 return Step::Occupied { value: String::new(), version: 0 };
             }
@@ -122,7 +122,7 @@ impl Attempt {
                 }
             };
             let is_own = value == self.value;
-            // `step` explains why another version suffices.
+            // A lower version counts too: the server has restarted without its keys, and the puts to it are lost.
             let is_past = !is_own && version != pending;
             if is_past {
                 self.pending = None;

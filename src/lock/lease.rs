@@ -71,6 +71,7 @@ impl Lease {
             let until = *valid_until.borrow_and_update();
             tokio::select! {
                 biased;
+                // Once the renewals have ended, this fails, and only the sleep is left.
                 Ok(()) = valid_until.changed() => {}
                 () = sleep_until(until.checked_sub(reserve).unwrap_or(until)) => return,
             }

@@ -99,7 +99,8 @@ impl LeasedLock {
         self.acquire_within_or_until(Duration::MAX, cancelled).await
     }
 
-    /// Like [`acquire_within`](Self::acquire_within), but also gives up when `cancelled` completes.
+    /// Acquires the lock. Waits up to `time` for others who hold it or are ahead in line, and gives up sooner if
+    /// `cancelled` completes. A store that does not answer ends the attempt at most 15 s after `time`.
     ///
     /// # Errors
     /// See [`LockError`].
@@ -126,12 +127,14 @@ impl LeasedLock {
         };
         // The random id lets this attempt recognize its own put if the answer is lost.
         let value = format!("{HELD_MARKER}{:032x}", fastrand::u128(..));
+        // Nothing is held yet: this is the key as the attempt will write it.
         let held = Held { kv, name: self.name.clone(), value };
         let waiter = Waiter { kv: &self.kv, held: &held, lease: lease.id(), began, time };
         let taken = tokio::select! {
             biased;
             taken = Box::pin(waiter.take()) => taken,
             error = stopped => Err(error),
+            // The lease was not renewed in time, so the place in line may be gone.
             () = lease.ends_within(Duration::ZERO) => Err(LockError::NoAnswer),
         };
         match taken {

@@ -34,6 +34,7 @@ pub async fn list_locks(kv: &KvStub, prefix: &str) -> RpcResult<Vec<LockInfo>> {
         let page = kv.range(range.clone()).await?;
         range.after = page.entries.last().map(|last| last.key.clone());
         for entry in page.entries {
+            // A key such as `NAME/waiting/7` stands for a waiter of the lock `NAME`.
             if let Some(name) = waited_for(&entry) {
                 waiters.push((entry.revision, name.to_owned(), entry.lease));
             } else if matches!(KeyState::parse(entry.value.as_deref().unwrap_or_default()), KeyState::Held) {

@@ -32,6 +32,7 @@ pub(super) fn waited_for(entry: &KeyEntry) -> Option<&str> {
 /// One attempt to take a lock.
 pub(super) struct Waiter<'a> {
     pub(super) kv: &'a ClusterKvClient,
+    /// The name of the lock, the unique value with which this attempt claims it, and the stub for its calls.
     pub(super) held: &'a Held,
     pub(super) lease: u64,
     pub(super) began: Instant,
@@ -67,11 +68,13 @@ impl Waiter<'_> {
                 return Ok(seen.revision);
             }
             if self.is_held(&seen)? {
+                // Waits until the key changes after `seen.at`, the revision at which it was seen held.
                 known = self.in_time(self.change_of(&self.held.name, seen.at)).await?;
                 continue;
             }
             match self.claim(seen.version, &place).await {
                 Ok(Some(token)) => return Ok(token),
+                // Somebody else was faster.
                 Ok(None) => {}
                 // The next look shows whether it was carried out.
                 Err(error) if is_unanswered(&error) => {}
@@ -85,10 +88,11 @@ impl Waiter<'_> {
     async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, LockError> {
         let mut free = None;
         while let Some((ahead, revision)) = self.last_before(line, place).await? {
+            // Without news from the watch, the line is read again.
             let Some(departure) = self.in_time(self.change_of(&ahead, revision)).await? else { continue };
             let lock = self.held.read().await.map_err(lock_error)?;
-            // One transaction has removed that waiter and written the lock. So it was first in line, and now this one
-            // is.
+            // If the revisions are equal, one transaction has removed that waiter and written the lock. So it was first
+            // in line, and now this one is.
             if departure.revision == lock.revision {
                 return Ok(Some(lock));
             }

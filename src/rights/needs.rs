@@ -66,7 +66,7 @@ pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
         Calls::check(method, text)?;
         let mut notes = Notes::new(owner);
         let cx = context();
-        // Only the noted keys matter, not the reply.
+        // Only the noted keys matter. `?` passes on a call that cannot run, and the method's own result is dropped.
         let _ = if descriptor.is_read_only() {
             Calls::answer(&notes, &cx, method, text)?.map(drop)
         } else {
@@ -246,6 +246,7 @@ impl Recorder {
         needed: &mut Vec<(Access, KeyRange)>,
     ) -> Result<bool, ReplyErr> {
         let mut machine = Machine::<Calls>::new(Notes::new(&self.owner));
+        // Running the command on `Notes` collects its keys, and for a lease its new arguments.
         machine.apply_raw(&context(), command.get())?;
         let Notes { keys, arguments, .. } = machine.state();
         // The node validates every command later. It is validated here too if its name is needed to rewrite it, or if

@@ -198,6 +198,8 @@ fn check_owner(owner: &Option<String>) -> RpcResult<()> {
     Ok(())
 }
 
+/// Refuses a transaction with unknown fields, too many parts, or an invalid key, condition or branch. Nothing here
+/// depends on the state.
 pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
     txn.unknown.check("a transaction has `if`, `then`, `else` and `fence`, and its conditions belong in `if`")?;
     let parts = usize::from(txn.fence.is_some()) + txn.conditions.len() + txn.then.len() + txn.otherwise.len();
@@ -213,7 +215,8 @@ pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
     check_branch(&txn.otherwise)
 }
 
-/// Checks the operations of `then` or of `else`.
+/// Checks the operations of `then` or of `else`: refuses an invalid key, a key that is written twice, and reading back
+/// too much of what the branch has written.
 fn check_branch(operations: &[Operation]) -> RpcResult<()> {
     // The size of the new value of each key that the branch has written so far.
     let mut written: BTreeMap<&str, usize> = BTreeMap::new();

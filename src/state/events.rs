@@ -152,6 +152,7 @@ impl Events {
     /// # Errors
     /// If the changes after that revision are no longer all there.
     pub fn watch(self: &Arc<Self>, view: View, after: u64) -> RpcResult<Watcher> {
+        // A new inbox starts out notified, so that the watcher first reads the changes that are already kept.
         let inbox = Inbox::after(after);
         let mut ring = self.ring.lock();
         ring.check(after)?;
@@ -209,6 +210,7 @@ impl Watcher {
     pub fn next_page(&self) -> RpcResult<Page> {
         let Self { events, view, inbox } = self;
         let mut ring = events.ring.lock();
+        // The inbox has the revision of the first change that the watcher may have missed, and is empty afterwards.
         let page = match inbox.take() {
             Some(first) => {
                 // Changes of other keys may be gone; this one must be there.
@@ -247,6 +249,7 @@ impl Ring {
         if let Some(SharedPage { page, .. }) = shared {
             return Ok(Some(page.clone()));
         }
+        // The number of watchers of the most watched of these ranges, including this one.
         let watchers = self.watchers.count(&view.ranges);
         let mut changes = Vec::new();
         let mut bytes = 0;

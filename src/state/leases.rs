@@ -75,6 +75,7 @@ impl Leases {
             let message = format!("this caller has {LEASES_PER_OWNER_MAX} leases, the limit per caller");
             return Err(RpcError::resource_exhausted(message));
         }
+        // `restore` only inserts the lease, without an owner or keys.
         self.restore(lease, ttl_ms, now_ms.saturating_add(ttl_ms));
         if let Some(owner) = owner {
             self.set_owner(lease, owner);

@@ -49,6 +49,7 @@ impl Scans {
     /// makes the copy, given the store and its revision. It is a separate step so that the state is not locked during
     /// the wait.
     pub(super) async fn admit(&self) -> RpcResult<impl FnOnce(&Store, u64) -> Scan> {
+        // The outer result is that of the time limit. The inner one cannot fail, because nobody closes the semaphore.
         let Ok(Ok(place)) = tokio::time::timeout(SCAN_WAIT_MAX, self.places.clone().acquire_owned()).await else {
             let message = format!("{SCANS_MAX} watchers are reading the current keys, the limit of a node");
             return Err(RpcError::unavailable(message).not_executed());
@@ -57,6 +58,7 @@ impl Scans {
             let frozen = Frozen { parts: Box::new(store.freeze()), _permit: place };
             let unread = Arc::new(Mutex::new(Some(frozen)));
             let mut open = self.open.lock();
+            // Copies whose readers have gone are forgotten.
             open.retain(|(_, unread)| unread.strong_count() > 0);
             open.push((revision, Arc::downgrade(&unread)));
             Scan(unread)

@@ -107,6 +107,7 @@ impl Snapshot for KvState {
         // The events are carried over, because watchers refer to them. After a failure, `self` is unchanged.
         let mut state = Self { events: Arc::clone(&self.events), ..Self::default() };
         restore::restore(snapshot, &mut state)?;
+        // The kept changes do not lead to this state. They are forgotten, and watchers that have missed some fail.
         state.events.restart(state.revision);
         *self = state;
         Ok(())

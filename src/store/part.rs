@@ -78,6 +78,7 @@ impl Part {
         let base = Arc::make_mut(&mut self.base);
         let hashed: Vec<_> = overlay.iter().map(|record| (hasher.hash_one(record.key), record)).collect();
         let lookups: Vec<_> = hashed.iter().map(|(hash, _)| (&*base, *hash)).collect();
+        // This only loads the records into the processor's cache, which makes the writes faster.
         prefetch(&lookups);
         for (hash, record) in hashed {
             write(base, hasher, hash, record);

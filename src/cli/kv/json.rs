@@ -33,6 +33,7 @@ pub(super) fn without_zero_fractions(json: &str) -> String {
         let is_in_string = strings.advance(byte);
         if byte == b'.' && !is_in_string {
             let rest = json[place + 1..].trim_start_matches('0');
+            // The fraction had only zeros if the number ends after them.
             let has_only_zeros = rest.trim_start().starts_with([',', '}', ']']);
             if has_only_zeros {
                 plain += &json[copied..place];

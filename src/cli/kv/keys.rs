@@ -78,6 +78,7 @@ fn violations(value: &serde_json::Value) -> Vec<SchemaViolation> {
     let catalogue = Catalogue::new(SERVICES).expect("the tests have read these services");
     let (_, txn) = catalogue.method("txn").expect("the store has transactions");
     let document = catalogue.message_document(&catalogue.messages(txn).arguments);
+    // The check itself fails only if the schema is too complex for it. Then serde alone judges the value.
     check(&document, value).unwrap_or_default()
 }
 
@@ -86,7 +87,7 @@ pub(super) fn failed(error: RpcError) -> Failure {
     failure(CallError::Rpc(error))
 }
 
-/// The failure of a call that was to change something.
+/// The failure of a call that was to change something. If the change may have been applied, the failure says so.
 pub(super) fn write_failed(error: RpcError) -> Failure {
     if error.executed() == Executed::Unknown { Failure::write(&error) } else { failed(error) }
 }
@@ -102,6 +103,7 @@ fn null_guard(txn: &serde_json::Value) -> Option<String> {
         if is_guarded {
             continue;
         }
+        // Indexing gives null for a missing field too, whereas `get` finds only a null that was written.
         if let Some(guard) = GUARDS.iter().find(|guard| condition.get(guard).is_some()) {
             return Some(format!(
                 "`if[{place}].{guard}` is null: give it a value, or leave it out if the key must only exist"
@@ -141,15 +143,18 @@ impl Transaction {
             _ => read_file(&self.file)?,
         };
         let invalid = |why: &dyn fmt::Display| Failure::usage(format!("this is not a transaction: {why}"));
+        // The bytes may be UTF-8, or UTF-16 with a byte order mark.
         let text = text::decode(&bytes).map_err(|error| invalid(&error))?;
         let json = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
         // The schema is checked before serde parses the text, because its errors name the field.
         if let Some(violation) = violations(&json).first() {
             return Err(invalid(violation));
         }
-        if let Some(guard) = null_guard(&json) {
-            return Err(invalid(&guard));
+        // A guard such as `"version":null` fits the schema, but would silently guard nothing.
+        if let Some(message) = null_guard(&json) {
+            return Err(invalid(&message));
         }
+        // The schema accepts `3.0` as an integer, and serde does not, so it is rewritten to `3`.
         let mut txn: Txn = serde_json::from_str(&without_zero_fractions(&text)).map_err(|error| invalid(&error))?;
         if txn.fence.is_some() && self.fence.is_some() {
             return Err(Failure::usage("the transaction has a `fence` already: remove it, or leave out --fence"));

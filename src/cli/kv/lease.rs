@@ -74,6 +74,8 @@ pub(in crate::cli) enum Lease {
 }
 
 impl Lease {
+    /// Runs the subcommand, and returns the exit code. The `None` in the calls is the owner of the lease, which the
+    /// server sets for callers with limited permissions.
     pub(in crate::cli) async fn run(self) -> Result<u8, Failure> {
         match self {
             Self::Grant { ttl, options } => {

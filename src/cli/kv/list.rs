@@ -74,6 +74,7 @@ impl List {
             let reread = if is_too_large { Ok(None) } else { at_one_revision(&kv, self.keys.range(), &self).await };
             let mixes = format!("this list may mix the revisions {first_revision} to {last_revision}");
             match reread {
+                // The new keys replace the held entries, which only supply their leases.
                 Ok(Some(keys)) => held = self.entries(&kv, keys, &held).await.map_err(failed)?,
                 Ok(None) => note(format_args!("{mixes}: it is too large to hold; `kv export` always has one revision")),
                 Err(error) => note(format_args!("{mixes}: {}", Excerpt(&error.to_string()))),
@@ -154,6 +155,7 @@ async fn at_one_revision(
     keys: KeyRange,
     list: &List,
 ) -> RpcResult<Option<BTreeMap<String, Change>>> {
+    // The watch has no `after`, begins with the current keys (`true`), and omits previous values (`false`).
     let mut reports = kv.watcher().watch(vec![keys], None, true, false).await?;
     let mut keys = BTreeMap::new();
     let mut bytes = 0;

@@ -93,11 +93,12 @@ impl Put {
             kv = kv.with_fence(fence.clone());
         }
         if let Some(revision) = self.revision {
-            let written = kv.put_if_revision(&key, &value, revision).await.map_err(write_failed)?;
-            return Ok(("revision", written.ok_or_else(|| changed_since(revision))?));
+            let new_revision = kv.put_if_revision(&key, &value, revision).await.map_err(write_failed)?;
+            return Ok(("revision", new_revision.ok_or_else(|| changed_since(revision))?));
         }
         match kv.try_put(&key, &value, version, options.timeout).await {
             Ok(()) => Ok(("version", version + 1)),
+            // A put that may have been applied has a message and an exit code of its own.
             Err(CallError::Rpc(error)) if error.executed() == Executed::Unknown => Err(write_failed(error)),
             Err(error) => Err(failure(error)),
         }
@@ -110,6 +111,7 @@ impl Put {
             Some(key) => key.clone(),
             None => {
                 let text = literal.next().ok_or_else(|| Failure::usage("the key is missing"))?;
+                // clap has not checked an argument after `--`, so the parser of keys is called here.
                 key(text).map_err(Failure::usage)?
             }
         };

@@ -120,6 +120,7 @@ impl Running {
             }
             if since.elapsed() >= NOTE_AFTER && !self.has_noted_others {
                 self.has_noted_others = true;
+                // The command may have the terminal. `from_background` keeps this output from suspending `lock`.
                 from_background(|| {
                     note("traitwire: the lock stays held until the command's other processes have exited");
                 });
@@ -133,6 +134,7 @@ impl Running {
     fn handle_stop(&mut self, signal: i32) -> bool {
         let needs_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
         if needs_terminal && let Some(terminal) = &mut self.terminal {
+            // The command wants the terminal from now on, but gets it only if `lock` is in the foreground.
             terminal.note_request();
             terminal.lend(self.group);
             if terminal.is_with(self.group) {
@@ -146,8 +148,8 @@ impl Running {
     }
 
     /// Suspends the command and this process, and returns when this process has been continued. Without a shell that
-    /// could do that, only the command is suspended. It waits for [`Running::resume`], because the lock is not renewed
-    /// meanwhile.
+    /// could do that, only the command is suspended. The command stays suspended until `resume`, because the lock may
+    /// have been lost while nobody renewed it.
     pub(super) fn suspend(&mut self, suspension: Suspension) {
         // Some processes ignore TSTP, but none can ignore STOP.
         self.send(Number::STOP);
@@ -177,6 +179,7 @@ impl Running {
         if is_termination(signal) {
             first.get_or_insert(signal);
         }
+        // A new window size is no reason to continue a stopped command.
         if signal != SIGWINCH {
             // A stopped process handles the signal only once it continues.
             self.send(Number::CONT);

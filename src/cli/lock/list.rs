@@ -8,7 +8,8 @@ use super::command::own_failure;
 use crate::cli::failure::Failure;
 use crate::cli::output::{cell, print_line};
 
-/// Prints the locks whose names begin with `prefix`.
+/// Prints a line for each lock whose name begins with `prefix`: its name, the token and the lease of its holder, and
+/// the leases of its waiters. Without `json`, `-` stands for none.
 pub(super) async fn print(kv: &ClusterKvClient, prefix: &str, json: bool) -> Result<u8, Failure> {
     for LockInfo { name, token, lease, waiters, .. } in list_locks(kv.stub(), prefix).await.map_err(own_failure)? {
         if json {

@@ -47,6 +47,8 @@ impl Gateway {
         // tried until one fills a page, which is then also the page of the whole range.
         if let Some(NextPage { shared_bytes, .. }) = expected {
             for prefix_bytes in shorter_prefixes(shared_bytes) {
+                // The span now ends with the keys that share this many bytes with its start. `None` if that is no
+                // earlier than its own end.
                 let Some(span) = request.span.within_prefix(prefix_bytes) else { continue };
                 let page = self.fitting_page(&RangeRequest { span, ..request.clone() }, terms).await?;
                 if page.more {
@@ -56,6 +58,7 @@ impl Gateway {
             }
         }
         let page = self.fitting_page(request, terms).await?;
+        // `count` is the number of keys in the whole range, not in this page.
         if page.count.0 >= LONG_RANGE_KEYS {
             self.pages.expect_after(&page);
         }

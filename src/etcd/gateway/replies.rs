@@ -77,6 +77,7 @@ pub(super) async fn refusal(mut response: Response) -> RpcError {
         return RpcError::unavailable(format!("the server answered HTTP {status}"));
     }
     let text = String::from_utf8_lossy(&body);
+    // The gateway itself refuses such a client certificate in plain text.
     if text.contains("CommonName") {
         let message = "etcd with users refuses a certificate that has a common name: leave out --cert and \
                        --key, or use a certificate without one";

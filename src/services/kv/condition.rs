@@ -71,6 +71,7 @@ impl Condition {
         if let Some(fence) = fence {
             check_key(&fence.lock)?;
         }
+        // A fence on the key itself asks that it exists, because a lock is held only while its key does.
         let is_lock = fence.as_ref().is_some_and(|fence| fence.lock == *key);
         let must_exist = is_lock || version.unwrap_or(0) > 0 || revision.unwrap_or(0) > 0;
         if *absent && must_exist {

@@ -75,6 +75,7 @@ impl Reader<'_> {
                 // Version 0 marks a missing key, which must stay out of `names`.
                 Line::Key(KeyLine(_, _, 0, _)) => {}
                 Line::Key(KeyLine(key, value, version, revision)) => {
+                    // These totals are not in the snapshot: the hash for consistency checks, and what JSON adds.
                     state.sum = state.sum.wrapping_add(record_hash(&key, &value, version));
                     state.escape_bytes += escapes(&key) + escapes(&value);
                     names.push(CompactString::new(&key));
