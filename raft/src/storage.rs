@@ -79,7 +79,7 @@ pub trait Storage: Send {
     /// As [`Storage::append`]. A failed sync is never repeated, since the system may have dropped the data.
     fn sync(&mut self) -> Result<(), StorageError>;
 
-    /// Like [`Storage::sync`], but calls `durable` as soon as the operations are, before housekeeping such as the
+    /// Makes all added operations durable, and calls `durable` as soon as they are, before housekeeping such as the
     /// allocation of files.
     ///
     /// # Errors
@@ -131,8 +131,8 @@ pub trait Snapshots: Send + Sync {
     /// An error loses nothing: the previous snapshot stays.
     fn save(&self, meta: &SnapshotMeta, state: &mut dyn io::Read) -> Result<(), StorageError>;
 
-    /// Like [`Snapshots::save`], but only if `check` accepts the state. By default `check` reads a copy in memory. A
-    /// storage with files lets it read back what was written.
+    /// Saves the state at `meta` as a snapshot, but only if `check` accepts it. By default `check` reads a copy in
+    /// memory. A storage with files lets it read back what was written.
     ///
     /// # Errors
     /// As [`Snapshots::save`], or that of `check`.
@@ -351,6 +351,7 @@ fn read_all(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, StorageError> {
         buffer.truncate(read);
         Ok(buffer)
     };
+    // `read_failed` reports `EIO` as damage at offset 0, and any other error as `Io`.
     read().map_err(|error| StorageError::read_failed(disk.path(name), 0, error))
 }
 

@@ -322,6 +322,8 @@ impl ReplyErr {
 impl From<RpcError> for ReplyErr {
     fn from(error: RpcError) -> Self {
         match error.code() {
+            // `Invalid`, `NotYetKnown` and `Exhausted` promise that the command has not taken effect, hence the guards.
+            // Their codes are those that the opposite conversion gives them.
             Code::InvalidArgument if error.executed() == Executed::No => Self::Invalid(error.message().to_owned()),
             Code::FailedPrecondition if error.executed() == Executed::No => {
                 Self::NotYetKnown(error.message().to_owned())
@@ -351,6 +353,7 @@ impl From<ReplyErr> for RpcError {
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => Self::resource_exhausted(message),
             ReplyErr::Invalid(_) => Self::invalid_argument(message),
             ReplyErr::NotYetKnown(_) => Self::new(Code::FailedPrecondition, message),
+            // `submitted` decides below whether the command may have run, so what the cause says of it is reset.
             ReplyErr::NoAnswer { cause: Some(cause), .. } => cause.clone().maybe_executed(),
             ReplyErr::Failed(error) | ReplyErr::Unimplemented(error) => return error.clone(),
             ReplyErr::WrongLeader { .. } | ReplyErr::NoSession | ReplyErr::NoAnswer { .. } => {

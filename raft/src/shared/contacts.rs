@@ -55,7 +55,7 @@ impl Contacts {
     pub fn note<T>(&self, to: NodeId, outcome: Result<&T, &RpcError>) {
         let Some(contact) = self.get(to) else { return };
         match outcome {
-            Err(error) if !is_answer(error) => {
+            Err(error) if !is_from_busy_peer(error) => {
                 let had_failed = contact.has_failed.swap(true, Ordering::Relaxed);
                 if !had_failed {
                     *contact.error.lock() = Some(error.clone());
@@ -99,7 +99,7 @@ impl Contacts {
 
 /// Whether an error comes from a working peer with too much to do. A peer that refuses messages, because it belongs to
 /// another cluster or is not a node at all, counts as unreachable, and the error says why.
-fn is_answer(error: &RpcError) -> bool {
+fn is_from_busy_peer(error: &RpcError) -> bool {
     error.code() == Code::ResourceExhausted
 }
 

@@ -148,6 +148,7 @@ impl Problems {
             }
             _ => error.to_string(),
         };
+        // This logs the problem, and counts it unless damage is being repaired already.
         self.set_damage(id, MachineProblem::Damage, format!("{damage}: the node replaces the file; check its disk"));
         self.damage_found.notify_one();
         true
@@ -182,9 +183,9 @@ impl Problems {
         let mut logged = Vec::new();
         if let Some(problem) = problems.get_mut(&kind) {
             let interval = if matches!(kind, Kind::Node(_)) { LOG_INTERVAL } else { MACHINE_LOG_INTERVAL };
-            let is_logged = problem.logged.contains(&text) || now.duration_since(problem.logged_at) < interval;
+            let stays_quiet = problem.logged.contains(&text) || now.duration_since(problem.logged_at) < interval;
             problem.text.clone_from(&text);
-            if is_logged {
+            if stays_quiet {
                 return;
             }
             logged = std::mem::take(&mut problem.logged);

@@ -49,7 +49,8 @@ impl SnapshotAccess {
     /// bytes were added to the log since this call.
     ///
     /// # Errors
-    /// The outer error is that of [`SnapshotAccess::run`], the inner one that of [`Snapshots::save`] or of the check.
+    /// The outer error means that the saving thread has panicked, or that the runtime is shutting down. The inner one
+    /// means that the snapshot could not be written, or that the check has refused it.
     pub(crate) async fn save(
         &self,
         meta: SnapshotMeta,
@@ -60,6 +61,7 @@ impl SnapshotAccess {
         // An immediate storage saves on the runtime's thread, which must not sleep.
         let is_paced = is_paced && !self.is_immediate;
         self.run(move |snapshots| {
+            // `Paced` sleeps between reads, unless the log grows much faster than the snapshot.
             let state: &mut dyn io::Read = if is_paced { &mut Paced::new(state, &log_growth) } else { &mut state };
             let saved = match check {
                 None => snapshots.save(&meta, state),

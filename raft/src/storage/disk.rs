@@ -206,6 +206,7 @@ impl Disk for RealDisk {
             // Names that are not UTF-8, directories and links do not belong to the node.
             let Ok(name) = entry.file_name().into_string() else { continue };
             let kind = entry.file_type()?;
+            // A name that the node uses is an exception: skipping it would make the node's file look absent.
             if is_data(&name) {
                 require_regular(&name, kind)?;
             }
@@ -242,6 +243,7 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
+        // `writable` gives options that create the file if it is missing.
         let file = os::writable()?.truncate(false).open(self.regular_path(LOCK_NAME)?)?;
         file.try_lock()?;
         // The directory is locked too, because someone may remove the lock file. Some network file systems cannot lock
@@ -252,6 +254,7 @@ impl Disk for RealDisk {
             return Err(taken.into());
         }
         if let Some(fence) = &self.fence {
+            // Allow changes again, in case an earlier lock was released. Dropping `locked` forbids them.
             *fence.write() = false;
             locked.fence = Some(fence.clone());
         }
@@ -284,6 +287,7 @@ struct Locked {
 impl Drop for Locked {
     fn drop(&mut self) {
         if let Some(fence) = &self.fence {
+            // Make the disk read-only before another node can lock it. This waits for changes that are under way.
             *fence.write() = true;
         }
         for file in &self.files {

@@ -45,7 +45,8 @@ impl EntryAccess {
         self.run(move |access| access.read_now(span)).await
     }
 
-    /// Like [`EntryAccess::read`], but succeeds if only other entries of the segment are damaged.
+    /// Reads the first entries of a span, at least one, in a thread that may block. If their segment is damaged, they
+    /// are salvaged from its intact parts. The damage is an error only if that finds none.
     pub(crate) async fn read_past_damage(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError> {
         self.run(move |access| {
             let damage = match access.read_now(span) {
@@ -95,11 +96,13 @@ impl Opened {
         // Evicted entries that were read from the disk and not yet returned.
         let mut loaded = Vec::new().into_iter();
         let mut has_failed = false;
+        // The entries up to `base_index` are compacted, and no longer in the log.
         let first = first.max(restored.base_index + 1);
         (first..=restored.last_index()).map_while(move |index| {
             if has_failed {
                 return None;
             }
+            // The span is this entry and the evicted ones of its term that follow.
             let Some(span) = restored.evicted.span_from(index) else {
                 // The entry is in memory.
                 let offset = usize::try_from(index - restored.first_in_memory()).ok()?;

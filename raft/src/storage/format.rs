@@ -18,11 +18,12 @@ pub(crate) enum FormatError {
     Invalid(serde_json::Error),
 }
 
-/// Reads a value of a format up to `newest`.
+/// Reads a value of a format up to `newest`. Fails for a newer format, and for any field that `T` does not have.
 pub(crate) fn read<'a, T: Deserialize<'a>>(json: &'a [u8], newest: u32) -> Result<T, FormatError> {
     check(json, newest)?;
     let mut reader = serde_json::Deserializer::from_slice(json);
     let mut first_unknown = None;
+    // The closure gets the path of each field that `T` ignores. `T` need not have `format`, which was checked above.
     let value = serde_ignored::deserialize(&mut reader, |path| {
         let path = path.to_string();
         if path != "format" {

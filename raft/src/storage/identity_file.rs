@@ -136,6 +136,9 @@ impl IdentityFile {
             }
         };
         let crc32 = crc32fast::hash(parsed.identity.get().as_bytes());
+        // The checksum covers only `identity`, not `format`, whereas that of any later format must cover the number
+        // too. So if the checksum fits and the number is one bit away from ours (`is_flipped`), this is our format with
+        // a damaged digit, and not the file of a newer release.
         if crc32 == parsed.crc32 && format::is_flipped(parsed.format, FORMAT) {
             return Err(damaged(disk, format!("it has format {FORMAT}, not {} as it says", parsed.format)));
         }

@@ -49,6 +49,7 @@ impl LogHead {
         match change {
             Change::Vote { term, voted_for } => self.vote(term, voted_for)?,
             Change::Truncate(index) => {
+                // `index` is the first entry to remove. It may be just past the end, but not a compacted one.
                 let range = self.base_index + 1..=self.last_index + 1;
                 if !range.contains(&index) {
                     return Err(format!("entries from {index} on, of {range:?}, cannot go"));
@@ -69,6 +70,7 @@ impl LogHead {
                 }
                 self.base_index = index;
                 self.base_term = term;
+                // A snapshot replaces the entries up to `index`. `keep_suffix` says whether the later ones stay.
                 self.last_index = if keep_suffix { self.last_index.max(index) } else { index };
             }
             Change::Compact { index, term } => {
@@ -119,6 +121,7 @@ impl LogState {
 
     /// Applies the next operation of the stream. The error says why the operation cannot come next.
     pub(super) fn apply(&mut self, op: Op) -> Result<(), String> {
+        // The index before the first entry in memory. It is derived from `head`, so it is read before that changes.
         let before_memory = self.before_memory();
         if let Some(change) = Change::from_op(&op) {
             self.head.apply(change)?;
@@ -157,6 +160,7 @@ impl LogState {
             && let Some(entry) = self.entries.pop_front()
         {
             self.bytes -= entry_bytes(&entry);
+            // Now that the entry has left memory, `before_memory` is its index.
             self.evicted.push(self.before_memory(), &entry);
         }
     }
@@ -180,6 +184,7 @@ impl LogState {
             None if base == 0 => return Ok(None),
             Some(_) | None => return Err(base),
         };
+        // Index and term identify an entry, so this is whether the log has the last entry of the snapshot.
         let continues_snapshot = self.term_at(snapshot.last_index) == Some(snapshot.last_term);
         let op = if !continues_snapshot {
             Op::Install { snapshot: snapshot.clone(), keep_suffix: false }

@@ -51,6 +51,7 @@ impl Memory {
         let mut synced = self.locked();
         synced.received = None;
         let snapshot = synced.snapshots.newest_meta().cloned();
+        // If the snapshot is ahead of the log, the log begins again after the snapshot.
         synced.log.reconcile(snapshot.as_ref()).expect("a snapshot is there before entries are compacted");
         let restored = synced.log.clone().restored(snapshot);
         drop(synced);
@@ -167,6 +168,7 @@ impl Snapshots for Memory {
         data: &[u8],
         check: SnapshotCheck<'_>,
     ) -> Result<Completed, StorageError> {
+        // This snapshot or a newer one is there already.
         if self.newest().is_some_and(|newest| newest.last_index >= meta.last_index) {
             return Ok(Completed::Published);
         }

@@ -46,6 +46,7 @@ impl<R, G: Fn() -> u64> Paced<R, G> {
 impl<R: Read, G: Fn() -> u64> Read for Paced<R, G> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.bytes - self.rested_bytes >= BYTES_BETWEEN_RESTS {
+            // All the time since the last rest was work, and decides the length of this one.
             std::thread::sleep(self.rest(self.rested_at.elapsed()));
             self.rested_at = Instant::now();
             self.rested_bytes = self.bytes;

@@ -76,7 +76,7 @@ impl PersisterStorage {
         let disk = RealDisk::new(directory).map_err(|error| StorageError::Io { path: directory.into(), error })?;
         let disk = Arc::new(disk);
         let guard = lock(&*disk)?;
-        // Anything but a regular file is refused before it is read.
+        // Only the error matters: `list` fails if one of the node's files is not a regular file, before any is read.
         disk.list().map_err(StorageError::io(&*disk, ""))?;
         let persister = Persister::new(disk.path(FILE_NAME));
         let found = read(&*disk, &persister, &identity)?;
@@ -122,6 +122,7 @@ impl PersisterStorage {
     fn add(&mut self, op: &Op) -> Result<(), StorageError> {
         match op {
             Op::SnapshotPiece { .. } => return self.receive(op),
+            // The log may refer to a snapshot only once that, or a newer one, is on the disk.
             Op::Install { snapshot, .. } => self.snapshots.require(snapshot)?,
             Op::Vote { .. } | Op::Truncate(_) | Op::Append { .. } | Op::Compact { .. } => {}
         }
@@ -200,7 +201,7 @@ fn encode(saved: &Saved) -> String {
     serde_json::to_string(&envelope).expect("numbers, texts and commands have a JSON form")
 }
 
-/// The state in a directory, if it has one.
+/// Reads the log from `state.json`, and checks its checksum, its format and its owner. `None` if there is no such file.
 fn read(disk: &dyn Disk, persister: &Persister, identity: &Identity) -> Result<Option<LogState>, StorageError> {
     let text = match persister.try_read() {
         Ok(text) => text,
@@ -231,6 +232,7 @@ fn read(disk: &dyn Disk, persister: &Persister, identity: &Identity) -> Result<O
             saved.node, saved.cluster, identity.node, identity.cluster
         ));
     }
+    // Begin with an empty log at the saved base, and append the saved entries to it.
     let head = LogHead {
         term: saved.term,
         voted_for: saved.voted_for,

@@ -173,6 +173,7 @@ fn header(state_bytes: u64, json: &[u8]) -> Vec<u8> {
     out.extend(VERSION.to_le_bytes());
     out.extend(crc32fast::hash(&out).to_le_bytes());
     out.extend(u32::try_from(bytes).expect("a description of a snapshot is far below 4 GiB").to_le_bytes());
+    // The place of the checksum, which is filled in below.
     out.extend([0; 4]);
     out.extend(state_bytes.to_le_bytes());
     out.extend(json);
@@ -213,6 +214,8 @@ impl Reader {
         read(&mut fixed)?;
         let u32_at =
             |bytes: &[u8], at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("the slice has 4 bytes"));
+        // The offsets are those of the table at the top of this file. The version has a checksum of its own, so that
+        // damage is not taken for a newer format.
         if fixed[..8] != MAGIC || u32_at(&fixed, 12) != crc32fast::hash(&fixed[..12]) {
             return Err(no_header());
         }
@@ -232,6 +235,7 @@ impl Reader {
             return Err(no_header());
         }
         let json = &header[HEADER_FIXED..];
+        // This reads JSON of format 1. A higher format or an unknown field comes from a newer release.
         let meta = super::format::read(json, 1).map_err(|error| match error {
             FormatError::Invalid(_) => no_header(),
             newer => StorageError::Foreign { path: path.clone(), what: format!("its description {newer}") },

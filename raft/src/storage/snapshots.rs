@@ -65,6 +65,7 @@ impl SnapshotFiles {
             // An earlier process may have renamed the file without syncing its name.
             files.disk.sync_names().map_err(StorageError::io(&*files.disk, ""))?;
             files.remove_older(&file_name(&newest.meta))?;
+            // This only notes in memory which snapshot is the newest.
             files.readable().publish(newest.meta.clone(), newest);
         }
         Ok(Arc::new(files))
@@ -107,6 +108,7 @@ impl SnapshotFiles {
             None if is_first => self.begin(snapshot)?,
             None => return Ok(()),
         };
+        // After an error, `give_up` removes the file. Otherwise the writer is put back while more pieces are expected.
         let mut written = writer.write(&data.0);
         if *last {
             written = written.and_then(|()| writer.finish()).and_then(|()| self.publish(&writer));
@@ -141,6 +143,7 @@ impl SnapshotFiles {
     ) -> Result<Completed, StorageError> {
         writer.write(data)?;
         writer.finish()?;
+        // `?` passes on an error of the disk. The inner result is the verdict of `check`.
         match self.read_back(writer, check)? {
             Ok(()) => self.publish(writer).map(|()| Completed::Published),
             Err(error) => Ok(Completed::Refused(error)),
@@ -171,9 +174,11 @@ impl SnapshotFiles {
         let path = self.disk.path(&writer.name);
         let failed = |error| StorageError::Io { path: path.clone(), error };
         let mut save = || {
+            // The outer error is one of reading the state, the inner one of writing the file.
             copy(state, &mut writer).map_err(failed)??;
             writer.finish()?;
             if let Some(check) = check {
+                // The outer error is one of the disk, the inner one the check's refusal.
                 self.read_back(&writer, check)?.map_err(not_read_back).map_err(failed)?;
             }
             self.publish(&writer)
@@ -273,13 +278,16 @@ impl Snapshots for SnapshotFiles {
         data: &[u8],
         check: SnapshotCheck<'_>,
     ) -> Result<Completed, StorageError> {
+        // This snapshot or a newer one is there already.
         if self.covers(meta) {
             return Ok(Completed::Published);
         }
+        // The error is the answer: `Busy` while another snapshot is checked, or `Incomplete` if pieces are missing.
         let mut writer = match self.take_received(meta, offset) {
             Ok(writer) => writer,
             Err(completed) => return Ok(completed),
         };
+        // `take_received` has set `completing`, so other calls get `Busy` until this guard is dropped.
         let completing = Completing(&self.receiving);
         let completed = self.complete_received(&mut writer, data, check);
         drop(completing);

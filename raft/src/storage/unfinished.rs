@@ -30,7 +30,7 @@ impl Unfinished {
         }
     }
 
-    /// The operation that has marked the directory, if any.
+    /// The operation that has marked the directory, if any. A marker that this release does not know is an error.
     pub(crate) fn read(disk: &dyn Disk) -> Result<Option<Self>, StorageError> {
         let file = match disk.open(MARKER_NAME) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -42,6 +42,7 @@ impl Unfinished {
         if let Some(known) = [Self::Restore, Self::Recovery].into_iter().find(|known| known.text() == text) {
             return Ok(Some(known));
         }
+        // An unknown marker is refused either way. `check` only tells whether it names a format above 1.
         let what = match format::check(text.as_bytes(), 1) {
             Err(newer) => format!("this marker of unfinished work {newer}"),
             Ok(()) => format!("this marker names work that this binary does not know: `{}`", Excerpt(text.trim_end())),

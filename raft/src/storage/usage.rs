@@ -29,10 +29,12 @@ impl Usage {
         let names = disk.list()?;
         let bytes = |name: &String| disk.open(name).and_then(|file| file.bytes()).unwrap_or(0);
         let snapshots = names.iter().filter(|name| name.starts_with("snapshot-"));
+        // `is_snapshot` accepts only complete snapshots, so these are the temporary files.
         let unfinished: u64 = snapshots.clone().filter(|name| !is_snapshot(name)).map(bytes).sum();
         let segments = names.iter().filter_map(|name| segment_number(name)).count() as u64;
         Ok(Self {
             free_bytes: disk.free_bytes().map(|free| free + unfinished),
+            // Names sort like the snapshots, so the greatest is the newest.
             snapshot_bytes: snapshots.filter(|name| is_snapshot(name)).max().map_or(0, bytes),
             old_log_bytes: segments.saturating_sub(SEGMENTS_MIN) * disk.segment_bytes(),
             lacks_reserve: !names.iter().any(|name| name == RESERVE_NAME),
@@ -45,6 +47,7 @@ impl Usage {
 pub(crate) fn make_reserve(disk: &dyn Disk) {
     let make = || {
         let file = disk.create(TEMPORARY_RESERVE_NAME)?;
+        // `reserve` returns false if the disk cannot allocate space without writing it.
         if !file.reserve(disk.segment_bytes())? {
             file.write_at(&vec![0; disk.segment_bytes() as usize], 0)?;
         }

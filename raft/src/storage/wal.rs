@@ -186,6 +186,7 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             durable();
+            // Deleting usually waits until the log is idle, but not if space is short or a segment is of no more use.
             if wal.deletes_while_busy() {
                 wal.delete_obsolete_segments(1)?;
             }
@@ -197,7 +198,9 @@ impl Storage for Wal {
     fn idle(&mut self) -> Result<(), StorageError> {
         self.guarded(|wal| {
             wal.flush()?;
+            // An empty frame proves that the last one was synced (rule 3).
             wal.write_sentinel()?;
+            // Only one segment, because the next batch waits for this call.
             wal.delete_obsolete_segments(1)
         })
     }
@@ -252,6 +255,7 @@ impl Wal {
     fn add(&mut self, op: &Op) -> Result<(), StorageError> {
         match op {
             Op::SnapshotPiece { .. } => self.receive(op)?,
+            // The log may refer to a snapshot only once that, or a newer one, is on the disk (rule 7).
             Op::Install { snapshot, .. } => self.snapshots.require(snapshot)?,
             Op::Vote { .. } | Op::Truncate(_) | Op::Append { .. } | Op::Compact { .. } => {}
         }
@@ -292,6 +296,7 @@ impl Wal {
             // A record that is larger than a segment extends the file.
             let bytes = bytes.max(record::first(rest).expect("the log has encoded it").bytes());
             let (records, later) = rest.split_at(bytes);
+            // `head` follows the records first, which panics before an invalid one reaches the disk.
             self.advance_head(records);
             self.write_frame(records)?;
             rest = later;
@@ -319,6 +324,7 @@ impl Wal {
     /// Writes and syncs one frame. The first frame of a segment is written together with the segment's header.
     fn write_frame(&mut self, records: &[u8]) -> Result<(), StorageError> {
         self.frame.clear();
+        // The segment's header is `Some` only until the first frame takes it.
         self.frame.extend(self.active.header.take().unwrap_or_default());
         self.position = encode_frame(&mut self.frame, self.position, records);
         let mut write = || {
@@ -342,7 +348,9 @@ impl Wal {
 
     /// Leaves the active segment before it is full, if there is space for the next one.
     fn end_segment(&mut self) -> Result<(), StorageError> {
+        // Allocate the whole next segment. A full disk is not an error here, but shows in `space`.
         self.prepare(self.allocator.segment_bytes)?;
+        // A segment in which nothing was written yet cannot be left: it would be a gap in the stream.
         if self.space == Space::Free && self.active.is_begun() {
             self.begin_segment()?;
         }
@@ -366,6 +374,7 @@ impl Wal {
             position: self.position,
             head: self.head.clone(),
         };
+        // Note in the index after which entry the new segment begins.
         self.segments.begin(next_segment.number, self.head.last_index);
         self.active = ActiveSegment::new(next_segment, &header);
         Ok(())

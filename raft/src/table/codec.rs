@@ -32,6 +32,7 @@ pub(super) fn encode_key<K: Key + ?Sized>(key: &K) -> Bytes {
 
 /// Converts any bounds into a range of encoded keys that includes its start and excludes its end.
 pub(super) fn encode_range<K: Key + ?Sized>(range: &impl RangeBounds<K>) -> KeyRange {
+    // `successor` is the least key above the given one, which replaces an excluded start or an included end.
     let start = match range.start_bound().map(encode_key) {
         Bound::Included(start) => start,
         Bound::Excluded(before) => KeyRange::successor(&before),
@@ -47,6 +48,7 @@ pub(super) fn encode_range<K: Key + ?Sized>(range: &impl RangeBounds<K>) -> KeyR
 
 /// Encodes the value of a row, and checks the sizes of both the value and the encoded `key`.
 pub(super) fn encode_value<V: Serialize>(key: &[u8], value: &V) -> Result<Bytes, String> {
+    // `in_row` makes the encoding fail if the value contains a table.
     let encoded = serde_context::in_row(|| cbor::save_row(value))
         .map_err(|error| format!("a `{}` cannot be a row: {error}", type_name::<V>()))?;
     let key_bytes = key.len();

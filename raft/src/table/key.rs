@@ -128,6 +128,8 @@ fn read_integer(bytes: &mut &[u8]) -> Option<Integer> {
     let first = *bytes.split_off_first()?;
     let is_negative = first < ZERO;
     let inversion_mask = if is_negative { 0xff } else { 0x00 };
+    // The first byte is `ZERO` plus the number of bytes that follow. All bytes of a negative number are inverted, and
+    // then give its complement.
     let digit_count = usize::from((first ^ inversion_mask) - ZERO);
     let digits = bytes.split_off(..digit_count)?;
     let magnitude = digits.iter().fold(0, |number, digit| number << 8 | u128::from(digit ^ inversion_mask));

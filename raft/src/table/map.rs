@@ -84,8 +84,8 @@ impl<K: Key, V: Value> Table<K, V> {
         or_panic(self.try_insert(&key, &value))
     }
 
-    /// Like [`Table::insert`], but fails instead of panicking if the new row cannot be encoded, or the old value cannot
-    /// be decoded. The table is unchanged then.
+    /// Sets the value of a key, and returns the one that it had. Fails if the new row cannot be encoded, or the old
+    /// value cannot be decoded. The table is unchanged then.
     pub(super) fn try_insert(&mut self, key: &K, value: &V) -> Result<Option<V>, String> {
         let key = encode_key(key);
         let new = encode_value(&key, value)?;
@@ -103,6 +103,7 @@ impl<K: Key, V: Value> Table<K, V> {
         let key = encode_key(key);
         let old = self.raw.get(&key)?;
         let removed = or_panic(decode_value(&key, &old));
+        // `set` takes the old value and the new one. Without a new one, it removes the row.
         self.raw.set(key, Some(&old), None);
         Some(removed)
     }

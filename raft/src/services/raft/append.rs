@@ -49,6 +49,7 @@ pub(super) fn entries<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<
         BorrowedPayload::Command(command) => [command.get()],
         BorrowedPayload::Blank | BorrowedPayload::Membership(_) => ["null"],
     });
+    // `pack` joins the parts of each text (here there is one), and yields a `Command` for each, in order.
     let entries = borrowed.iter().zip(Command::pack(texts)).map(|(entry, command)| {
         let payload = match &entry.payload {
             BorrowedPayload::Blank => Payload::Blank,

@@ -109,6 +109,7 @@ fn random_bits() -> u128 {
     if IS_SEEDED.get() {
         return fastrand::u128(..);
     }
+    // Each `RandomState` has other keys, so the same input gives two different halves.
     let half = || u128::from(RandomState::new().hash_one(std::process::id()));
     half() << 64 | half()
 }

@@ -19,6 +19,7 @@ impl LoggedCall {
             RpcError::invalid_argument(format!("malformed JSON in the arguments of `{method}`: {error}"))
         };
         let arguments = std::str::from_utf8(arguments).map_err(|error| malformed(&error))?;
+        // `member` builds `{"METHOD":ARGUMENTS}`, and `from_string` checks that this is JSON.
         RawValue::from_string(member(method, arguments.trim_ascii())).map_err(|error| malformed(&error))
     }
 
@@ -35,6 +36,8 @@ impl LoggedCall {
         text: &'a str,
         decode: impl FnOnce(&'a str, &'a str) -> Result<T, InvalidInput>,
     ) -> Result<T, InvalidInput> {
+        // `first_member` splits the usual form without parsing. Any further members end up in `arguments`, which are
+        // then not JSON, so `decode` refuses them.
         match first_member(text) {
             Some((method, arguments)) => match decode(method, arguments) {
                 Ok(decoded) => Ok(decoded),
@@ -87,7 +90,8 @@ pub(crate) fn write_replay(outcome: &str) -> String {
     ["[", outcome, "]"].concat()
 }
 
-/// Undoes [`write_replay`]. Returns the outcome, and whether it was marked as a stored one.
+/// Returns an outcome, and whether it is the stored one of an idempotency key. Such an outcome arrives wrapped in an
+/// array, which this removes.
 pub(crate) fn read_replay(outcome: Box<RawValue>) -> (Box<RawValue>, bool) {
     if outcome.get().starts_with('[')
         && let Ok([stored]) = serde_json::from_str::<[Box<RawValue>; 1]>(outcome.get())
@@ -97,7 +101,7 @@ pub(crate) fn read_replay(outcome: Box<RawValue>) -> (Box<RawValue>, bool) {
     (outcome, false)
 }
 
-/// Undoes [`write_outcome`]: returns the JSON of a command's reply, or its error.
+/// Reads what a command has returned: the JSON of its reply, or its error.
 pub(crate) fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
     // The usual outcome is `{"METHOD":REPLY}`, from which the reply is cut without parsing. An error is
     // `{"method":..,"error":..}`, so an outcome that begins with one of these two names is parsed below.
@@ -109,6 +113,7 @@ pub(crate) fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
         return Ok(text.slice(begin..text.len() - 1));
     }
     let text = bytes_of(outcome);
+    // `parts` accepts only an object with one member, which is a reply. An error has two.
     if let Ok(json) = std::str::from_utf8(&text)
         && let Ok((_, reply)) = LoggedCall::parts(json)
     {

@@ -39,6 +39,7 @@ impl Fingerprinter {
 
     /// Collects the defaults of all optional fields in these schemas, at any depth.
     fn for_schemas(mut schemas: Vec<&Value>) -> Self {
+        // A fingerprinter that knows no defaults, and so leaves no member out of a hash.
         let without_defaults = Self::default();
         // The hash of each field's name, with the hashes of the defaults that fields of this name have.
         let mut defaults_by_name = BTreeMap::<u64, BTreeSet<u64>>::new();
@@ -64,6 +65,7 @@ impl Fingerprinter {
             if values.len() == 1
                 && let Some(value) = values.first()
             {
+                // This is the hash that the member `"name": default` has in a call.
                 defaults.insert(pair(name, *value));
             }
         }
@@ -74,7 +76,8 @@ impl Fingerprinter {
         hash(method.as_bytes(), self.hash_json(arguments))
     }
 
-    /// JSON that is too deep for the parser counts by its text.
+    /// Hashes the value that a JSON text stands for, through the `Visitor` below. JSON that is too deep for the parser
+    /// counts by its text.
     fn hash_json(&self, json: &str) -> u64 {
         let mut parser = serde_json::Deserializer::from_str(json);
         self.deserialize(&mut parser).unwrap_or_else(|_| hash(json.as_bytes(), 0))
@@ -148,6 +151,7 @@ impl<'de> Visitor<'de> for &Fingerprinter {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<u64, A::Error> {
+        // With `self` as the seed, each item is read as its hash. Chaining them makes their order count.
         let mut chain = 0;
         while let Some(item) = items.next_element_seed(self)? {
             chain = pair(chain, item);
@@ -158,6 +162,7 @@ impl<'de> Visitor<'de> for &Fingerprinter {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<u64, A::Error> {
         // A sum does not depend on the order of the members.
         let mut sum = 0_u64;
+        // With `self` as the seed, the name and the value are read as their hashes.
         while let Some((name, value)) = members.next_entry_seed(self, self)? {
             let member = pair(name, value);
             if !self.defaults.contains(&member) {

@@ -30,7 +30,7 @@ impl KeyHeader {
         }
     }
 
-    /// The key in these headers, if there is one.
+    /// The key in these headers with its lifetime, if there is one. A malformed key or lifetime is an error.
     pub(crate) fn parse(headers: &HeaderMap) -> RpcResult<Option<Self>> {
         let mut keys = headers.get_all(&IDEMPOTENCY_KEY).iter();
         let Some(key) = keys.next() else { return Ok(None) };
@@ -38,7 +38,7 @@ impl KeyHeader {
             return Err(invalid("the call has several different idempotency keys: send one".to_owned()));
         }
         let text = unquoted(key.as_bytes().trim_ascii());
-        // Each character stands for one byte of the header.
+        // `unquoted` has made one character of each byte, so the characters are counted, not their length in UTF-8.
         let bytes = if text.is_ascii() { text.len() } else { text.chars().count() };
         if !(1..=KEY_BYTES_MAX).contains(&bytes) {
             return Err(invalid(format!("`Idempotency-Key` must have 1 to {KEY_BYTES_MAX} bytes, not {bytes}")));
@@ -109,9 +109,11 @@ impl KeyRules {
         Some(CommandKey { text: key.text, fingerprint, lifetime_s: key.lifetime_s.min(rule.lifetime_max_s) })
     }
 
+    /// The rule of each command of all services, by the name of its method. Queries get none.
     fn make_rules(&self) -> BTreeMap<&'static str, CommandRule> {
         let mut rules = BTreeMap::new();
         for service in (self.services)() {
+            // `keep_keys` is how long the service keeps an idempotency key and its reply.
             let lifetime_max_s = service.extensions().keep_keys().as_secs_f64().ceil() as u64;
             for command in service.methods.iter().filter(|method| !method.is_read_only()) {
                 rules.insert(command.name, CommandRule { lifetime_max_s, fingerprinter: Fingerprinter::new(command) });

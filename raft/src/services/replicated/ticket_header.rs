@@ -33,5 +33,6 @@ pub(crate) fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
 /// Whether a forwarded command has failed because its session has ended. Only the client knows whether an earlier copy
 /// may have run, so only it may send the command again without the request id.
 pub(crate) fn is_refused(error: &ReplyErr) -> bool {
+    // Texts are compared, because `NoSession` keeps only its message when it travels as an `RpcError`.
     !error.may_be_submitted() && error.to_string() == ReplyErr::NoSession.to_string()
 }

@@ -76,7 +76,7 @@ impl OverviewReply {
     /// Asks a node about itself. One without `rsm.overview` takes three calls, and probes nothing.
     pub(crate) async fn fetch(node: &RsmStub, probe_ms: Option<u32>) -> RpcResult<Self> {
         match node.overview(OverviewArgs { id: None, probe_ms }).await {
-            // A node denies a token the methods that it does not know.
+            // A node without this method may also answer `PermissionDenied`: it lets no token call an unknown method.
             Err(error) if matches!(error.code(), Code::Unimplemented | Code::PermissionDenied) => {
                 let status = node.status().await?;
                 let (versions, space) = tokio::join!(biased; node.versions(), node.space());

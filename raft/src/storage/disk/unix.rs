@@ -81,13 +81,16 @@ fn inode(path: &Path) -> io::Result<u64> {
     Ok(fs::metadata(path)?.ino())
 }
 
-/// Removes the access of everybody except the owner to the directory and its files.
+/// Removes the access of everybody except the owner to the directory and the node's files in it. The directory stays as
+/// it is if others have files there, or if this user may not change it.
 fn close_to_others(directory: &Path) -> io::Result<()> {
     // Whether the directory has files that are not the node's.
     let mut is_shared = false;
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
+        // `is_data` knows the names of the files that a node writes.
         let is_own = entry.file_name().to_str().is_some_and(is_data);
+        // The file system itself creates `lost+found` at the root of a volume.
         is_shared |= !is_own && entry.file_name() != "lost+found";
         let metadata = match entry.metadata() {
             // The directory is not locked yet, so a node may be running in it.

@@ -82,6 +82,7 @@ impl SegmentHeader {
         out.extend(VERSION.to_le_bytes());
         out.extend(crc32fast::hash(&out).to_le_bytes());
         out.extend(length(bytes).to_le_bytes());
+        // The place of the header's checksum, which is filled in below.
         out.extend([0; 4]);
         let LogHead { term, voted_for, base_index, base_term, last_index } = self.head;
         out.extend(self.number.to_le_bytes());
@@ -99,11 +100,12 @@ impl SegmentHeader {
         out
     }
 
-    /// The header at the beginning of a segment, and its length.
+    /// The header at the beginning of a segment, and its length. The offsets are those of the table in `wal.rs`.
     pub(super) fn decode(segment: &[u8]) -> Result<(Self, usize), NoHeader> {
         if segment.len() < SEGMENT_HEADER_FIXED || segment[..8] != SEGMENT_MAGIC {
             return Err(NoHeader::Invalid);
         }
+        // The version has a checksum of its own, so that damage is not taken for a newer format.
         if u32_at(segment, 12) != crc32fast::hash(&segment[..12]) {
             return Err(NoHeader::Invalid);
         }
@@ -171,6 +173,7 @@ impl FrameHeader {
     pub(super) fn body<'a>(&self, bytes: &'a [u8]) -> Option<(&'a [u8], FramePosition)> {
         let body = bytes.get(FRAME_HEADER_BYTES..)?.get(..self.body_bytes)?;
         let end = FRAME_HEADER_BYTES + self.body_bytes;
+        // The frame's checksum follows its body. The next frame repeats it as its `chain`.
         let chain = u32_at(bytes.get(..end + 4)?, end);
         if chain != body_crc(self.crc, body) {
             return None;
@@ -189,6 +192,7 @@ pub(super) fn encode_frame(out: &mut Vec<u8>, position: FramePosition, body: &[u
     let crc = crc32fast::hash(&out[begin..]);
     out.extend(crc.to_le_bytes());
     out.extend(body);
+    // This checksum continues the header's. The next frame repeats it as its `chain`.
     let chain = body_crc(crc, body);
     out.extend(chain.to_le_bytes());
     out.resize(begin + frame_bytes(body.len()), 0);

@@ -63,7 +63,8 @@ pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection
     inspect_to_last_entry(disk, show).map(|(inspection, _)| inspection)
 }
 
-/// Like [`inspect`]. Also returns the index and the term of the last entry, if the log would open.
+/// Calls `show` for each item of a log, as [`inspect`] does, and finds out whether the log would open. If it would,
+/// this also returns the index and the term of its last entry.
 ///
 /// # Errors
 /// If the disk cannot be read.
@@ -73,6 +74,8 @@ pub fn inspect_to_last_entry(
 ) -> Result<(Inspection, Option<(u64, u64)>), StorageError> {
     let mut shown = Shown(show);
     // The first pass shows the items up to any damage. The second, `recover`, finds out what a start would do.
+    // `None` accepts any owner. The 0 makes `walk` begin at the oldest segment, and `recover` keep no entries in
+    // memory.
     let is_whole = walk(disk, None, 0, &mut shown).is_ok();
     let Recovered { first, end, state, .. } = match Unfinished::refuse(disk).and_then(|()| recover(disk, None, 0)) {
         Ok(log) => log,
@@ -87,6 +90,7 @@ pub fn inspect_to_last_entry(
     let last = state.term_at(state.head.last_index).map(|term| (state.head.last_index, term));
     // A torn write at the beginning of a segment shows only if the header of the segment is there.
     let torn = end.tail.as_ref().and_then(|tail| {
+        // `tail` is the last segment, and its `offset` and `position` are those that the next frame would have.
         let bytes = torn_bytes(&tail.bytes, tail.offset, tail.position)?;
         Some(Verdict::Cut { segment: tail.number, offset: tail.offset as u64, bytes: bytes as u64 })
     });
@@ -102,9 +106,11 @@ pub fn inspect_to_last_entry(
 pub fn owner(disk: &dyn Disk) -> Result<Option<Identity>, StorageError> {
     // The owner is in the header of the first segment, which `Recovery` keeps.
     let mut read = Recovery::default();
+    // `walk` reads the segments from a number on, here all of them. `None` accepts any owner.
     if walk(disk, None, 0, &mut read).is_err() {
         // The damage may be in segments that the snapshot replaces. Read the log after them.
         read = Recovery::default();
+        // The number of the first segment that a start would use.
         let first = recover(disk, None, 0)?.first;
         walk(disk, None, first, &mut read)?;
     }
@@ -140,6 +146,7 @@ impl Visit for Shown<'_> {
             index: None,
             term: None,
         };
+        // A frame without records is a sentinel, and is shown as `proof`. Any other shows only its records.
         if body.is_empty() {
             (self.0)(line.clone());
         }
@@ -148,6 +155,7 @@ impl Visit for Shown<'_> {
             line.kind = record.kind.as_str();
             line.offset = offset;
             line.bytes = record.bytes() as u64;
+            // In a vote record, `flag` says whether a vote was given, and `index` is the node that has got it.
             let is_term_without_vote = record.kind == Kind::Vote && !record.flag;
             line.index = if is_term_without_vote { None } else { Some(record.index) };
             line.term = (record.kind != Kind::Truncate).then_some(record.term);

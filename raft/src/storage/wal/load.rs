@@ -32,6 +32,7 @@ impl EntryReader for SegmentReader {
         // The first segment has the entry, unless a truncation has replaced the one that was written there.
         for number in numbers {
             let bytes = read_all(disk, &file_name(number))?;
+            // A segment without a valid header of its own ends the stream. The owner is not checked (`None`).
             let Some((header, header_bytes)) = header(disk, None, number, &bytes)? else {
                 end_segment = number;
                 end_offset = 0;
@@ -40,6 +41,7 @@ impl EntryReader for SegmentReader {
             if position.is_some_and(|position| position != header.position) {
                 break;
             }
+            // `frames` passes each intact frame to `found`, and returns where they end.
             let tail = frames(disk, &header, header_bytes, bytes, &mut found)?;
             if !found.entries.is_empty() {
                 return Ok(found.entries);
@@ -58,6 +60,7 @@ impl EntryReader for SegmentReader {
         let mut found = Found { span, entries: Vec::new() };
         for number in self.segments.candidates(span.first) {
             let bytes = read_all(&*self.disk, &file_name(number)).unwrap_or_default();
+            // `bodies` yields the records of each intact frame, and `take` keeps the entries that continue the span.
             let decoded = bodies(&bytes).try_for_each(|body| found.take(body));
             if decoded.is_err() || !found.entries.is_empty() {
                 break;

@@ -50,7 +50,9 @@ impl Wal {
         Self::open_with(disk, identity, options, Arc::default())
     }
 
-    /// Like [`Wal::open`], but also opens a directory that a restore or a recovery has marked as unfinished.
+    /// Locks a directory, reads and repairs its log, and makes it ready for writing. Creates the log if there is none.
+    /// This also opens a directory that a restore or a recovery has marked as unfinished. Through `signals`, the node
+    /// tells the log about damage and short space.
     pub(crate) fn open_with(
         disk: Arc<dyn Disk>,
         identity: Identity,
@@ -58,6 +60,8 @@ impl Wal {
         signals: Arc<Signals>,
     ) -> Result<Opened, StorageError> {
         let guard = lock(&*disk)?;
+        // `recover` only reads. `first` is the oldest segment that is still needed. `head` is the state at the end of
+        // the stream, and `state` the one after `reconciled`, the operation that makes the log fit the snapshot.
         let Recovered { first, segments, end, head, reconciled, state } =
             recover(&*disk, Some(&identity), options.cache_bytes)?;
         for name in numbers(&*disk, ..first)?.into_iter().map(file_name) {
@@ -73,9 +77,11 @@ impl Wal {
         disk.sync_names().map_err(StorageError::io(&*disk, ""))?;
 
         let allocator = SegmentAllocator { disk: disk.clone(), segment_bytes: options.segment_bytes };
+        // `tail` is the segment with the last whole frame. A new log has none.
         let position = end.tail.as_ref().map_or(FramePosition::START, |tail| tail.position);
         let needs_sentinel = end.tail.as_ref().is_some_and(|tail| tail.needs_sentinel);
         let (active, next_segment) = open_files(&allocator, &identity, end)?;
+        // Clones of the index share their content, so the node sees later segments too.
         *signals.segments.lock() = segments.clone();
         let mut wal = Self {
             disk,
@@ -126,6 +132,7 @@ fn open_files(
     identity: &Identity,
     end: End,
 ) -> Result<(ActiveSegment, Option<NextSegment>), StorageError> {
+    // `tail` is the segment with the last whole frame, and `unused` has the numbers of the segments after it.
     let End { tail, mut unused } = end;
     let disk = &*allocator.disk;
     // There can be several only if a whole segment was lost before anything in it was proven.
@@ -163,6 +170,7 @@ fn open_files(
 /// Repeats the last write, removes everything after it, and syncs both. Rules 4 and 5 of `wal` say why.
 fn repaired(disk: &dyn Disk, tail: &Tail) -> io::Result<Box<dyn DiskFile>> {
     let file = disk.open(&file_name(tail.number))?;
+    // `bytes` is the whole file, `last` the range of its last write, and `offset` the end of the stream.
     file.write_at(&tail.bytes[tail.last.clone()], tail.last.start as u64)?;
     zero_from(&*file, &tail.bytes, tail.offset)?;
     file.sync()?;

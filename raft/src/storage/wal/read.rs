@@ -58,6 +58,7 @@ pub(super) fn walk(
     visit: &mut dyn Visit,
 ) -> Result<End, StorageError> {
     let mut unread = numbers(disk, from..)?;
+    // The last gap is reported, because only the segments after it can still be the log.
     if let Some(pair) = unread.windows(2).rfind(|pair| pair[0] + 1 != pair[1]) {
         return Err(damaged(disk, pair[1] - 1, 0, "this segment is missing, and a later one is there".to_owned()));
     }
@@ -65,6 +66,7 @@ pub(super) fn walk(
     let mut tail: Option<Tail> = None;
     while let Some(&number) = unread.first() {
         let bytes = read_all(disk, &file_name(number))?;
+        // The stream ends before a segment that has no valid header of its own, or does not continue the last frame.
         let Some((header, header_bytes)) = header(disk, owner, number, &bytes)? else { break };
         if tail.as_ref().is_some_and(|tail| tail.position != header.position) {
             break;
@@ -73,11 +75,13 @@ pub(super) fn walk(
         tail = Some(frames(disk, &header, header_bytes, bytes, visit)?);
         unread.remove(0);
     }
+    // Where the next frame would be.
     let (number, offset, position) = match &tail {
         Some(tail) => (tail.number, tail.offset, tail.position),
         None => (first, 0, FramePosition::START),
     };
-    // A log that is broken before its end is damaged and must not be cut: what follows that place was acknowledged.
+    // A proof is something later on the disk that shows that this frame was once synced. The log is then damaged, and
+    // must not be cut: what follows that place was acknowledged.
     if let Some((segment, place)) = find_proof(disk, tail.as_ref(), &unread, position)?
         && !HealthBug::DamageCutsTheLog.is_seeded()
     {
@@ -89,6 +93,7 @@ pub(super) fn walk(
         );
         return Err(damaged(disk, number, offset, what));
     }
+    // No segment was readable. That is normal only for a new log, which begins with segment 1.
     if tail.is_none() && first > 1 {
         let what = format!("the header is damaged, or this segment is unused and {} is missing", file_name(first - 1));
         return Err(damaged(disk, first, 0, what));
@@ -192,6 +197,7 @@ fn find_proof(
         let bytes = read_all(disk, &file_name(number))?;
         // The header of a segment is written only after everything before it was synced.
         let proves = match SegmentHeader::decode(&bytes) {
+            // A lower number is left from before the segment was recycled.
             Ok((header, _)) => header.number >= number,
             Err(NoHeader::Version(_)) => true,
             Err(NoHeader::Invalid) => false,
@@ -209,6 +215,7 @@ fn find_proof(
 /// The offset of a frame that comes later than the missing one. A frame with the same number but another predecessor
 /// counts too.
 fn later_frame(bytes: &[u8], from: usize, missing: FramePosition) -> Option<usize> {
+    // No frame begins in the zeros at the end of the file.
     let end = written_end(bytes, from);
     let is_later = |found: FramePosition| {
         let has_other_predecessor = found.sequence == missing.sequence && found.chain != missing.chain;

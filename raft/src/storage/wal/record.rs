@@ -195,6 +195,7 @@ pub(super) fn entries(records: &[Record<'_>]) -> Result<Vec<Entry>, String> {
         let payload = match record.kind {
             Kind::Command => Payload::Command(command),
             Kind::Membership => Payload::Membership(membership(record)?),
+            // Callers pass only entries, so of these kinds only `Blank` occurs.
             Kind::Blank | Kind::Vote | Kind::Truncate | Kind::Install | Kind::Compact => Payload::Blank,
         };
         entries.push(Entry { term: record.term, payload });

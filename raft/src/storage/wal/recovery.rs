@@ -41,12 +41,14 @@ pub(super) fn recover(
     loop {
         let mut recovery = Recovery { cache_bytes, ..Recovery::default() };
         let error = match walk(disk, owner, from, &mut recovery) {
+            // `finish` fails if the segments that were read do not continue the snapshot.
             Ok(end) => return recovery.finish(disk, end).map_err(|error| damage.unwrap_or(error)),
             Err(error) => error,
         };
-        let newest = newest_in(disk);
+        // Only a damaged segment can be skipped, and only if there is a snapshot that may replace it.
+        let newest_snapshot = newest_in(disk);
         let Some(number) = damaged_segment(&error) else { return Err(error) };
-        let Ok(Some(snapshot)) = newest else { return Err(error) };
+        let Ok(Some(snapshot)) = newest_snapshot else { return Err(error) };
         // If this round began before the snapshot's last entry, the snapshot covers all damage of earlier rounds.
         let covers_earlier_damage =
             recovery.first.is_some_and(|header| header.head.last_index < snapshot.meta.last_index);
@@ -76,6 +78,8 @@ pub(super) struct Recovery {
 
 impl Visit for Recovery {
     fn segment(&mut self, header: &SegmentHeader, _: usize) -> Result<(), String> {
+        // Each header has the state of the stream at its place. The first one is where reading starts, and later ones
+        // must agree with what was read.
         if self.first.is_none() {
             self.first = Some(header.clone());
             self.state = LogState::at(header.head.clone());
@@ -104,7 +108,8 @@ impl Recovery {
         let head = state.head.clone();
         let newest = newest_in(disk)?.map(|newest| newest.meta);
         let lacks = |name: &str, what| StorageError::Damaged { path: disk.path(name), offset: 0, what, advice: ADVICE };
-        // The log must still have the last entry of the snapshot, or nothing shows that the next ones continue it.
+        // The gap is the entries that are neither compacted nor in the segments that were read. The snapshot must reach
+        // past it: the log must still have its last entry, or nothing shows that the next ones continue it.
         if let Some((from, to)) = state.gap()
             && newest.as_ref().is_none_or(|snapshot| snapshot.last_index <= to)
         {
@@ -114,6 +119,7 @@ impl Recovery {
         if end.tail.is_none() && newest.is_some() {
             return Err(lacks(&file_name(first), "there is a snapshot, and no log".to_owned()));
         }
+        // This makes `state` fit the snapshot, and returns the operation that does the same to the log, if any.
         let reconciled = state.reconcile(newest.as_ref()).map_err(|index| {
             lacks("snapshot-*.snap", format!("the entries up to {index} are compacted, and no snapshot has them"))
         })?;

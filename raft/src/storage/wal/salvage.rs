@@ -21,6 +21,7 @@ pub(crate) fn remains(disk: &dyn Disk) -> Remains {
     let mut newest_at = snapshot.as_ref().map(|meta| (meta.last_term, meta.last_index));
     let mut newest = snapshot.map(|meta| *meta.membership);
     let mut owner = None;
+    // Only the names of segments have a `number`.
     for name in disk.list().unwrap_or_default().iter().filter(|name| number(name).is_some()) {
         let bytes = read_all(disk, name).unwrap_or_default();
         if owner.is_none()

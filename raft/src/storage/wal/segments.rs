@@ -196,6 +196,7 @@ impl SegmentAllocator {
             self.disk.rename(spare, &name)?;
             // The old name must be gone before the next segment is recycled, or a gap could appear after a crash.
             // Therefore even a full disk is an error here.
+            // `Error::other` hides the kind of the error, by which callers would recognize a full disk and go on.
             self.disk.sync_names().map_err(std::io::Error::other)?;
             let file = self.disk.open(&name)?;
             let prepared = file.bytes()?;
@@ -221,6 +222,7 @@ impl SegmentAllocator {
     /// Allocates the rest of the segment without writing it, if the disk can do that.
     pub(super) fn reserve(&self, next_segment: &mut NextSegment) -> Result<(), StorageError> {
         let mut reserve = || {
+            // The file's `reserve` returns false if the disk cannot do that.
             if next_segment.prepared < self.segment_bytes && next_segment.file.reserve(self.segment_bytes)? {
                 next_segment.file.sync()?;
                 next_segment.prepared = self.segment_bytes;

@@ -25,6 +25,7 @@ impl Signals {
 
     /// Gives up all present segments. The next entry begins a new one.
     pub(crate) fn distrust_segments(&self) {
+        // `end` is the number that the next segment will have.
         self.trusted_from.store(self.segments.lock().candidates(Index::MAX).end, Ordering::Relaxed);
     }
 

@@ -47,11 +47,13 @@ impl Wal {
         }
     }
 
-    /// Like [`Wal::prepare`], but a full disk is an error.
+    /// Allocates at least this many bytes of the next segment, or all of it: by recycling an obsolete segment if there
+    /// is one, and otherwise in a new file. A full disk is an error.
     fn try_to_prepare(&mut self, bytes: u64) -> Result<(), StorageError> {
         let is_allocated = self.next_segment.as_ref().is_some_and(|next| next.prepared >= self.allocator.segment_bytes);
         // Recycling takes neither time nor space. It helps even if a new file was begun and the disk is now full.
         if !is_allocated && let Some(spare) = self.segments.oldest_obsolete(self.head.base_index, 0) {
+            // The spare leaves the index even if its file turns out to be gone.
             self.recycle(&file_name(spare))?;
             self.segments.forget_oldest();
         }
@@ -59,6 +61,7 @@ impl Wal {
             Some(next_segment) => next_segment,
             none => none.insert(self.allocator.create(self.active.number + 1)?),
         };
+        // `frame` is the last write. If the disk can reserve the whole segment, `prepare` has no zeros left to write.
         if self.frame.len() >= LARGE_FRAME_BYTES {
             self.allocator.reserve(next_segment)?;
         }
@@ -70,6 +73,7 @@ impl Wal {
         if self.signals.is_disk_low.load(Ordering::Relaxed) {
             return true;
         }
+        // The oldest segment, if all its entries are compacted. The 0 exempts none as a spare.
         let oldest = self.segments.oldest_obsolete(self.head.base_index, 0);
         oldest.is_some_and(|number| self.signals.distrusts(number))
     }

@@ -20,14 +20,17 @@ pub(crate) fn truncate_at_damage(
     let _lock = lock(disk)?;
     // An interrupted recovery may be repeated, but half of a restore is not a log to recover.
     if Unfinished::read(disk)? == Some(Unfinished::Restore) {
+        // This fails, with the advice to finish the restore.
         Unfinished::refuse(disk)?;
     }
     // The file and the offset of the last truncation.
     let mut end = None;
+    // `walk` fails for any damage, and `recover` only for damage that the snapshot does not cover. Both only read.
     // This may take several rounds, because a missing segment is reported before damage in earlier ones.
     while walk(disk, None, 0, &mut Recovery::default()).is_err()
         && let Err(damage) = recover(disk, None, 0)
     {
+        // The number is 0 if the damaged file is not a segment.
         let segment = damaged_segment(&damage).unwrap_or(0);
         let StorageError::Damaged { path, offset, what, .. } = damage else { return Err(damage) };
         let place = Some((path.clone(), offset));
@@ -50,6 +53,7 @@ pub(crate) fn truncate_at_damage(
 fn truncate(disk: &dyn Disk, segment: u64, offset: usize) -> Result<(), StorageError> {
     let name = file_name(segment);
     let kept = if offset > 0 { Some(read_all(disk, &name)?) } else { None };
+    // From here on, the directory opens only after a recovery has finished.
     Unfinished::Recovery.mark(disk)?;
     let first_dropped = if kept.is_some() { segment + 1 } else { segment };
     // The newest goes first, so that a crash leaves no gap.
