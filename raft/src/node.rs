@@ -234,7 +234,8 @@ impl DynNode {
         self.mount_with(services, |rsm| rsm)
     }
 
-    /// Like `mount_on`, but `around` wraps the implementation of the `rsm` methods.
+    /// Adds the node's services `raft`, `rsm`, `member` and `backup` to `services`. `around` gets the node's own
+    /// implementation of the `rsm` methods, and returns the one to serve.
     pub(crate) fn mount_with<S: Rsm + 'static>(
         &self,
         services: Services,
@@ -271,6 +272,7 @@ impl DynNode {
         Box::pin(async {
             self.freshness.begin_to_stop();
             self.monitor.abort();
+            // Only a leader has such a time. `note_time` writes it into the log.
             if self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTED_TIME_MIN) {
                 // This fails without a quorum, which must not keep the node from stopping.
                 let _ = tokio::time::timeout(NOTE_WAIT_MAX, self.rsm.note_time()).await;

@@ -159,11 +159,13 @@ impl RpcTransport {
     }
 }
 
-/// The settings of the clients with which the node `from` calls others. Its callers decide which calls to repeat.
+/// The settings of the clients with which the node `from` calls others. They retry only methods that declare it, since
+/// their callers decide which calls to repeat. `http` presents the node's certificate, if it has one.
 pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> RpcClientBuilder {
     let client_id = usize::try_from(from).unwrap_or(usize::MAX);
     let client = platform::client(from, url).client_id(client_id).retry(Retry::only_declared());
-    // Elections must not depend on DNS: the machine that has failed may be the one with the name server.
+    // Elections must not depend on DNS: the machine that has failed may be the one with the name server. So the client
+    // keeps the last good addresses of the host, where that is possible.
     let keeping = if platform::is_simulated() { None } else { HttpClientSource::keeping_addresses(http, url) };
     match keeping.or_else(|| http.cloned()) {
         Some(http) => client.http_client(http),
@@ -171,7 +173,8 @@ pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &s
     }
 }
 
-/// HTTP clients that reach only the node `to`: they refuse a server whose certificate names another caller.
+/// HTTP clients that reach only the node `to`: they refuse a server whose certificate names another caller. `None`
+/// without `http`, that is, in a cluster without certificates.
 pub(crate) fn only_to(http: Option<&HttpClientSource>, cluster: &str, to: NodeId) -> Option<HttpClientSource> {
     let wanted = Caller::Node(to).uri(cluster);
     let http = http?;
@@ -192,6 +195,7 @@ impl Peer {
         let http = only_to(profile.http.as_ref(), &profile.cluster, to);
         let builder = || {
             let client = node_client(http.as_ref(), from, url);
+            // The header claims the limits that a server reserves for its peers.
             let client = client.header(PEER.clone(), HeaderValue::from_static("1"));
             match &profile.schema {
                 Some(schema) => client.header(SCHEMA.clone(), schema.clone()),
@@ -249,6 +253,7 @@ impl PeerTransport for RpcTransport {
     /// Updates the ids that messages name, creates clients for members that are new or have moved, and drops those of
     /// nodes that have left.
     fn follow(&self, known: &KnownMembership) {
+        // `leaving` are the members that the last change has removed. They still need the entries that say so.
         let members = known.membership.members.iter().chain(&known.leaving);
         let incarnation = |member: &Member| Some((member.id, member.incarnation?));
         // The members come last, and so replace those that are leaving.
@@ -260,6 +265,7 @@ impl PeerTransport for RpcTransport {
         };
         *self.ids.write() = Arc::new(ids);
         let mut own_urls = self.own_urls.lock();
+        // This forgets the URLs of the command line that the membership makes outdated. `url` prefers the others.
         own_urls.follow(&known.membership);
         let mut peers = self.peers.write();
         for member in members.filter(|member| member.id != self.from) {
@@ -270,7 +276,8 @@ impl PeerTransport for RpcTransport {
                 peers.insert(member.id, Arc::new(Peer::connect(&self.profile, self.from, member.id, url)));
             }
         }
-        // A membership from an earlier version has no URLs.
+        // A membership from an earlier version has no URLs, so a client that was dropped could not be created again.
+        // `addressee` also finds the members that are leaving.
         if !known.membership.members.is_empty() {
             peers.retain(|node, _| known.membership.has(*node) || known.addressee(*node).is_some());
         }
@@ -281,6 +288,7 @@ impl PeerTransport for RpcTransport {
 fn is_large(request: &Request) -> bool {
     match request {
         Request::Append(args) => {
+            // A leader names the delay of its links only if that is long.
             let is_fast_link = args.delay.is_none();
             let large = if is_fast_link { FAST_LINK_LARGE_BYTES } else { LARGE_BYTES };
             args.entries.iter().map(Entry::command_bytes).sum::<usize>() >= large

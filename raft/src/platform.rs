@@ -63,7 +63,8 @@ pub(crate) fn disk(directory: &Path) -> io::Result<Arc<dyn Disk>> {
     }
 }
 
-/// The same for a running node; see [`RealDisk::fenced`].
+/// Opens or creates the directory of a running node. The disk becomes read-only once its lock is released, because a
+/// thread may outlive its node.
 pub(crate) fn node_disk(directory: &Path) -> io::Result<Arc<dyn Disk>> {
     if is_simulated() { disk(directory) } else { Ok(Arc::new(RealDisk::new(directory)?.fenced())) }
 }

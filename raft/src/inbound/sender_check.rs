@@ -64,6 +64,7 @@ impl SenderCheck {
         status: watch::Receiver<Status>,
         disk: SnapshotAccess,
     ) -> Self {
+        // Without an identity file, there is nowhere to record a promise.
         let is_member = profile.identity.as_ref().is_none_or(|file| file.standing() == Standing::Member);
         Self {
             id,
@@ -107,6 +108,7 @@ impl SenderCheck {
     fn check_certificate(&self, from: NodeId) -> RpcResult<()> {
         let Profile { cluster, http, .. } = &*self.profile;
         let expected = Caller::Node(from);
+        // `http` is set only in a cluster that uses certificates.
         if http.is_none() || Caller::is_current_node(cluster, from) {
             return Ok(());
         }
@@ -124,6 +126,7 @@ impl SenderCheck {
         let known = self.membership.borrow();
         let receiver = Receiver {
             cluster: &self.profile.cluster,
+            // This equals the sender's version if this node speaks that one.
             protocol: Protocols::OWN.nearest(sender.protocol),
             id: self.id,
             incarnation,
@@ -136,7 +139,7 @@ impl SenderCheck {
         receiver.admit(sender)
     }
 
-    /// Records durably that this node belongs to a cluster, unless it belongs to one already.
+    /// Records durably that this node belongs to a cluster, unless it belongs to one already. `from` is only logged.
     async fn adopt(&self, from: NodeId, cluster_id: ClusterId) -> RpcResult<()> {
         let Some(file) = &self.profile.identity else { return Ok(()) };
         let adopt = move |identity: &mut NodeIdentity| {
@@ -173,6 +176,7 @@ impl SenderCheck {
         change: impl FnOnce(&mut NodeIdentity) + Send + 'static,
     ) -> RpcResult<()> {
         let file = file.clone();
+        // The inner error is that of the write. The outer one says that it has no result.
         match self.disk.run(move |_| file.update(change)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
@@ -205,6 +209,7 @@ impl SenderCheck {
         drop(refused);
         let error = RpcError::new(Code::FailedPrecondition, refusal.to_string()).not_executed();
         let error = error.with_detail(json!({ REFUSED_SENDER: kind }));
+        // A sender with the wrong protocol learns this node's versions, so that it can choose a common one.
         if matches!(refusal, SenderRefusal::Protocol { .. }) { Protocols::OWN.name_in(error) } else { error }
     }
 }

@@ -54,8 +54,10 @@ impl Backup for NodeService {
     }
 
     async fn download(&self) -> RpcResult<RpcStream<BackupChunk>> {
+        // This makes the calls `begin` and `read` on behalf of the caller, and streams their results.
         let head = self.begin().await?;
         let download = Download { node: self.clone(), backup: head.backup };
+        // The stream owns `download`, and closes if the caller's permissions change.
         Ok(WatchPermit::generate(|chunks| async move { send_chunks(&download.node, head, chunks).await }))
     }
 }

@@ -112,6 +112,7 @@ impl Backups {
         })?;
         running.touch();
         let mut stream = running.stream.clone().lock_owned().await;
+        // `with_disk` only supplies the thread that may block.
         let read = raft.with_disk(move || {
             let began = Instant::now();
             (stream.piece(offset), began.elapsed())

@@ -69,10 +69,11 @@ impl Freshness {
     /// Fails with the reason if the state is outdated.
     fn check(&self, rsm: &DynRsm) -> Result<(), String> {
         self.check_running()?;
-        // An outdated node closes its streams. Their callers would otherwise never move on to another node.
+        // The seeded bug keeps the streams of an outdated node open, so that their callers never move on.
         if HealthBug::OutdatedStreamsGoOn.is_seeded() {
             return Ok(());
         }
+        // An "own" problem keeps the node from taking part in its cluster.
         if let Some(problem) = rsm.raft().problems().own() {
             return Err(problem);
         }

@@ -125,6 +125,7 @@ impl<M: StateMachine> LeaderClient<M> {
     pub async fn submit(&self, command: &M::Command) -> Result<M::Reply, ReplyErr> {
         let command = to_raw_value(command).map_err(|error| ReplyErr::Invalid(error.to_string()))?;
         let reply = self.submit_raw(&command).await?;
+        // `true`: the command has taken effect, although its reply cannot be read.
         serde_json::from_str(reply.get()).map_err(|error| undecodable(&error, true))
     }
 
@@ -135,6 +136,7 @@ impl<M: StateMachine> LeaderClient<M> {
     pub async fn query(&self, query: &M::Query) -> Result<M::Answer, ReplyErr> {
         let query = to_raw_value(query).map_err(|error| ReplyErr::Invalid(error.to_string()))?;
         let answer = self.query_raw(&query).await?;
+        // `false`: a query has no effect.
         serde_json::from_str(answer.get()).map_err(|error| undecodable(&error, false))
     }
 }
@@ -175,6 +177,7 @@ impl DynLeaderClient {
             if let Some(route) = self.route_for_caller() {
                 last_error = match tokio::time::timeout_at(end, call(route)).await {
                     Ok(Ok(reply)) => return Ok(reply),
+                    // A failed call to one node becomes `unavailable`, because another node may answer.
                     Ok(Err(error)) => error.for_cluster(),
                     Err(_) => no_answer_in_time(),
                 };
@@ -216,6 +219,7 @@ impl DynLeaderClient {
 
     pub(crate) async fn catch_up(&self) -> Result<(), ReplyErr> {
         let index = self.read_index().await?;
+        // This waits briefly for this node to apply the index.
         if self.rsm.catches_up(index).await {
             return Ok(());
         }
@@ -253,7 +257,8 @@ impl DynLeaderClient {
         self.rsm.raft().profile().http.is_some()
     }
 
-    /// Adds the headers by which the leader recognizes the current caller.
+    /// Adds the headers by which the leader recognizes the current caller. With certificates, the leader trusts this
+    /// node, and the caller's name is enough. Without them, it needs the caller's own headers.
     fn for_caller(&self, stub: RsmStub) -> RsmStub {
         let cluster = self.rsm.raft().cluster();
         let options = if self.has_certificates() { caller_name::pass_on(cluster) } else { headers_for_layers() };
@@ -268,6 +273,7 @@ impl DynLeaderClient {
         let ReplyErr::WrongLeader { leader: None, submitted } = error else { return error };
         let leader = self.rsm.raft().status().leader;
         let problems = self.rsm.raft().problems();
+        // Either this node cannot take part in its cluster, or its URL for the leader leads to another one.
         match problems.own().or_else(|| problems.leader_in_other_cluster(leader)) {
             Some(message) => ReplyErr::NoAnswer { message, submitted, cause: None },
             None => error,
@@ -301,7 +307,7 @@ fn headers_for_layers() -> Option<CallOptions> {
 fn is_safe_to_retry(error: &ReplyErr) -> bool {
     match error {
         ReplyErr::WrongLeader { submitted, .. } | ReplyErr::NoAnswer { submitted, .. } => {
-            // A call that may have run would run twice if it were repeated without a request id or an idempotency key.
+            // `submitted` says that the call may have run. The seeded bug repeats it anyway, so that it can run twice.
             if RsmBug::PassOnAgain.is_seeded() {
                 return true;
             }

@@ -80,10 +80,12 @@ impl MemberService {
         }
     }
 
-    /// Why this node will not soon reach a leader: it is not a member, or its URL for the leader is wrong.
+    /// Why this node will not soon reach a leader: it is not a member, or its URL for the leader is wrong. `None` if
+    /// it knows no such reason.
     fn reason_for_no_leader(&self) -> Option<String> {
         let raft = self.rsm.raft();
         let is_outside = raft.status().leader.is_none() && !raft.membership().borrow().is_member;
+        // `own` is the problem that keeps this node from taking part in its cluster.
         if is_outside { raft.problems().own() } else { raft.problems().leader_in_other_cluster(raft.status().leader) }
     }
 
@@ -101,6 +103,7 @@ impl MemberService {
         let raft = self.rsm.raft();
         let cluster = raft.cluster().to_owned();
         let urls = self.others.urls();
+        // The task that owns the Raft core runs the closure. `None` means that it has stopped.
         let listed = raft.inspect(move |core| list(cluster, core, |node| urls.get(&node).cloned())).await;
         listed.ok_or_else(stopping)
     }
@@ -147,6 +150,7 @@ impl Members for MemberService {
 
     async fn watch(&self) -> Result<RpcStream<MemberList>, MemberErr> {
         let service = Self { rsm: self.rsm.clone(), others: self.others.clone() };
+        // The stream sends the list whenever it differs, and closes if the caller's permissions change.
         Ok(WatchPermit::generate(async move |lists| {
             let mut last = None;
             loop {

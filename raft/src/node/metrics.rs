@@ -113,6 +113,7 @@ impl fmt::Debug for Versions {
 impl Collector for Versions {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let services = (self.0)();
+        // Writes one gauge, with a value for each service.
         let mut family = |name, help, version: fn(&VersionInfo) -> u32| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             services.iter().try_for_each(|service| {

@@ -105,8 +105,10 @@ impl Monitor {
         let now = Instant::now();
         let status = self.rsm.raft().status();
         let applied = self.rsm.applied_index();
+        // This notes when the leader had committed an index, which later shows how long this node has lacked it.
         self.freshness.lag.note(now, status.leader_commit_index, applied);
-        // This call fixes the index at which the start ends. That must happen even if nobody asks for `/readyz`.
+        // This is called for its side effect: it fixes the index that the node must apply before it counts as started.
+        // That must happen even if nobody asks for `/readyz`.
         self.freshness.lag.entries_left_to_start(status.newest_index(), applied, status.leader.is_some());
         self.observe_peers(now);
         self.observe_disk();
@@ -142,6 +144,7 @@ impl Monitor {
 
     /// Records the time in the log, if this node leads and the log has had no entry for a while.
     fn note_time_if_due(&mut self, now: Instant) {
+        // Only a leader has a time since the last entry.
         let is_idle = self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTE_TIME_EVERY);
         if !is_idle || now < self.notes_at {
             return;
@@ -159,6 +162,7 @@ impl Monitor {
         let raft = self.rsm.raft();
         let is_full = raft.status().disk == DiskSpace::Full;
         let problem = is_full.then(|| "the disk is full, and the log takes no entries: add space".to_owned());
+        // `set` reports a problem with this text, and clears it with `None`.
         raft.problems().set(self.id, MachineProblem::Disk, problem);
 
         let stalled = raft.disk_busy_for().filter(|busy| *busy >= DISK_STALLS_AFTER);
@@ -179,6 +183,7 @@ impl Monitor {
         let failed = self.rsm.effects().failed_count();
         let ahead = self.rsm.date_ahead();
         let text = || format!("timers have panicked ({failed}): release a new version, or run `debug retry-timers`");
+        // `set` reports a problem with this text, and clears it with `None`.
         problems.set(self.id, MachineProblem::FailedTimers, (failed > 0).then(text));
         let text = || {
             format!(
@@ -228,6 +233,7 @@ impl Monitor {
     fn observe_peers(&mut self, now: Instant) {
         let id = self.id;
         for (peer, state) in &mut self.peers {
+            // This is the outcome of the calls to the peer since the last tick.
             let contacted = self.rsm.raft().contacts().take(*peer);
             let url = state.url.as_str();
             note_rejection(self.rsm.raft(), *peer, url, &contacted);
@@ -252,6 +258,7 @@ impl Monitor {
                 tokio::spawn(async move {
                     let late = |_| Err(RpcError::deadline_exceeded("no answer in time"));
                     let answer = timeout(PROBE_TIMEOUT, probe).await.unwrap_or_else(late);
+                    // A later tick finds this outcome, like that of any other call.
                     rsm.raft().contacts().note(peer, answer.as_ref());
                 });
             }

@@ -35,7 +35,8 @@ struct Other {
     /// Unknown if the caller has made the client.
     url: Option<String>,
     client: RpcClient,
-    /// The same with the header of a cluster. Calls that share their headers join a batch without a comparison.
+    /// `client` with the header that names a cluster. It is kept because calls that share their headers join a batch
+    /// without a comparison.
     bound: OnceLock<(ClusterId, RpcClient)>,
 }
 
@@ -69,6 +70,7 @@ impl Others {
     }
 
     fn connect(&self, to: NodeId, url: &str) -> Other {
+        // With certificates, the client refuses a server whose certificate names another node.
         let http = only_to(self.http.as_ref(), &self.cluster, to);
         Other::new(Some(url), node_client(http.as_ref(), self.id, url).build())
     }
@@ -95,6 +97,7 @@ impl Others {
     /// earlier version, which contains no URLs.
     pub(super) fn follow(&self, membership: &Membership) {
         let mut own_urls = self.own_urls();
+        // This forgets the URLs of the command line that the membership makes outdated. `url` prefers the others.
         own_urls.follow(membership);
         let mut nodes = self.nodes.write();
         nodes.retain(|node, _| membership.has(*node) || membership.members.is_empty());
@@ -134,7 +137,7 @@ impl Others {
         Some(probe(self.unbound(node)?, node, self.cluster_id()))
     }
 
-    /// The same for a node that this one need not know.
+    /// Asks the node at `url`, which need not be a known one, for its status. Fails if another one than `node` answers.
     pub(super) fn probe_at(&self, node: NodeId, url: &str) -> impl Future<Output = RpcResult<()>> + use<> {
         probe(RsmStub::new(self.connect(node, url).client), node, self.cluster_id())
     }

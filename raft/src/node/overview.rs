@@ -31,6 +31,7 @@ impl NodeService {
         };
         let versions = Some(self.rsm.versions());
         let space = Some(self.rsm.space());
+        // The progress of a snapshot that the node is loading, unless its state has passed that one.
         let snapshot = self.rsm.raft().loading.beyond(self.rsm.applied_index());
         Ok(OverviewReply { status: status(&self.rsm), versions, space, unreachable, snapshot })
     }
@@ -47,6 +48,7 @@ impl NodeService {
     /// Asks another member for its overview, for an operator who reaches only this node.
     async fn relay(&self, id: NodeId, probe_ms: Option<u32>) -> RpcResult<OverviewReply> {
         let own = self.rsm.raft().id();
+        // An unbound stub names no cluster, so the operator also sees a node that is in the wrong one.
         let Some(stub) = self.others.unbound(id) else {
             return Err(RpcError::unavailable(format!("node {own} knows no node {id}")));
         };
@@ -58,7 +60,8 @@ impl NodeService {
         Ok(overview)
     }
 
-    /// Calls the members of the cluster that is about to add this node, and returns those that do not answer.
+    /// Calls the members of the cluster that is about to add this node, and returns those that do not answer. Refuses
+    /// if this node has a log, because only a new node needs this check.
     pub(super) async fn probe_members(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
         if self.rsm.raft().status().last_index > 0 {
             return Err(RpcError::new(Code::FailedPrecondition, "this node belongs to a cluster already"));
@@ -82,7 +85,7 @@ fn cause(error: &RpcError) -> &str {
     reason(error.message()).trim_start_matches("client error (Connect): ").trim_start_matches("tcp connect error: ")
 }
 
-/// Why a probe has failed, if it has.
+/// Awaits the probe of the peer `id` for at most `time`. Returns the peer with the reason if the probe has failed.
 async fn failure(
     id: NodeId,
     url: String,

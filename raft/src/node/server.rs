@@ -25,9 +25,10 @@ impl DynNode {
     pub(crate) fn server(self: &Arc<Self>, services: Services) -> HttpServer {
         let node_for_status = self.clone();
         let node_for_hosts = self.clone();
-        let check = |check: fn(&Self) -> Result<(), String>| {
+        // Binds a method of this node, for use as a health check.
+        let check = |method: fn(&Self) -> Result<(), String>| {
             let node = self.clone();
-            move || check(&node)
+            move || method(&node)
         };
         let streams = memory_limit().map_or(STREAMS_MAX, |memory| STREAMS_MAX.min(memory / MEMORY_PER_STREAM));
         let mut server = HttpServer::new(services).limits(Limits::default().streams(streams as usize));
@@ -43,6 +44,7 @@ impl DynNode {
                 let (_, cluster_id) = identity.ids();
                 cluster_id
             };
+            // This refuses a request whose header names another cluster.
             server = server.check_requests(move |headers| cluster_header::check(headers, &own_cluster_id));
         }
         server
@@ -109,6 +111,7 @@ impl DynNode {
     fn check_log(&self) -> Result<(), String> {
         let status = self.rsm.raft().status();
         let applied = self.rsm.applied_index();
+        // This is 0 for good once the node has applied the entries that it knew of when it first had a leader.
         let left = self.freshness.lag.entries_left_to_start(status.newest_index(), applied, status.leader.is_some());
         if left > 0 && applied < status.snapshot_index {
             return Err("the node is starting, and loads its snapshot".to_owned());

@@ -128,6 +128,7 @@ impl Rsm for NodeService {
                 Route::Remote(stub) => Ok(stub.retry_timers().await?),
             }
         };
+        // The 0 is the size of the command, by which the time limit grows.
         Ok(self.leader.call(0, ask).await?)
     }
 
@@ -138,6 +139,7 @@ impl Rsm for NodeService {
                 Route::Remote(stub) => Ok(stub.reset_date().await?),
             }
         };
+        // The 0 is the size of the command, by which the time limit grows.
         Ok(self.leader.call(0, ask).await?)
     }
 }

@@ -28,6 +28,8 @@ impl OwnUrls {
         for member in &membership.members {
             let is_outdated = match self.seen.get(&member.id) {
                 Some(seen) => {
+                    // The incarnation identifies a data directory. A member has none until it is reached for the first
+                    // time.
                     let has_new_url = seen.incarnation.is_some() && seen.url != member.url;
                     let is_replaced = seen.incarnation != member.incarnation;
                     // If the command line has a different URL than the old record, it is an address of its own for the

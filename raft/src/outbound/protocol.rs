@@ -42,7 +42,8 @@ impl Protocols {
         refusal.with_detail(json!({ DETAIL: self }))
     }
 
-    /// The versions of a node that has refused a message for its version. One that does not name them has only 1.
+    /// The versions of a node that has refused a message for its version. One that does not name them has only the
+    /// first. `None` for any other error.
     fn named_in(error: &RpcError) -> Option<Self> {
         let detail = |key| error.details().iter().find_map(|detail| detail.get(key));
         let refusal = detail(REFUSED_SENDER)?;

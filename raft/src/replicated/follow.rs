@@ -92,6 +92,7 @@ pub(super) async fn follow(
     arguments: &[u8],
 ) -> RpcResult<Bytes> {
     let last_event_id = last_position(method)?;
+    // A live query has a query of the same name without `.live`. Any other stream is one of events.
     let live_query = method.name.strip_suffix(".live").and_then(methods.method);
     let items = match live_query {
         Some(query) => {
@@ -160,7 +161,7 @@ async fn start_revision(state: &dyn StreamSource, after: Option<u64>) -> RpcResu
         let message = format!("revision {after} is in the future; the latest one is {latest}");
         return Err(RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "latest": latest })));
     }
-    // A stream continues after the revision that its subscriber names, because the subscriber has those events.
+    // The seeded bug begins one revision too early, and so repeats events that the subscriber has.
     if after > 0 && EffectBug::EventIsRepeated.is_seeded() {
         return Ok(after - 1);
     }
@@ -170,6 +171,7 @@ async fn start_revision(state: &dyn StreamSource, after: Option<u64>) -> RpcResu
 /// Sends the events after a revision, and then each new one. Returns only with an error: if the subscriber is gone, or
 /// is so slow that the node no longer keeps its next events.
 async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: ItemSender<StreamItem>) -> RpcResult<()> {
+    // This receiver sees a change whenever a command has emitted events.
     let mut emitted = effects.emitted();
     loop {
         // This precedes the read, so that an event after the read ends the wait.
@@ -193,6 +195,7 @@ async fn send_answers(
     subscription: &Subscription,
     items: ItemSender<StreamItem>,
 ) -> RpcResult<()> {
+    // This watches a number that grows whenever the state changes.
     let mut changes = state.effects().changes();
     let mut last_sent = None;
     loop {

@@ -140,9 +140,11 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
     let newest = newest_service_versions(supported);
     let mut files = read_directory(directory)?;
     files.retain(|file| !is_obsolete(file, supported, &newest));
+    // The old files must still hold. The header of a new one records what the upgrades make of their states.
     let upgraded = check_files(directory, &files, tested)?;
 
     let mut lines = vec![HistoryLine::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
+    // This runs the test's calls on today's code. It writes no file.
     lines.extend(record(tested, newest.clone(), calls)?);
     if files.iter().any(|file| file.versions == newest && has_same_commands(file, &lines, mode)) {
         return Ok(());
@@ -199,7 +201,7 @@ fn check_files(
     Ok(upgraded)
 }
 
-/// Whether a file has the commands that were just recorded in `lines`.
+/// Whether a file has the commands that were just recorded in `lines`, so that no new file is needed.
 /// Only the calls are compared, not their replies.
 fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], mode: Mode) -> bool {
     if commands(&file.lines).eq(commands(lines)) {
@@ -289,6 +291,7 @@ fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
     let text = std::fs::read_to_string(directory.join(name)).map_err(|error| format!("cannot be read: {error}"))?;
     let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
     let format_line = lines.next().unwrap_or_default();
+    // This refuses a file of a newer format.
     format::check(format_line.as_bytes(), FORMAT).map_err(|error| error.to_string())?;
     let lines: Result<Vec<HistoryLine>, _> = lines.map(|line| format::read(line.as_bytes(), FORMAT)).collect();
     let lines = lines.map_err(|error| error.to_string())?;
@@ -324,6 +327,7 @@ fn replay(
                 let cannot_run = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");
                 let (new_reply, new_digest) = runner.run(call, caller.as_deref()).map_err(cannot_run)?;
                 if let Some(field) = file.differing_field(&new_digest, reply_digest) {
+                    // The digest of a reply also covers the effects of the command, such as its timers.
                     if new_reply == *reply {
                         return Err(format!("{call} now has another effect in `{field}`: {advice}"));
                     }
@@ -375,6 +379,7 @@ fn upgrade(
     files: &[HistoryFile],
 ) -> Result<Option<Sums>, String> {
     let mut upgraded = None;
+    // Each step raises one service to its next version, and takes an index as an entry of the log would.
     while let Some((service, to)) = supported.next(&runner.versions, |service, _| service != MACHINERY) {
         runner.versions.set(service, to);
         runner.index += 1;

@@ -90,10 +90,12 @@ impl<S: Rsm> Layered<S> {
         let submit = move |command: Box<RawValue>| async move {
             let Some(key) = key else { return self.rsm.submit_raw(&command, ticket).await };
             let call = call_in(self.methods, &command)?;
+            // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
             let key = self.keys.bind(key.clone(), &call.method, &into_text(call.arguments));
             let caller = caller_name::current(self.rsm.raft().cluster());
             let caller = caller.as_deref();
             let key = key.map(|key| LoggedKey::new(caller, &key));
+            // With `checked: None`, the node checks the command before it enters the log.
             self.rsm.submit(Submission { command: &command, checked: None, ticket, caller, key }).await
         };
         self.submit_through_layers(command, submit).await
@@ -110,6 +112,7 @@ impl<S: Rsm> Layered<S> {
         let submit = move |command: Box<RawValue>| async move {
             let method = self.methods.check_command(command.get())?;
             let call = call_in(self.methods, &command)?;
+            // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
             let key = key.and_then(|key| self.keys.bind(key.clone(), &call.method, &into_text(call.arguments)));
             let request = Request { command: &command, method, ticket, key, announce: None };
             // Only the outer call has the headers that the layers of the leader need.
@@ -160,6 +163,7 @@ impl<S: Rsm> Layered<S> {
     ) -> Result<Box<RawValue>, ReplyErr> {
         let ask = |question| async move {
             let reply = self.inner.query(QueryArgs { question }).await?;
+            // The inner result is that of the method. Its error has left through the `?` above, as `Failed`.
             Ok(Ok(bytes_of(reply.answer)))
         };
         let answer = run_layers(self.methods, layers, call_in(self.methods, question)?, ask).await?;
@@ -229,8 +233,11 @@ async fn run_layers<F: Future<Output = Result<RpcResult<Bytes>, ReplyErr>> + Sen
         Err(error) => error,
     };
     match node_result.lock().take() {
+        // The method has run, so the error is its own, or one that a layer has made of its result.
         Some(Ok(())) => Ok(Err(layers_error)),
+        // A layer has refused the call, or has seen a plain `RpcError` and may have replaced it.
         None | Some(Err(ReplyErr::Failed(_))) => Err(ReplyErr::Failed(layers_error)),
+        // The node could not run the call. Its own error says more, such as who leads.
         Some(Err(node_error)) => Err(node_error),
     }
 }
@@ -289,6 +296,7 @@ impl<S: Rsm> Rsm for Layered<S> {
     async fn forward(&self, ForwardArgs { commands }: ForwardArgs) -> Result<BatchReply, ReplyErr> {
         refuse_shared_key()?;
         self.rsm.raft().metrics().forwarded_commands.inc_by(commands.len() as u64);
+        // Layers must see each command alone, and a single one gains nothing from a batch.
         if commands.len() == 1 || self.layers().is_some() {
             let submitted = commands.into_iter().map(|command| self.submit_forwarded(command));
             return Ok(batch_reply(join_all(submitted).await));

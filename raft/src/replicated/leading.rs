@@ -92,6 +92,7 @@ impl DynReplica {
         let run = async move {
             tokio::select! {
                 biased;
+                // `join` returns once the node has stopped.
                 _ = rsm.join() => {}
                 () = run_in_each_term(&rsm, &client, &task) => {}
             }
@@ -137,7 +138,8 @@ async fn run_in_each_term(rsm: &DynRsm, client: &RpcClient, task: &Task) {
 /// Never returns if the term ends first, so the caller must drop it then.
 async fn fencing_token(rsm: &DynRsm, term: Term) -> u64 {
     loop {
-        // The term may have no entry yet, so this writes one without effect.
+        // The term may have no entry yet, so this writes one without effect. The read index is then at least that of
+        // this entry, and belongs to `term` if the node is still in it.
         let has_entry = rsm.note_time().await.is_ok();
         if has_entry
             && let Ok(index) = rsm.read_index().await

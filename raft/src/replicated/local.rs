@@ -236,6 +236,7 @@ impl DynLocalServer {
             taken_revision: revision,
         });
         let effects = AssertUnwindSafe(Effects::default());
+        // Events up to this revision count as lost, so that a subscriber of an earlier process notices the gap.
         effects.begin_at(revision);
         Self(Arc::new(LocalNode {
             locked,
@@ -318,6 +319,7 @@ impl LocalNode {
             let Ok((method, arguments)) = LoggedCall::parts(timer.call()) else { continue };
             let result = self.run(&mut locked, None, method, arguments);
             if result.is_err() {
+                // The timer is kept among the failed ones, as at a node.
                 self.effects.put_back(&timer, Queue::Failed, time_ms);
             }
         }
@@ -351,8 +353,10 @@ impl LocalNode {
     ) -> RpcResult<String> {
         locked.revision += 1;
         let cx = self.context(locked, cluster);
+        // The outer error, such as a panic, returns here. `reply` may be the method's own error, which has effects.
         let reply = locked.undo.run(&mut *locked.state, &cx, method, arguments)?;
         self.effects.carry_out(&cx);
+        // This wakes the live queries.
         self.effects.note_changes(locked.revision);
         reply
     }

@@ -85,9 +85,11 @@ impl<R: Replicated> Machine<R> {
         &self.state
     }
 
-    /// Answers a query. A panic is returned as the answer, because retrying would not help.
+    /// Answers a query. The outer error says that the call is invalid, and the inner result is that of the method. A
+    /// panic is returned as the inner error, because retrying would not help.
     fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
         self.counts.add(method);
+        // `meter::query` turns a panic, a timeout or a failed read of a table into an error.
         meter::query(method, || R::answer(&self.state, cx, method, arguments)).unwrap_or_else(|error| Ok(Err(error)))
     }
 }
@@ -172,7 +174,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     /// Runs a command or a timer, and returns its reply or its error as JSON. Fails only if the call is invalid.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
-            // A command is refused while a voter does not know it. Ignoring it would make the states differ.
+            // The seeded bug ignores a command that this node does not know, which makes the states differ.
             if RsmBug::UnknownCommandIgnored.is_seeded() && R::method(name).is_none() && !R::is_timer(name) {
                 return Ok("null".to_owned());
             }
@@ -187,6 +189,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     }
 
     fn prefetch(&self, upcoming: &mut dyn Iterator<Item = &str>) {
+        // A call is an object with one member, such as `{"counter.add":{"by":2}}`, whose value is the arguments.
         let mut arguments = upcoming.filter_map(first_member).map(|(_, arguments)| arguments);
         // The arguments may be invalid, and a mere hint must not stop the node.
         let _ = catch_unwind(AssertUnwindSafe(|| (self.prefetch)(&self.state, &mut arguments)));

@@ -57,7 +57,8 @@ impl Methods {
     }
 
     /// Checks a call in the form of the log, such as `{"counter.add":{"by":2}}`, and refuses a query. Returns the name
-    /// of its method, even if the call uses an alias.
+    /// of its method, even if the call uses an alias. It is an `Option` because `RawStateMachine::check_command` has
+    /// one.
     pub(super) fn check_command(&self, command: &str) -> Result<Option<&'static str>, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
             let method = (self.method)(name);

@@ -76,6 +76,7 @@ impl ReplicaService {
     async fn query(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
         let began = Instant::now();
         // Usually this node leads, and then needs neither retries nor their timer.
+        // `confirm_query` waits until a quorum has confirmed that, and the state has all that is committed.
         let confirmed = if self.rsm.raft().is_leader() { Some(self.rsm.confirm_query().await) } else { None };
         let answer = match confirmed {
             Some(Ok(())) => self.answer(name, args).await,
@@ -85,7 +86,8 @@ impl ReplicaService {
         answer.map_err(|error| error_for_caller(error, began))
     }
 
-    /// Like [`ReplicaService::query`], with retries at whichever node leads.
+    /// Answers a query from a state that has every command acknowledged before this call, whichever node leads. This
+    /// node answers if it leads or can catch up cheaply, and otherwise the leader does. Retries while that is safe.
     async fn query_any_leader(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
         // Queries share a request for the read index only if many are under way, so each one is counted.
         let _count_guard = self.leader.count_query();
@@ -118,6 +120,8 @@ impl ReplicaService {
     /// Runs a query on the state of this node as it is. The caller makes sure that it is recent enough.
     async fn answer(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
         let look = |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
+        // `(name, args)` only identifies the query, so that another thread can encode an answer that was large last
+        // time. The `?` takes the node's error. The flattened ones are those of an invalid call and of the method.
         self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
     }
 
@@ -140,6 +144,7 @@ impl ReplicaService {
         let began = Instant::now();
         let command = LoggedCall::write(method.name, args)?;
         let ticket = ticket_header::read(&context.headers)?;
+        // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
         let key = KeyHeader::read(&context)?.and_then(|header| {
             let (_, arguments) = first_member(command.get()).expect("it was just written");
             self.keys.bind(header, method.name, arguments)
@@ -154,6 +159,7 @@ impl ReplicaService {
         let announce = if may_be_retried { None } else { Some(&context) };
         let request = Request { command: &command, method: Some(method.name), ticket, key, announce };
         let outcome = self.leader.submit(request).await.map_err(|error| {
+            // This lets a gRPC client retry after the error, but only if the call has an idempotency key.
             context.allow_retries();
             let error = error_for_caller(error, began);
             // The application sees only the status of the last attempt, and an earlier one may have taken effect.
@@ -170,6 +176,7 @@ impl ReplicaService {
     /// Refuses the retry of a command without a key or a request id, if an earlier attempt may have taken effect.
     async fn check_retry(&self, command: &RawValue) -> RpcResult<()> {
         let began = Instant::now();
+        // Once this node has caught up, an earlier attempt that has run is among its recent commands.
         self.leader.catch_up().await.map_err(|error| error_for_caller(error, began).maybe_executed())?;
         if self.rsm.may_have_run(command).await { Err(retries::refusal()) } else { Ok(()) }
     }
@@ -214,6 +221,7 @@ impl Server for ReplicaService {
             // Boxed, or every query would allocate and copy room for it.
             return Box::pin(self.submit(method, &args)).await;
         }
+        // This is `None` outside a call. The default is a linearizable read.
         let consistency = CallContext::read_headers(Consistency::from_headers);
         match consistency.transpose()?.unwrap_or_default() {
             Consistency::Linearizable => self.query(method.name, &args).await,

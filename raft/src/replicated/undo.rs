@@ -68,6 +68,7 @@ impl Undo {
         method: &str,
         arguments: &str,
     ) -> RpcResult<RpcResult<String>> {
+        // A state whose commands cannot panic may opt out, which saves the memory of a snapshot.
         if !state.as_snapshot().needs_undo() {
             return state.run(cx, method, arguments);
         }
@@ -107,6 +108,7 @@ impl Undo {
 
     /// Restores the snapshot, and runs the log again. Returns `false` if there is no snapshot that can be restored.
     fn rebuild(&self, state: &mut dyn DynState) -> bool {
+        // The commands have already written their log lines when they first ran.
         let _silence_guard = silence_tracing();
         let Some(mut snapshot) = self.snapshot.as_deref() else { return false };
         if state.as_snapshot().restore(&mut snapshot).is_err() {

@@ -89,6 +89,7 @@ impl DynLeaderClient {
         let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(route) = self.route() {
+                // A gRPC client no longer retries a call whose response headers it has. They are sent only once.
                 if let Some(context) = announce.take() {
                     context.send_reply_headers().await;
                 }
@@ -100,6 +101,7 @@ impl DynLeaderClient {
                 };
                 last_error = match replied {
                     Ok(reply) => return Ok(reply),
+                    // A failed call to one node becomes `unavailable`, because another node may answer.
                     Err(error) => error.for_cluster(),
                 };
                 if !Box::pin(self.may_repeat(&mut pending, &last_error)).await {
@@ -117,6 +119,7 @@ impl DynLeaderClient {
             // "No leader is known" says more than a broken connection to the previous leader.
             last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         }
+        // `explained` replaces "no leader is known" with the problem of this node that causes it, if there is one.
         Err(pending.after_all_copies(self.explained(last_error)))
     }
 
@@ -134,6 +137,7 @@ impl DynLeaderClient {
                 // The next copy gets a new request id, so only a key can match it with a copy that has run.
                 has_key || !pending.is_uncertain
             }
+            // The leader recognizes a second copy by its key or its request id.
             ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. } if has_key || pending.ticket.is_some() => true,
             // A refusal is a clear answer for the caller, unless an earlier copy may have run.
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => pending.is_uncertain,
@@ -152,10 +156,12 @@ impl DynLeaderClient {
             pending.own = self.try_request_id();
             if pending.own.is_none() {
                 let issued = Box::pin(self.while_leader_lasts(term, end, self.request_id(&stub))).await;
+                // Only the session was requested so far, so this copy of the command cannot have run.
                 pending.own = issued.map_err(ReplyErr::not_submitted)?;
             }
             pending.ticket = pending.own.as_ref().map(|own| *own.ticket);
         }
+        // One copy gets only the usual time for a command of its size, which may leave time for another.
         let end = end.min(Instant::now() + WAIT_MAX + time_for(pending.command.get().len()));
         self.while_leader_lasts(term, end, pin!(self.send(stub, pending))).await
     }
@@ -170,6 +176,7 @@ impl DynLeaderClient {
     /// Waits for the next request id of this node, and opens a session first if there is none. `None` if the leader
     /// refuses a session, as a layer may.
     async fn request_id(&self, stub: &RsmStub) -> Result<Option<OwnRequestId>, ReplyErr> {
+        // This is a lock, so that concurrent commands open only one session.
         let mut current = self.forwarder.sessions.current().await;
         let session = match &*current {
             Some(session) => session.clone(),
@@ -190,6 +197,8 @@ impl DynLeaderClient {
         if method.is_some() {
             let attempt = self.attempt(&stub, own.as_ref());
             let has_origin = origin.caller.is_some() || origin.key.is_some();
+            // The inner result is that of the command, and the outer error that of the call of `rsm.forward`. This sets
+            // `is_uncertain` if it repeats a copy that may have run.
             match attempt.forward(ticket, has_origin.then_some(origin), command, is_uncertain).await {
                 Ok(outcome) => return outcome,
                 // `rsm.submit` has no field for a key.

@@ -50,6 +50,7 @@ impl DynLeaderClient {
         match &mut *self.reads.waiting.lock() {
             Some(waiting) if waiting.len() >= WAITING_MAX => return false,
             Some(waiting) => waiting.push(Answer::new(answer)),
+            // No task makes requests at the moment, so this query starts one.
             idle => {
                 *idle = Some(vec![Answer::new(answer)]);
                 self.rsm.raft().inbox.runtime.spawn(self.clone().request_indices());
@@ -65,6 +66,7 @@ impl DynLeaderClient {
             // Without an index, the queries are dropped here, which they take for `false`.
             let Some(index) = self.request_index().await else { continue };
             let rsm = self.rsm.clone();
+            // In a task, so that the next request need not wait until this index is applied.
             tokio::spawn(async move {
                 let is_current = rsm.catches_up_within(APPLY_WAIT_MAX, index).await;
                 Answer::send_all(queries.into_iter().map(|query| (query, is_current)));
@@ -76,6 +78,7 @@ impl DynLeaderClient {
     async fn request_index(&self) -> Option<Index> {
         let term = self.rsm.raft().status().term;
         let Route::Remote(stub) = self.route()? else { return None };
+        // `deadline(0)` is the usual time limit, without extra time for the bytes of a command.
         let reply = self.while_leader_lasts(term, deadline(0), stub.read_index()).await.ok()?;
         Some(reply.index)
     }

@@ -115,6 +115,7 @@ fn check_id_and_url(membership: &Membership, url: &ServerUrl, member: Member) ->
         return Err(exists(member.id, "start the new node with another `--id`".to_owned()));
     }
     if let Some(known) = members.iter().find(|known| is_at(known, url)) {
+        // Only the replacement of a member may have its URL.
         if member.goal == Goal::Replace(known.id) {
             // The new member spells the URL like the one that it replaces.
             return Ok(Admission::New(Member { url: known.url.clone(), ..member }));

@@ -60,11 +60,13 @@ impl MemberService {
         let list = self.local_list().await?;
         let is_alive = |id| list.members.iter().any(|listed| listed.id == id && listed.reachable == Some(true));
         let mut members = self.membership().members;
+        // The new node need not reach a member that is down, or the one that it replaces.
         members.retain(|member| is_alive(member.id) && new.goal != Goal::Replace(member.id));
         let node = RsmStub::new(node_client(raft.profile().http.as_ref(), raft.id(), &new.url).build());
         // If the call itself fails, the node is admitted without this check: an earlier release lacks `rsm.probe`.
         for UnreachablePeer { id, url, reason } in node.probe(members).await.unwrap_or_default() {
-            // A member that has just died is still listed as reachable.
+            // A member that has just died is still listed as reachable. If this leader cannot reach it either, the new
+            // node is not at fault.
             if let Some(probe) = self.others.probe(id)
                 && probe.await.is_err()
             {
@@ -112,6 +114,7 @@ impl MemberService {
                 // The wait below shows whether the transfer has worked.
                 let _ = raft.transfer(to).await;
             }
+            // The caller has named no successor, so this node chooses one.
             None => self.rsm.hand_over().await,
         }
         let successor = async {
@@ -186,11 +189,13 @@ impl MemberService {
         check_member(&membership, member.id)?;
         let known = membership.member(member.id);
         let is_same = |other: &Member| other.incarnation == member.incarnation && other.url == member.url;
-        // The member that a joint configuration brings back becomes a learner by itself.
+        // There is nothing to do if the record is up to date, or if a joint configuration already brings this member
+        // back (`incoming`): it then becomes a learner by itself.
         if known.is_some_and(is_same) || membership.incoming.as_deref().is_some_and(is_same) {
             return Ok(unchanged(member.id));
         }
-        // Anybody can make this call. Only the node itself, at its URL, can confirm its identity.
+        // Anybody can make this call. Only the node itself can confirm its identity: at the URL that it announces, or
+        // else at the one that this leader uses for it.
         let node = match identify(self.rsm.raft(), &url).await {
             Ok(node) => node,
             Err(error) => self.identify_where_it_is_reached(member.id, &url).await.ok_or(error)?,
@@ -209,15 +214,18 @@ impl MemberService {
             Some(known) if known.incarnation == member.incarnation => {
                 self.check_that_it_runs_once(known, &node).await?;
                 let members = vec![Member { url: member.url, ..known.clone() }];
+                // `Describe` only updates the records of members.
                 self.change(member.id, MembershipChange::Describe { cluster_id: None, members }).await
             }
             // A new data directory: the node has forgotten its votes, and so must not vote before it has caught up.
             known => {
+                // With another URL as well, the caller may be a second node that uses the id of a member.
                 if let Some(known) = known
                     && known.incarnation.is_some()
                     && known.url != member.url
                 {
-                    // The caller was removed, and its id belongs to a new node since, which may just be restarting.
+                    // A caller with data has not lost its directory. It was removed, and its id belongs to a new voter
+                    // since, which may just be restarting.
                     let was_removed = node.has_data && membership.voters.contains(&member.id);
                     if was_removed {
                         let reason = format!("it has another data directory, and its URL is {}", known.url);
@@ -258,6 +266,7 @@ impl MemberService {
     async fn check_that_it_runs_once(&self, known: &Member, node: &IdentifyReply) -> Result<(), MemberErr> {
         let Ok(old) = known.url.parse() else { return Ok(()) };
         match identify(self.rsm.raft(), &old).await {
+            // A `run` identifies one process. A copy has the same incarnation and another run.
             Ok(there) if node.incarnation.is_some_and(|own| there.is_copy_of(own, node.run)) => {
                 let reason = format!("another process uses a copy of its data directory at {old}");
                 Err(MemberErr::Exists { id: known.id, reason })
@@ -320,12 +329,14 @@ fn check_member(membership: &Membership, id: NodeId) -> Result<(), MemberErr> {
     Err(MemberErr::NoMember { id, members: membership.nodes() })
 }
 
-/// What a learner becomes once it has caught up. Memberships of earlier versions do not contain it.
+/// What a learner becomes once it has caught up. `Goal::Learn`, to stay a learner, if the membership is from an
+/// earlier version and does not say.
 fn goal(membership: &Membership, id: NodeId) -> Goal {
     membership.member(id).map_or(Goal::Learn, |member| member.goal)
 }
 
-/// The error for a change of the member `id` that the Raft core has refused.
+/// The error for a change of the member `id` that the Raft core has refused. `list` supplies details such as URLs:
+/// `addresses` returns one entry for each id, even an unknown one.
 fn refused(id: NodeId, refusal: ChangeRefusal, list: &MemberList) -> MemberErr {
     match refusal {
         ChangeRefusal::NotLeader(leader) => {

@@ -51,6 +51,7 @@ pub(super) fn list(cluster: String, core: &Core, url: impl Fn(NodeId) -> Option<
 /// How many entries a member lacks whose log matches the leader's up to `matched`. For a member without entries, the
 /// snapshot counts as one, because a restore skips trillions of indexes.
 fn entries_behind(core: &Core, matched: Index) -> u64 {
+    // `base_index` is the last entry that a snapshot has replaced.
     let from = if matched == 0 { core.base_index().saturating_sub(1) } else { matched };
     core.last_index().saturating_sub(from)
 }
@@ -85,6 +86,7 @@ fn changing(membership: &Membership) -> Option<NodeId> {
     if let Some(returning) = incoming {
         return Some(returning.id);
     }
+    // `voters` are the new voters, and `outgoing` all the previous ones. A replacement names the one that joins.
     let joins = voters.iter().find(|voter| !outgoing.contains(voter));
     let leaves = outgoing.iter().find(|voter| !voters.contains(voter));
     joins.or(leaves).copied()

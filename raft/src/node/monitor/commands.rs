@@ -24,6 +24,7 @@ pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
         return;
     }
     let mut names = (rsm.machine_type().command_names)();
+    // `has_known_commands` says that the log already lists all of these.
     if rsm.has_known_commands(&names) || rsm.versions().holds_version {
         return;
     }
@@ -46,6 +47,7 @@ pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
         return;
     }
     let added = names.join(", ");
+    // This writes the entry that lists them.
     match rsm.know_commands(&names).await {
         Ok(()) => tracing::info!(commands = added, "every voter understands these commands"),
         // The next leader tries again.

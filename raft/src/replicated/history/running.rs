@@ -56,6 +56,7 @@ impl HistoryRunner {
             cx = cx.with_caller(caller);
         }
         let mut digest = None;
+        // This fills `digest` with the reply and the effects of the command.
         let reply = cx.run_with_digest(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
         self.effects.carry_out(&cx);
         Ok((reply, digest.unwrap_or_default().sums()))
@@ -125,6 +126,7 @@ pub(super) fn record(
         return Err("no command was called, so there is no history".to_owned());
     }
     // The snapshot is the last line, but holds the state before the pending timers have run.
+    // The layout names the services whose states the snapshot contains.
     let parts = Parts::new(&*(tested.initial_state)()).layout();
     let bytes = SnapshotBytes(runner.snapshot()?.into());
     let snapshot = HistoryLine::Snapshot { parts, bytes, digest: runner.digest() };
@@ -169,7 +171,9 @@ impl Server for Recorder {
         while let Some(timer) = runner.effects.take_due(now_ms) {
             runner.record(lines, timer.call().to_owned(), None)?;
         }
+        // The empty text is the name of the cluster: a test has none.
         let reply = runner.record(lines, call, caller_name::current(""))?;
+        // The reply holds the method's value or its error, as JSON. `read_outcome` turns it into a result.
         let outcome = serde_json::value::RawValue::from_string(reply);
         read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)
     }

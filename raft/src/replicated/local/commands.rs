@@ -36,8 +36,10 @@ impl LocalNode {
                 key_header::mark_replay(&context);
                 return read_outcome(RawValue::from_string(outcome).or_internal()?);
             }
+            // The key is new, and is refused if the kept keys have reached their limit.
             locked.keys.usage().check_room(KEY_BYTES_DEFAULT, frees_space)?;
         } else if is_unsafe_retry && locked.recent.may_contain(arguments) {
+            // A recent command had the same arguments, and may have been the first attempt.
             return Err(retries::refusal());
         }
         if self.effects.is_full() && !frees_space() {
@@ -55,6 +57,7 @@ impl LocalNode {
     /// The idempotency key in the headers of a call, tied to its caller, its method and its arguments.
     fn idempotency_key(&self, context: &CallContext, method: &str, arguments: &str) -> RpcResult<Option<LoggedKey>> {
         let Some(header) = KeyHeader::read(context)? else { return Ok(None) };
+        // `bind` returns `None` for a query, which needs no key.
         let Some(key) = self.key_rules.bind(header, method, arguments) else { return Ok(None) };
         let caller = caller_name::current(&self.cluster);
         Ok(Some(LoggedKey::new(caller.as_deref(), &key)))
