@@ -19,6 +19,7 @@ pub fn argument_fields(method: &MethodDescriptor) -> Option<Vec<String>> {
         return Some(names.iter().map(ToString::to_string).collect());
     }
     let ArgumentRules(definitions) = ArgumentRules::new(method);
+    // The only parameter is the whole message, so its fields come from its schema, which is stored as `ROOT`.
     Some(Fields::new(&definitions[ROOT], &definitions)?.names())
 }
 
@@ -27,7 +28,7 @@ pub fn argument_fields(method: &MethodDescriptor) -> Option<Vec<String>> {
 pub struct ArgumentRules(Definitions);
 
 impl ArgumentRules {
-    /// Derives the schema.
+    /// Derives the schema of the arguments, and stores it under the name `ROOT` beside the types that it refers to.
     pub fn new(method: &MethodDescriptor) -> Self {
         let mut generator = SchemaSettings::draft2020_12().for_deserialize().into_generator();
         let schema = Schema::parse((method.arguments)(&mut generator).as_value());
@@ -36,7 +37,7 @@ impl ArgumentRules {
         Self(definitions.chain([(ROOT.to_owned(), schema)]).collect())
     }
 
-    /// The first rule that the arguments break.
+    /// The first rule that the arguments break, as a message. An unknown field counts only if the schema forbids it.
     pub fn violation(&self, arguments: &Value) -> Option<String> {
         match check_definition(ROOT, &self.0, arguments) {
             Ok(violations) => {
@@ -74,12 +75,14 @@ impl<'a> Fields<'a> {
         if schema.types != [Type::Object] {
             return None;
         }
+        // The schema itself, and those that must hold with it, by `$ref` and `allOf`.
         let parts = schema.parts(definitions);
         let objects = || parts.iter().map(|part| &part.object);
         let properties = objects().flat_map(|object| &object.properties);
         let fields = Self {
             properties: properties.map(|(name, schema)| (name.as_str(), schema)).collect(),
             required: objects().flat_map(|object| &object.required).map(String::as_str).collect(),
+            // A flattened enum shows as alternatives, and a flattened map as an open object.
             is_open: parts.iter().any(|part| !part.alternatives.is_empty() || part.object.is_open()),
         };
         // A map or an enum has keys, but none of them is a named field.

@@ -122,6 +122,7 @@ impl Catalogue {
         let (types, messages) = types_and_messages(services);
         let mut definitions = Definitions::new();
         for message in messages.values().flat_map(Messages::iter) {
+            // A message whose type has no name is not among `types`, and needs a definition of its own.
             if !types.contains_key(&message.document) {
                 definitions.insert(message.document.clone(), Schema::parse(&message.schema));
             }
@@ -136,6 +137,7 @@ impl Catalogue {
         let heights = heights(&definitions);
         let client_streams = services.iter().flat_map(|service| service.extensions().client_streams());
         let client_streams = client_streams.copied().collect();
+        // The methods with the option `tool`.
         let offered_tools = tools::marked(&services);
         tools::check(&offered_tools, &services)?;
         let info = DocumentInfo::default();
@@ -203,6 +205,7 @@ impl Catalogue {
     /// The type document `name`: JSON Schema 2020-12 that contains all definitions it refers to.
     pub fn type_document(&self, name: &str) -> Option<Value> {
         let schema = self.json_schema(name)?;
+        // `get.reply`, a message without a named type, is "The reply of get". `Name.written` is just "Name".
         let title = match name.rsplit_once('.') {
             Some((method, role)) if !self.types.contains_key(name) => format!("The {role} of {method}"),
             _ => name.strip_suffix(WRITTEN).unwrap_or(name).to_owned(),
@@ -226,7 +229,7 @@ impl Catalogue {
         self.type_document(&message.document).expect("every message has a document")
     }
 
-    /// `schema` with the definitions that it refers to. References to its own `name` become `#`.
+    /// A complete document: `schema` with the definitions that it refers to. References to its own `name` become `#`.
     fn document(&self, schema: &Value, name: &str, title: &str) -> Value {
         let mut needed = reachable([schema], &self.types);
         needed.remove(name);
@@ -236,6 +239,7 @@ impl Catalogue {
         let object = document.as_object_mut().expect("it was just made as an object");
         match retargeted(schema) {
             Value::Object(schema) => object.extend(schema),
+            // The schema `false` allows nothing. As an object, that is "not anything".
             Value::Bool(false) => {
                 object.insert("not".to_owned(), json!({}));
             }
@@ -281,6 +285,7 @@ fn types_and_messages(services: &[&'static ServiceDescriptor]) -> (JsonDefinitio
     let roots = Root::all(services);
     let derived = derive(&roots);
     let types = Types::new(&derived.occurrences);
+    // A unique name for each type, by its number. `types.numbers` has the number of the type of each occurrence.
     let names = names::type_names(&roots, &derived.occurrences, &types);
     // So far, references in messages lead to the indexes of occurrences, and those in types to the numbers of types.
     let name_of_occurrence = |occurrence: usize| names[types.numbers[occurrence]].clone();
@@ -296,5 +301,6 @@ fn types_and_messages(services: &[&'static ServiceDescriptor]) -> (JsonDefinitio
         }
         Schemas { messages: messages.collect(), definitions }
     };
+    // Arguments keep the form that is read, and replies and errors the one that is written.
     merge::merge(&roots, named_schemas(READ), named_schemas(WRITE))
 }

@@ -73,6 +73,7 @@ pub(crate) fn check_definition(
     value: &Value,
 ) -> Result<Vec<SchemaViolation>, SchemaTooComplex> {
     let mut checker = Checker { definitions, steps: 0, depth: 0, is_exhausted: false };
+    // The empty path stands for the value as a whole.
     let violations = checker.whole(&definitions[name], value, "");
     if checker.is_exhausted { Err(SchemaTooComplex) } else { Ok(violations) }
 }
@@ -146,6 +147,7 @@ impl<'a> Checker<'a> {
     fn whole(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Vec<SchemaViolation> {
         let outcome = self.part(schema, value, path);
         let mut violations = outcome.violations;
+        // A field can only be unknown if no schema allows every name, and some schema names fields or forbids others.
         let has_known_fields = !outcome.is_open && (outcome.is_closed || !outcome.names.is_empty());
         if has_known_fields && let Some(object) = value.as_object() {
             let kind = if outcome.is_closed { ViolationKind::Invalid } else { ViolationKind::UnknownField };
@@ -165,6 +167,7 @@ impl<'a> Checker<'a> {
             self.is_exhausted = true;
             return Outcome::open();
         }
+        // The schema `false` allows no value. `refusal` checks type, bounds and lengths, but not fields or items.
         let refusal = if schema.is_false { Some("must be absent".to_owned()) } else { values::refusal(schema, value) };
         if let Some(message) = refusal {
             // The value is wrong as a whole, so its fields are not reported too.
@@ -189,6 +192,7 @@ impl<'a> Checker<'a> {
         if let Some(name) = &schema.reference {
             match self.definitions.get(name) {
                 Some(target) => outcome.add(self.part(target, value, path)),
+                // Nothing is known of a missing definition, so it may have any field.
                 None => outcome.is_open = true,
             }
         }
@@ -203,7 +207,8 @@ impl<'a> Checker<'a> {
         {
             outcome.refuse(path, format!("must not be {}", values::short(value)));
         }
-        // Unsupported keywords may name further fields.
+        // A schema that allows everything allows every field. Unsupported keywords may name further fields, except
+        // `not`, which is checked above.
         outcome.is_open |= schema.is_anything() || schema.unsupported.keys().any(|keyword| keyword != "not");
         outcome
     }
@@ -212,14 +217,15 @@ impl<'a> Checker<'a> {
     fn object(&mut self, schema: &'a Schema, object: &Map<String, Value>, path: &str, outcome: &mut Outcome<'a>) {
         let rules = &schema.object;
         let known = || rules.properties.iter().map(|(name, _)| name.as_str());
+        // The schema for fields that this schema neither names nor matches by a pattern.
         let others = rules.additional_properties.as_deref();
         for (name, value) in object {
             let here = field(path, name);
             let by_pattern = || rules.pattern_properties.iter().find(|(pattern, _)| values::matches(pattern, name));
-            let schema = rules.property(name).or_else(|| by_pattern().map(|(_, schema)| schema));
-            match schema.or(others) {
-                Some(schema) if !schema.is_false => {
-                    outcome.violations.extend(self.whole(schema, value, &here));
+            let own_schema = rules.property(name).or_else(|| by_pattern().map(|(_, schema)| schema));
+            match own_schema.or(others) {
+                Some(field_schema) if !field_schema.is_false => {
+                    outcome.violations.extend(self.whole(field_schema, value, &here));
                 }
                 // The field is forbidden. In a map the key is at fault, and in a struct the name is unknown.
                 Some(_) => match &rules.pattern_properties[..] {
@@ -235,9 +241,11 @@ impl<'a> Checker<'a> {
             outcome.refuse(&field(path, name), "is missing".to_owned());
         }
         outcome.names.extend(known());
+        // The schema for fields that none of the combined schemas names. If it is `false`, `whole` refuses them.
         let rest = rules.unevaluated_properties.as_deref();
         outcome.is_closed |= rest.is_some_and(|schema| schema.is_false);
-        // Where this schema alone is closed, it has refused unknown fields already.
+        // With `others` or patterns, the loop above has judged the unnamed fields, so `whole` must not report them
+        // again. A `rest` other than `false` allows them.
         outcome.is_open |=
             others.is_some() || rest.is_some_and(|schema| !schema.is_false) || !rules.pattern_properties.is_empty();
     }

@@ -35,9 +35,11 @@ pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
     let parsed = parse::parse(attribute, item, &mut diagnostics);
     let items = match &parsed {
         Parsed::Service(service, extensions) => expand::service(service, extensions),
+        // A trait whose errors allow no model, and an `impl` of a service, only get `#[async_trait]`.
         Parsed::TraitOnly(item, runtime) => expand::with_async_trait(item, runtime),
         Parsed::Implementation(item, runtime) => expand::with_async_trait(item, runtime),
-        // The compiler has reported the syntax error before calling the macro.
+        // A trait with a `#[cfg]` goes back to the compiler, which calls the macro again. `NotATrait` is among the
+        // diagnostics, and the compiler has reported the syntax error of `Malformed` before calling the macro.
         Parsed::Conditional(tokens) | Parsed::NotATrait(tokens) | Parsed::Malformed(tokens, _) => tokens.clone(),
     };
     let errors = diagnostics.into_compile_errors();
@@ -56,7 +58,8 @@ pub fn parse(attribute: TokenStream, item: TokenStream) -> syn::Result<model::Se
     parse_with_extensions(attribute, item).map(|(service, _)| service)
 }
 
-/// Like [`parse()`], and also returns what the public model has no fields for.
+/// Parses an annotated trait into its public model, and the options that this has no fields for. Fails if the item is
+/// not a trait, has a `#[cfg]`, or has any error that the macro would report.
 fn parse_with_extensions(
     attribute: TokenStream,
     item: TokenStream,

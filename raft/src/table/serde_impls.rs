@@ -116,6 +116,8 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, 
 
     /// Reads a reference: the text that stands for a stored table in a snapshot. Any other text is an error.
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+        // `None`: the text refers to no table of a snapshot that is being restored. `Some(Err(..))`: it does, but the
+        // table has another kind of keys. `check_row` is not called here, but recorded for the rows of the table.
         match serde_context::resolve(text, &K::key_kind(), check_row::<K, V>) {
             Some(Ok(raw)) => Ok(Table::from_raw(raw)),
             Some(Err(message)) => Err(E::custom(message)),

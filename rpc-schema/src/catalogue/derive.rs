@@ -102,6 +102,7 @@ pub(super) struct Occurrence {
 pub(super) fn derive(roots: &[Root]) -> Derived {
     let mut derived = Derived::default();
     for (index, root) in roots.iter().enumerate() {
+        // The occurrences of this message begin here. The second call of `add` reuses those of the first.
         let first = derived.occurrences.len();
         let read = derived.add(index, root, READ, first);
         let written = derived.add(index, root, WRITE, first);
@@ -134,6 +135,8 @@ impl Derived {
             };
             occurrences.insert(local.clone(), at);
         }
+        // Redirects a reference from the name of a type, which is escaped as in a URL, to the index of its occurrence.
+        // A reference to no definition keeps its name.
         let target = |name: &str| {
             let name = decoded(name);
             match occurrences.get(&name) {
@@ -155,6 +158,7 @@ fn run(root: &Root, contract: &Contract, reserved: &[&String]) -> (Value, Map<St
     settings.contract = contract.clone();
     let mut generator = settings.into_generator();
     for name in reserved {
+        // Defines a placeholder type with this name.
         RESERVED_NAME.set((*name).clone());
         generator.subschema_for::<Reserved>();
     }
@@ -164,13 +168,14 @@ fn run(root: &Root, contract: &Contract, reserved: &[&String]) -> (Value, Map<St
     (schema, definitions)
 }
 
-/// The real names of types to which schemars has added a number.
+/// The real names of types to which schemars has added a number, by their numbered names.
 ///
 /// `Reply2` is suspect if there is also a `Reply`, but may be a real name. To find out, the message is derived again
 /// with the suspect names already taken. Then a type with the real name `Reply2` becomes `Reply22`, and one called
 /// `Reply` becomes `Reply3`.
 fn real_names(root: &Root, contract: &Contract, definitions: &Map<String, Value>) -> BTreeMap<String, String> {
     let is_defined = |name: &&str| definitions.contains_key(*name);
+    // `bases` yields a name without some of its last digits: `Reply` for `Reply2`.
     let suspects: Vec<&String> = definitions.keys().filter(|name| bases(name).any(|base| is_defined(&base))).collect();
     if suspects.is_empty() {
         return BTreeMap::new();
@@ -179,9 +184,11 @@ fn real_names(root: &Root, contract: &Contract, definitions: &Map<String, Value>
     let mut real_names = BTreeMap::new();
     // Both runs define the same types in the same order.
     for (name, second_name) in definitions.keys().zip(second_run.keys()) {
+        // If the second run has only appended to a name (`Reply2` -> `Reply22`), that name is real.
         if !suspects.contains(&name) || second_name.starts_with(name.as_str()) {
             continue;
         }
+        // Both runs have numbered the real name, so it is a base of both results, and another type has it.
         let common_bases = bases(name).filter(|base| bases(second_name).any(|other| other == *base));
         if let Some(longest) = common_bases.filter(is_defined).last() {
             real_names.insert(name.clone(), longest.to_owned());

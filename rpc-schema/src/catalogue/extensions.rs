@@ -86,6 +86,7 @@ impl StateSchema {
         settings.contract = contract;
         let mut generator = settings.into_generator();
         let decoded_reference = |name: &str| format!("{DEFINITIONS}{}", decoded(name));
+        // Unescapes the names in references. `ordered` then removes the documentation and sorts the keywords.
         let plain = |schema| ordered(&with_references(schema, &decoded_reference));
         let schema = plain(schema(&mut generator).to_value());
         let types = generator.take_definitions(false).into_iter().map(|(name, schema)| (name, plain(schema)));
@@ -105,6 +106,7 @@ impl Catalogue {
             }
         }
         recorded.extend(self.recorded_protocols());
+        // The wire name of each method with the option `tool`, by the name of the tool.
         let marked = tools::marked(self.services());
         let wire_names: BTreeMap<_, _> = marked.into_iter().map(|tool| (tool.name, tool.method.name)).collect();
         if !wire_names.is_empty() {
@@ -126,6 +128,7 @@ impl Catalogue {
                 timers.insert((*name).to_owned(), State::new(timer.arguments));
             }
         }
+        // Only the codes of commands are recorded: they go into the digests that nodes compare.
         let commands = service.methods.iter().filter(|method| !method.is_read_only());
         let codes = commands.map(|method| (method.name.to_owned(), self.codes_by_variant(method)));
         Some(RecordedExtensions {
@@ -145,6 +148,7 @@ impl Catalogue {
         // There is one example for each variant. The error type turns it into a response, which shows the code.
         let examples = self.examples(&message.document);
         let tag = tag(&examples);
+        // The codes that the error type declares. If it declares none, the code of every response counts.
         let declared_codes = (error.codes)();
         for example in &examples {
             let Some(response) = (error.response)(method, example) else { continue };

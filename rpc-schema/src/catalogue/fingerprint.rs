@@ -22,7 +22,8 @@ impl Catalogue {
         format!("{:032x}", fnv1a_128(self.canonical().to_string().as_bytes()))
     }
 
-    /// The contracts of all methods in a canonical form.
+    /// What the fingerprint hashes: the contracts of all methods, the named types and the extensions of services,
+    /// without documentation and in a fixed order.
     fn canonical(&self) -> Value {
         let mut methods = BTreeMap::new();
         for service in self.services() {

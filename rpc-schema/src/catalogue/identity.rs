@@ -30,6 +30,7 @@ impl Types {
             let next_number = groups.len();
             numbers_by_name.push(*groups.entry(&occurrence.name).or_insert(next_number));
         }
+        // `forms` has one entry for each group. Groups only split, so an unchanged count means that none has.
         let mut count_before = groups.len();
         let mut types = Self::split(occurrences, &numbers_by_name);
         while types.forms.len() != count_before {
@@ -47,7 +48,10 @@ impl Types {
         let mut types_by_group: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         let group_of = |occurrence: usize| groups[occurrence].to_string();
         for (occurrence, group) in occurrences.iter().zip(groups) {
+            // The schemas for reading and for writing, with references that lead to groups instead of occurrences.
             let own_forms = occurrence.forms.clone().map(|form| form.map(|schema| retargeted(schema, &group_of)));
+            // The types into which this group has split so far. The occurrence joins one whose schemas `agree` with its
+            // own wherever both have one, or else begins a new type.
             let candidates = types_by_group.entry(*group).or_default();
             if let Some(number) = candidates.iter().copied().find(|number| agree(&forms[*number], &own_forms)) {
                 // This occurrence may have a form that the earlier ones lack.

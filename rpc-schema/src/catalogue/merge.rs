@@ -43,6 +43,7 @@ pub(super) fn merge(
     let written_name = |name: &str| {
         if differ.contains(name) { format!("{name}{WRITTEN}") } else { name.to_owned() }
     };
+    // A written schema must refer to the written forms of other types.
     let retargeted = |schema| with_references(schema, &|name| format!("{DEFINITIONS}{}", written_name(name)));
 
     let mut types: JsonDefinitions =
@@ -55,6 +56,7 @@ pub(super) fn merge(
     let schemas = read.messages.into_iter().zip(written.messages);
     let messages = roots.iter().zip(schemas).map(|(root, (read, written))| {
         let schema = if root.role.is_read() { read } else { retargeted(written) };
+        // A message that is only a reference has the document of that type. Any other is named after its method.
         let document = alias(&schema).map_or_else(|| root.document_name(), str::to_owned);
         (root, Message { document, schema })
     });
@@ -71,7 +73,7 @@ fn differing<'a>(
         both.map(String::as_str).partition(|name| read[*name] == written[*name]);
     // Each round follows the references one step further.
     loop {
-        let refers_to_one = |name: &&str| references(&read[*name]).iter().any(|name| differ.contains(name));
+        let refers_to_one = |name: &&str| references(&read[*name]).iter().any(|used| differ.contains(used));
         let (more, rest): (BTreeSet<&str>, _) = same.into_iter().partition(refers_to_one);
         if more.is_empty() {
             return differ;

@@ -31,6 +31,7 @@ const QUALIFIERS: &[Qualifier] =
 /// A unique name for each of `types`, by its number. `roots` are the messages of all methods, and `occurrences` the
 /// uses of named types in them.
 pub(super) fn type_names(roots: &[Root], occurrences: &[Occurrence], types: &Types) -> Vec<String> {
+    // The occurrences of each type. They all have the name that the type gives itself.
     let mut places = vec![Vec::new(); types.forms.len()];
     for (occurrence, number) in occurrences.iter().zip(&types.numbers) {
         places[*number].push(occurrence);
@@ -66,11 +67,13 @@ impl Namer<'_> {
     fn assign(&mut self, numbers: &[usize], name: &str, qualifiers: &[Qualifier]) {
         if numbers.len() <= 1 || qualifiers.is_empty() {
             for number in numbers {
+                // `claim` adds a number to a name that is taken.
                 self.names[*number] = self.claim(name);
             }
             return;
         }
         let remaining = &qualifiers[1..];
+        // The longer name of each type. If the qualifier does not apply, there are no names, and so no groups.
         let qualified = self.qualified(qualifiers[0], numbers, name).unwrap_or_default();
         let mut groups: Vec<(String, Vec<usize>)> = Vec::new();
         for (number, name) in numbers.iter().zip(qualified) {
@@ -92,6 +95,7 @@ impl Namer<'_> {
     /// `name` with `qualifier` for each of the types `numbers`, if that applies to them.
     fn qualified(&self, qualifier: Qualifier, numbers: &[usize], name: &str) -> Option<Vec<String>> {
         let each_has_one_service = || numbers.iter().all(|number| self.is_in_one_service(*number));
+        // Takes the word that goes before `name` from the first message that uses a type.
         let word: fn(&Root) -> &'static str = match qualifier {
             Qualifier::TypeArguments => {
                 let arguments = self.type_arguments(numbers)?;
@@ -129,6 +133,8 @@ impl Namer<'_> {
         if !differences(&instances, &mut found) {
             return None;
         }
+        // An entry of `found` is a place where the instances differ, with the subschema that each has there. This names
+        // those of the instance `index`, as in `string_and_uint64`.
         let arguments = |index: usize| {
             let mut words = found.iter().map(|schemas| self.type_word(schemas[index])).collect::<Option<Vec<_>>>()?;
             dedup(&mut words);
@@ -139,6 +145,7 @@ impl Namer<'_> {
 
     /// A type argument as a part of a name, such as `string` or `Array_of_Entry`.
     fn type_word(&self, schema: &Value) -> Option<String> {
+        // A mere reference leads to the number of a type, which gives its own name.
         if let Some(reference) = alias(schema) {
             let number: usize = reference.parse().ok()?;
             return Some(self.places.get(number)?[0].name.clone());
@@ -148,6 +155,7 @@ impl Namer<'_> {
             return self.type_word(first);
         }
         let kind = schema.get("type")?;
+        // `type` is a name, or a list such as `["string", "null"]`.
         let first_kind = kind.as_str().or_else(|| kind.get(0)?.as_str())?;
         match first_kind {
             "array" => Some(format!("Array_of_{}", self.type_word(schema.get("items")?)?)),
@@ -183,12 +191,14 @@ fn differences<'a>(schemas: &[&'a Value], found: &mut Vec<Vec<&'a Value>>) -> bo
     if schemas[1..].iter().any(|schema| shape(schema) != first) {
         return false;
     }
+    // The subschemas of each schema. Equal shapes have equally many, so they are compared by position.
     let parts: Vec<Vec<&Value>> = schemas.iter().map(|schema| subschemas(schema)).collect();
     for index in 0..parts[0].len() {
         let part: Vec<&Value> = parts.iter().map(|parts| parts[index]).collect();
         if part.iter().all(|schema| *schema == part[0]) {
             continue;
         }
+        // If the parts have one shape, they differ further down, and the recursive call collects that.
         let have_same_shape = differences(&part, found);
         if !have_same_shape {
             found.push(part);

@@ -20,7 +20,7 @@ pub(crate) struct MarkedTool {
     pub(crate) is_opt_in: bool,
 }
 
-/// The tools of `services`, in the order of their declaration.
+/// The methods of `services` that have the option `tool`, in the order of their declaration.
 pub(super) fn marked(services: &[&'static ServiceDescriptor]) -> Vec<MarkedTool> {
     let mut tools = Vec::new();
     for &service in services {

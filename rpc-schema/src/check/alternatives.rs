@@ -27,6 +27,7 @@ impl<'a> Checker<'a> {
             }
             merged.add(outcome);
         }
+        // `oneOf` is exclusive, and `anyOf` is not.
         if alternatives.is_exclusive && matching > 1 {
             merged.refuse(path, format!("matches {matching} alternatives but must match only one: {}", words(schemas)));
         }
@@ -61,6 +62,7 @@ impl<'a> Checker<'a> {
             let is_ambiguous = meant.next().is_some();
             if is_ambiguous { None } else { Some(index) }
         };
+        // A tag is a required field with one possible value, such as `"type": "circle"`.
         let has_its_tags = |schema: &'a Schema| {
             let mut tags = tags(schema).peekable();
             tags.peek().is_some() && tags.all(|(name, tag)| value.get(name) == Some(tag))
@@ -76,7 +78,7 @@ impl<'a> Checker<'a> {
             .or_else(|| only(&may_be_more_than_null))
     }
 
-    /// What was probably meant, as words to be added to a message.
+    /// The end of a message, `; did you mean ..?`, if `value` looks like a misspelt variant. Otherwise empty.
     fn hint(&self, schemas: &'a [Schema], value: &Value) -> String {
         let resolved = || schemas.iter().map(|schema| self.resolved(schema));
         let near = match value {
@@ -92,6 +94,7 @@ impl<'a> Checker<'a> {
 
     /// `schema`, or the definition that it refers to if it has no fields of its own.
     fn resolved(&self, mut schema: &'a Schema) -> &'a Schema {
+        // The limit ends a cycle of references.
         for _ in 0..super::DEPTH_MAX {
             if !schema.object.properties.is_empty() {
                 break;
@@ -106,6 +109,7 @@ impl<'a> Checker<'a> {
 /// The tag that was probably meant by an object such as `{"type": "cirlce"}`.
 fn near_tag<'a>(schemas: impl Iterator<Item = &'a Schema> + Clone, object: &Map<String, Value>) -> Option<String> {
     let is_text_field = |name: &str| object.get(name).is_some_and(Value::is_string);
+    // Of each alternative, the name and the value of a tag that `object` has as a text. The first gives the name.
     let candidates = schemas.filter_map(|schema| tags(schema).find(|(name, _)| is_text_field(name)));
     let (name, _) = candidates.clone().next()?;
     let near = nearest(object[name].as_str()?, candidates.filter_map(|(_, tag)| tag.as_str()))?;

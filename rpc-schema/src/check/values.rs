@@ -14,6 +14,7 @@ pub(super) fn refusal(schema: &Schema, value: &Value) -> Option<String> {
         let types: Vec<String> = schema.types.iter().map(|name| type_with_bounds(*name, schema)).collect();
         return Some(format!("must be {}, not {}", types.join(" or "), short(value)));
     }
+    // `values` has those of `enum` or `const`. Without them, any value is allowed.
     if !schema.values.is_empty() && !schema.values.contains(value) {
         let allowed: Vec<String> = schema.values.iter().map(short).collect();
         let one_of = if allowed.len() > 1 { "one of " } else { "" };
@@ -67,6 +68,7 @@ fn type_with_bounds(name: Type, schema: &Schema) -> String {
     match name {
         Type::Null => "null".to_owned(),
         Type::Boolean => "true or false".to_owned(),
+        // `range(true)` rounds the ends to the integers inside the range, and `range(false)` leaves them as they are.
         Type::Integer => format!("an integer{}", bounds_text(schema.range(true))),
         Type::Number => format!("a number{}", bounds_text(schema.range(false))),
         Type::String => "a string".to_owned(),
@@ -100,6 +102,7 @@ fn bounds_text(range: Range) -> String {
 /// `multipleOf` is checked only if both the number and that step are integers.
 fn number_refusal(schema: &Schema, number: &Number) -> Option<String> {
     let is_integer = schema.types.contains(&Type::Integer);
+    // `Exact` keeps an integer as an integer, where `f64` would round a large one.
     let exact = Exact::new(number);
     // For an integer type, the ends of the range are rounded to the integers inside it.
     if !schema.range(is_integer).contains(exact) {

@@ -130,10 +130,12 @@ enum Form {
 }
 
 impl Setting {
+    /// Parses one option: `option`, `option = value`, `option = [value, ..]` or `option(value, ..)`.
     fn parse(input: ParseStream<'_>) -> syn::Result<Self> {
         if input.peek(Lit) {
             return Err(input.error("an option begins with its name, as in `name = \"get\"`"));
         }
+        // `parse_any` also accepts keywords, such as `crate`.
         let name = input.call(Ident::parse_any)?;
         let (form, values) = if input.peek(token::Paren) {
             let content;
@@ -142,6 +144,7 @@ impl Setting {
             (Form::List, values.into_iter().collect())
         } else if input.peek(Token![=]) {
             input.parse::<Token![=]>()?;
+            // These two options take a type.
             let value = if name == "state" || name == "events" { type_or_expression(input)? } else { input.parse()? };
             match value {
                 Expr::Array(array) => (Form::List, array.elems.into_iter().collect()),
@@ -161,7 +164,7 @@ impl Setting {
         }
     }
 
-    /// Strings, as in `aliases("a", "b")`.
+    /// Strings, as in `aliases("a", "b")`. Reports a missing or empty list, and reports and leaves out other values.
     fn texts(&self, diagnostics: &mut Diagnostics) -> Vec<LitStr> {
         if self.form != Form::List || self.values.is_empty() {
             self.wrong_at(&self.name, diagnostics);
@@ -284,6 +287,7 @@ impl Setting {
         None
     }
 
+    /// Reports an error on `tokens` that shows how this option is written.
     fn wrong_at(&self, tokens: impl ToTokens, diagnostics: &mut Diagnostics) {
         let usage = usage(&self.name.to_string());
         diagnostics.report(tokens, format_args!("`{}` must be written {usage}", self.name));

@@ -16,6 +16,7 @@ pub(super) fn cfgs(attributes: &[Attribute]) -> Vec<Attribute> {
 pub(super) fn are_exclusive(one: &[Attribute], other: &[Attribute]) -> bool {
     let one = conditions(one);
     let other = conditions(other);
+    // `conditions` writes a space between any two tokens.
     let denied = |condition: &String| format!("not ( {condition} )");
     one.iter().any(|condition| other.contains(&denied(condition)))
         || other.iter().any(|condition| one.contains(&denied(condition)))

@@ -24,8 +24,10 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     if service.is_replicated {
         return replicated::service(service, extensions);
     }
+    // The trait itself, and its implementation for `Arc<T>`.
     let contract = contract::contract(service);
     let for_arc = contract::for_arc(service);
+    // The structs of arguments, and the private type through which the runtime knows the types of each method.
     let arguments = arguments::all(service);
     let methods = methods::methods(service, extensions);
     let descriptor = descriptor::service(service, extensions);

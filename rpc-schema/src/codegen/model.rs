@@ -96,7 +96,8 @@ pub(crate) struct ArgumentChecks {
 }
 
 impl Extensions {
-    /// Whether the descriptor has anything to say beyond its fields.
+    /// Whether the service has options that its descriptor has no fields for, and so needs the generated function
+    /// `extensions`.
     pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {
         let has_protocols =
             self.grpc.name.is_some() || service.methods.iter().any(|method| method.input_item().is_some());

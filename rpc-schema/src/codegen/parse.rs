@@ -77,6 +77,7 @@ pub(super) fn parse(attribute: TokenStream, item: TokenStream, diagnostics: &mut
 /// `#[async_trait]`, and borrowed parameters.
 fn parse_implementation(attribute: TokenStream, mut item: ItemImpl, diagnostics: &mut Diagnostics) -> Parsed {
     let attributes = ServiceAttributes::parse(attribute.clone(), diagnostics);
+    // Only the option `crate` makes sense on an `impl`.
     if attributes.describe_a_trait() {
         diagnostics.report(attribute, "the options of a service belong on its trait: write `#[service]` here");
     }
@@ -98,6 +99,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if !cfgs.is_empty() {
         // The conditions move above `#[service]`, so that the compiler evaluates them and then calls the macro again.
         item.attrs.retain(|attribute| !attribute.path().is_ident("cfg"));
+        // Errors are dropped here, because the second call reports them.
         let runtime = ServiceAttributes::parse(attribute.clone(), &mut Diagnostics::default()).runtime;
         return Parsed::Conditional(quote! { #(#cfgs)* #[#runtime::service(#attribute)] #item });
     }
@@ -113,6 +115,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     extensions.grpc = attributes.grpc;
     let is_timer = |member: &TraitItem| matches!(member, TraitItem::Fn(method) if has_option(&method.attrs, "timer"));
     extensions.has_timers = style == Style::Replicated && item.items.iter().any(is_timer);
+    // The name of the typed context, such as `JobsContext`, through which commands emit events and set timers.
     let context = (extensions.has_timers || extensions.events.is_some()).then(|| names::context(&item.ident));
     let owner = Owner { name: &item.ident, prefix: &attributes.prefix, style, context: context.as_ref() };
     // This also runs for a trait of an invalid shape: it removes the `#[rpc]` attributes, which the compiler would
@@ -123,6 +126,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         return Parsed::TraitOnly(Box::new(item), attributes.runtime);
     }
     let first_free_index = item.items.len();
+    // Reports a service that has only timers or an upgrade method.
     check_callable(&item, &extensions, upgrade.found.is_some(), diagnostics);
     if extensions.grpc.name.is_none() {
         for (_, name) in &extensions.grpc.method_names {
@@ -146,6 +150,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         methods,
         broken,
     };
+    // Reports names that clash or are reserved, and takes the methods that clash out of `service.methods`.
     validate(&mut service, diagnostics);
     // Events and live queries become further methods, whose indexes follow those of the trait's members.
     followed::add_streams(&mut service, extensions.events.as_ref(), &live, first_free_index, diagnostics);
@@ -175,6 +180,7 @@ fn parse_members(
     let mut members = Members::default();
     for (index, item) in items.iter_mut().enumerate() {
         let TraitItem::Fn(item) = item else { continue };
+        // An upgrade method is not an RPC. `take` checks it, and keeps it in `members.upgrade`.
         let is_upgrade = members.upgrade.take(item, owner, diagnostics);
         if is_upgrade {
             continue;
@@ -232,6 +238,7 @@ fn extensions_of(options: VersionAttributes, style: Style, diagnostics: &mut Dia
 /// Reports and removes attributes that do not belong on the trait.
 fn check_attributes(attributes: &mut Vec<Attribute>, diagnostics: &mut Diagnostics) {
     const ON_METHOD: &str = "`#[rpc(..)]` belongs on a method: options of the whole trait go into `#[service(..)]`";
+    // An `#[rpc]` inside `cfg_attr` is only reported.
     for place in attributes.iter().filter_map(|attribute| conditional(attribute, "rpc")) {
         diagnostics.report_at(place, ON_METHOD);
     }
@@ -311,7 +318,8 @@ pub(super) fn is_computed_doc(attribute: &Attribute) -> bool {
         && text_value(attribute, "doc").is_none()
 }
 
-/// A constant expression for the doc comment. That is `known`, unless a part of it is computed.
+/// A constant expression for the doc comment in `attributes`. That is `known`, its text as the macro has read it. If a
+/// part is computed, as in `#[doc = include_str!("..")]`, it is a `concat!` of all parts instead.
 pub(super) fn docs_expression(attributes: &[Attribute], known: &str) -> TokenStream {
     if !attributes.iter().any(is_computed_doc) {
         return quote! { #known };

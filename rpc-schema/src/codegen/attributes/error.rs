@@ -18,7 +18,7 @@ pub(crate) struct ErrorAttributes {
 }
 
 impl ErrorAttributes {
-    /// Reads them. Invalid options are reported and otherwise ignored.
+    /// Reads the `#[rpc(..)]`s among `attributes`. Invalid options are reported and otherwise ignored.
     pub(crate) fn parse(attributes: &[Attribute], diagnostics: &mut Diagnostics) -> Self {
         let mut options = Self::default();
         let mut seen = BTreeSet::new();

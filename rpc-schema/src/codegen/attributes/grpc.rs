@@ -10,7 +10,8 @@ fn is_identifier(text: &str) -> bool {
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
 }
 
-/// A package, which the name of the service may follow.
+/// Checks the option `grpc` of a trait: a package, which the name of the service may follow. Returns `text` if it is
+/// valid, and reports it otherwise.
 pub(super) fn package(text: LitStr, diagnostics: &mut Diagnostics) -> Option<LitStr> {
     let name = text.value();
     let is_valid = name.split('.').all(is_identifier) && name.starts_with(|first: char| first.is_ascii_lowercase());
@@ -21,7 +22,7 @@ pub(super) fn package(text: LitStr, diagnostics: &mut Diagnostics) -> Option<Lit
     is_valid.then_some(text)
 }
 
-/// The name of a method in its path.
+/// Checks the option `grpc` of a method, its name in gRPC. Returns `text` if it is valid, and reports it otherwise.
 pub(super) fn method(text: LitStr, diagnostics: &mut Diagnostics) -> Option<LitStr> {
     let is_valid = is_identifier(&text.value());
     if !is_valid {

@@ -49,6 +49,7 @@ impl MethodAttributes {
         let mut seen = BTreeSet::new();
         for attribute in attributes.iter().filter(|attribute| is_rpc(attribute)) {
             match &attribute.meta {
+                // A bare `#[rpc]` sets nothing.
                 Meta::Path(_) => {}
                 Meta::List(list) => {
                     for setting in settings(list.tokens.clone(), &mut seen, diagnostics) {
@@ -60,6 +61,7 @@ impl MethodAttributes {
                 }
             }
         }
+        // Reports options that contradict each other, and drops a `hedge` or `retry` that is not safe.
         options.check(diagnostics);
         options
     }
@@ -128,6 +130,7 @@ impl MethodAttributes {
             "read_only" => self.read_only = setting.flag(diagnostics),
             "idempotent" => self.idempotent = setting.flag(diagnostics),
             "timeout" => self.timeout_ms = setting.duration(diagnostics),
+            // Here and for `hedge`, the name of the option is kept too, for later errors to point at.
             "retry" => {
                 self.retries = setting.number(diagnostics);
                 self.retry = Some(setting.name);
@@ -142,6 +145,7 @@ impl MethodAttributes {
             "timer" => self.timer = setting.flag(diagnostics),
             "live" => self.live = setting.flag(diagnostics),
             "grpc" => self.grpc = setting.text(diagnostics).and_then(|name| grpc::method(name, diagnostics)),
+            // `tool` gives `false`, and `tool = "opt-in"` gives `true`.
             "tool" => self.tool = setting.flag_or("opt-in", diagnostics).map(|is_opt_in| (setting.name, is_opt_in)),
             "resume" => {
                 self.resume = setting.pair(diagnostics).map(|(argument, item)| ResumeFields { argument, item });
@@ -195,6 +199,7 @@ pub(crate) fn upgrade_options(attributes: &[Attribute], diagnostics: &mut Diagno
             diagnostics.push(error);
         }
     }
+    // `flag` reports a value after `upgrade`, and always returns the name.
     Some((upgrade.flag(diagnostics)?, all.into_iter().map(|setting| setting.name).collect()))
 }
 

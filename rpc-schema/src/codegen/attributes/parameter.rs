@@ -47,6 +47,7 @@ impl ParameterAttributes {
                             None => Some(ParameterDefault::OfType),
                         };
                     }
+                    // The number of the field in Protobuf travels in the schema, as the keyword `x-field`.
                     "field" => {
                         if let Some(number) = setting.number(diagnostics) {
                             let number = proc_macro2::Literal::u32_unsuffixed(number);

@@ -26,7 +26,7 @@ pub(crate) struct ServiceAttributes {
 }
 
 impl ServiceAttributes {
-    /// Reads them. Invalid options are reported and otherwise ignored.
+    /// Reads the options inside `#[service(..)]`. Invalid options are reported and otherwise ignored.
     pub(crate) fn parse(tokens: TokenStream, diagnostics: &mut Diagnostics) -> Self {
         let mut attributes = Self {
             runtime: parse_quote!(::traitwire),
@@ -70,6 +70,7 @@ impl ServiceAttributes {
                 "grpc" => {
                     attributes.grpc.name = setting.text(diagnostics).and_then(|text| grpc::package(text, diagnostics));
                 }
+                // `seen` has all options by now, also a `grpc` that is written after this one.
                 option @ ("numbers" | "go_package" | "java_package" | "csharp_namespace") if !seen.contains("grpc") => {
                     let message = format_args!("`{option}` is for gRPC: add `grpc = \"shop.v1\"`, or remove it");
                     diagnostics.report(&setting.name, message);

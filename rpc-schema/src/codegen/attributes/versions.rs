@@ -17,7 +17,7 @@ pub(crate) struct VersionAttributes {
 }
 
 impl VersionAttributes {
-    /// Reads one of the options.
+    /// Stores one of the five options. The caller passes no other, so the last arm is `state`.
     pub(super) fn set(&mut self, setting: &Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.clone();
         match name.to_string().as_str() {
@@ -60,6 +60,7 @@ impl VersionAttributes {
             state: self.state.and_then(|(_, state)| state),
             events: self.events.and_then(|(_, events)| events),
             keep_keys_seconds: self.keep_keys.and_then(|(_, seconds)| seconds),
+            // `parse_trait` fills in the rest, from the methods and the other options.
             context: None,
             has_timers: false,
             timers: Vec::new(),

@@ -35,6 +35,7 @@ pub(super) fn all(service: &Service) -> TokenStream {
 fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let cfgs = &method.cfgs;
+    // A field without a default gets a type parameter (`T0`, `T1`, ..) that defaults to its real type.
     let generic: Vec<_> = generic_fields(method).collect();
     let types = generic.iter().map(|field| &field.ty);
     let parameters: Vec<Ident> = (0..generic.len()).map(type_parameter).collect();
@@ -52,6 +53,7 @@ fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
     }
     let name = arguments.to_string();
     let docs = format!(" The arguments of `{}`.", method.wire_name.text);
+    // The derives take the paths of their crates as strings.
     let serde = path_text(&quote! { #runtime::codegen::serde });
     let schemars = path_text(&quote! { #runtime::codegen::schemars });
     let quiet = super::quiet();
@@ -95,6 +97,7 @@ fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenSt
     let default = parameter.default.as_ref().map(|default| match default {
         ParameterDefault::OfType => quote! { #[serde(default)] },
         ParameterDefault::Value(_) => {
+            // serde takes a default from a function, which `defaults` generates.
             let path = format!("{}::{}", service.names.methods, default_function(method, parameter));
             quote! { #[serde(default = #path)] }
         }
@@ -135,6 +138,7 @@ fn default_function(method: &Method, parameter: &Parameter) -> Ident {
 /// The type of a method's arguments: the message, an item of its stream, or the struct with the types of its fields.
 pub(super) fn ty(method: &Method) -> TokenStream {
     let Some(arguments) = &method.parameters.arguments else {
+        // Without a struct, the list has exactly one parameter. `input_item` is the `T` of an `RpcStream<T>`.
         let types = method.parameters.list.iter().map(|parameter| method.input_item().unwrap_or(&parameter.ty));
         return quote! { #(#types)* };
     };
@@ -146,7 +150,8 @@ pub(super) fn ty(method: &Method) -> TokenStream {
     quote! { #arguments<#(#types),* #close }
 }
 
-/// The same type, with texts that are borrowed from the JSON where the method borrows them.
+/// The type of a method's arguments for decoding in place: a parameter that is written as `&str` becomes a `Text<'a>`,
+/// which can borrow from the JSON. A parameter that is the whole message stays as it is.
 pub(super) fn borrowed(service: &Service, method: &Method) -> TokenStream {
     let Some(arguments) = &method.parameters.arguments else { return ty(method) };
     let runtime = &service.runtime;

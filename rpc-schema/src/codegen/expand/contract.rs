@@ -50,9 +50,11 @@ fn trait_method(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
-/// A default body: the block in a future that owns the parameters.
+/// Wraps the default body of a method in a boxed future. `let x = x` moves each parameter into the future, even one
+/// that the body does not use.
 fn default_body(method: &Method, body: &syn::Block) -> TokenStream {
     let output = output(method);
+    // The span keeps this apart from a parameter called `reply`.
     let reply = Ident::new("reply", Span::mixed_site());
     let parameters = method.parameters.list.iter().map(|parameter| {
         let mutability = &parameter.mutability;
@@ -124,6 +126,7 @@ pub(super) fn implementation(service: &Service, ident: &Ident, body: impl Fn(&Me
             #signature { ::core::unreachable!() }
         }
     });
+    // The signatures of methods with errors are still `async`, as they were written.
     let async_trait = (!service.broken.is_empty()).then(|| quote! { #[#runtime::async_trait] });
     let quiet = super::quiet();
     quote! {

@@ -17,6 +17,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let docs = docs_expression(&service.attributes, docs);
     let name = &service.names.service;
     let descriptor = &service.names.descriptor;
+    // No client calls a timer, so the extensions list those instead.
     let methods = constants(service, |method| !extensions.is_timer(method));
     let reserved = texts(&service.reserved);
     let is_internal = service.is_internal;
@@ -28,6 +29,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     // With the span of the trait's name, these refer to the trait and not to the attribute.
     let file = quote_spanned! { ident.span() => ::core::file!() };
     let line = quote_spanned! { ident.span() => ::core::line!() };
+    // The function `extensions` is generated only for a service with options that the descriptor has no fields for.
     let extensions = extensions.extend_the_descriptor(service).then(|| self::extensions(service, extensions));
     let quiet = super::quiet();
     quote! {
@@ -77,10 +79,12 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let tools = service.methods.iter().filter_map(|method| {
         let cfgs = &method.cfgs;
         let name = &method.wire_name.text;
+        // Skips a method that is not a tool.
         let is_opt_in = extensions.tool(method)?;
         Some(quote! { #(#cfgs)* (#name, #is_opt_in) })
     });
     let tools = (!extensions.tools.is_empty()).then(|| quote! { .with_tools(&[#(#tools),*]) });
+    // An item that fails to compile if the runtime lacks its feature for gRPC, and the call `.with_grpc(..)`.
     let (needs_feature, grpc) = grpc(service, extensions).unzip();
     let quiet = super::quiet();
     quote! {
@@ -161,6 +165,7 @@ pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method
     let retries = option(method.retries.map(Literal::u32_unsuffixed));
     let hedge_ms = option(method.hedge_ms.map(Literal::u64_unsuffixed));
     let deprecated = option(method.deprecated.as_deref());
+    // `parameters` lists the names of the fields, and `arguments` is a function that returns their schema.
     let parameters = parameters(service, method);
     let arguments = arguments(service, extensions, method);
     let types = turbofish(service, method);
@@ -191,7 +196,7 @@ pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method
     }
 }
 
-/// How the method sends a stream.
+/// The expression for the descriptor's field `stream`: a `StreamDescriptor`, or `None` for a single reply.
 fn stream(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let descriptor = method.stream.as_ref().map(|Stream { resume, heartbeat_ms }| {

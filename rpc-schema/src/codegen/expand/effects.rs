@@ -49,7 +49,8 @@ pub(super) fn context(service: &Service, extensions: &Extensions) -> Option<Toke
     })
 }
 
-/// `call`, in which `cx` is the context that a method with this signature takes.
+/// Wraps the expression `call` so that its `cx` is the typed context, if a method with this signature takes that.
+/// Otherwise returns `call` as it is, and `cx` stays the plain `ApplyContext`.
 pub(super) fn with_context(extensions: &Extensions, signature: &Signature, call: TokenStream) -> TokenStream {
     match extensions.context.as_ref().filter(|typed| takes_typed_context(signature, typed)) {
         Some(context) => quote! { cx.lend(|cx: &#context| #call) },
@@ -94,6 +95,7 @@ fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option
         if extensions.is_timer(method) {
             methods.push(timer(service, method));
         } else if method.idempotency != Idempotency::ReadOnly {
+            // A stand-in, so that setting a timer for any other command fails to compile with a hint.
             methods.push(no_timer(service, method));
         }
     }
@@ -141,6 +143,7 @@ fn timer(service: &Service, method: &Method) -> TokenStream {
     let attributes = &method.item.attrs;
     let constant = &method.constant;
     let parameters = parameters(method);
+    // The expression that puts the parameters together as the arguments of the later call.
     let message = message(method);
     quote! {
         #(#attributes)*
@@ -171,6 +174,7 @@ fn no_timer(service: &Service, method: &Method) -> TokenStream {
 fn missing_context(service: &Service) -> Option<TokenStream> {
     let context = names::context(&service.ident);
     let method = service.methods.iter().find(|method| takes_typed_context(&method.item.sig, &context))?;
+    // Without effects, the context was parsed as an ordinary first parameter. Its name confirms what was meant.
     let Parameter { ty, .. } =
         method.parameters.list.first().filter(|first| first.ident == "cx" || first.ident == "_cx")?;
     let cfgs = &method.cfgs;

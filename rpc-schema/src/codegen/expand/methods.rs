@@ -34,6 +34,7 @@ fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) ->
         quote! { const UNKNOWN_FIELDS: #runtime::codegen::UnknownFields = #runtime::codegen::UnknownFields::#variant; }
     });
     let validates = argument_checks.validates.then(|| quote! { const VALIDATES: bool = true; });
+    // If the only parameter is the whole message, the runtime learns its name.
     let parameter = whole_message(method).map(|name| {
         quote! { const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(#name); }
     });
@@ -45,6 +46,7 @@ fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) ->
         #validates
         #parameter
     };
+    // Implements the runtime's trait `name` with `items`. The index of the method tells the implementations apart.
     let implementation = |name: TokenStream, items: TokenStream| {
         let methods = &service.names.methods;
         let Method { cfgs, index, .. } = method;
@@ -61,6 +63,7 @@ fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) ->
         all.extend(implementation(quote! { Streams }, position(service, stream)));
     }
     if service.is_replicated {
+        // A replicated method may take `&str`, which `InPlace` lets it borrow from the JSON.
         let borrowed = arguments::borrowed(service, method);
         all.extend(implementation(quote! { InPlace }, quote! { type Borrowed<'a> = #borrowed; }));
     }
@@ -80,7 +83,8 @@ pub(super) fn whole_message(method: &Method) -> Option<String> {
 fn position(service: &Service, stream: &Stream) -> TokenStream {
     let runtime = &service.runtime;
     let position = match &stream.resume {
-        // A live query continues with its current answer.
+        // In a replicated service, a stream without `resume` is a live query. It needs no position, because it
+        // continues with its current answer.
         None if service.is_replicated => quote! {
             ::core::option::Option::Some(#runtime::codegen::Position {
                 set: |_, _| ::core::result::Result::Ok(()),

@@ -9,7 +9,8 @@ use super::methods::turbofish;
 use crate::codegen::model::{Method, Service};
 use crate::codegen::names::mock_setter;
 
-/// The mock. It exists if the runtime has the feature `testing`.
+/// The mock. It exists if the runtime has the feature `testing`. Otherwise there is a stand-in whose `new` has a bound
+/// that never holds, so that a call of it fails to compile with a hint at the feature.
 pub(super) fn mock(service: &Service) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let name = &service.names.service;

@@ -15,6 +15,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let arguments = arguments::all(service);
     let methods = methods::methods(service, extensions);
     let descriptor = descriptor::service(service, extensions);
+    // The dispatch by wire name, such as `KvCalls`, and the aliases `KvReplica` and `KvServer` that are built on it.
     let calls = calls(service, extensions);
     let nodes = nodes(service);
     let stub = stub(service, extensions);
@@ -27,6 +28,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
 fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { attributes, visibility, ident, supertraits, broken, .. } = service;
     let colon = (!supertraits.is_empty()).then(|| quote! { : });
+    // The streams for events and live queries are generated, and are not members of the trait.
     let methods = written(service).map(|method| &method.item);
     let upgrade = extensions.upgrade.as_ref().map(|upgrade| &upgrade.item);
     quote! {
@@ -50,18 +52,22 @@ fn offered<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<I
 }
 
 /// Generates the type `KvCalls` for a trait `Kv`. It dispatches by wire name: `check` validates arguments, `run`
-/// applies a command, and `answer` runs a query.
+/// applies a command, and `answer` runs a query. In the results of the last two, the outer error means that the method
+/// is unknown or its arguments do not fit it, and the inner result is the method's own.
 fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { ident, runtime, visibility, .. } = service;
     let Names { service: name, calls, descriptor, .. } = &service.names;
     let docs = format!(" The methods of [`{name}`] over its state.");
+    // These are match arms. Timers have none in `check`, because no client may call them.
     let checks = offered(service, extensions).map(|method| check(service, method));
     let (queries, commands): (Vec<_>, Vec<_>) = written(service).partition(|method| is_query(method));
     let commands = commands.into_iter().map(|method| run(service, extensions, method));
     let queries = queries.into_iter().map(|method| run(service, extensions, method));
     let version = extensions.version;
+    // Sets `cx.version()` to the version of this service that is in force.
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, extensions, method, &enter));
+    // Further functions of the trait `Replicated`. Each is generated only if some method needs it.
     let frees_space = frees_space(&extensions.freeing);
     let parameter = parameter(service);
     let is_timer = effects::is_timer(service, extensions);
@@ -142,7 +148,8 @@ fn frees_space(names: &[String]) -> Option<TokenStream> {
     })
 }
 
-/// The call of the upgrade method. `enter` tells the context which service is running.
+/// Generates the function `upgrade_service`, which calls the trait's upgrade method if the version of this service
+/// rises to `to`. `enter` is the statement that sets the service's version in the context.
 fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter: &TokenStream) -> TokenStream {
     let contract = &service.ident;
     let descriptor = &service.names.descriptor;
@@ -245,11 +252,13 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     let context = method.parameters.has_context.then(|| quote! { cx, });
     let call = quote! { <S as #contract>::#ident(state, #context #(#values),*) };
     let call = effects::with_context(extensions, &method.item.sig, call);
+    // A method that returns its reply alone gets an `Ok`, so that the runtime always sees a result.
     let call = if method.is_infallible {
         quote! { ::core::result::Result::Ok(#call) }
     } else {
         call
     };
+    // `replied` and `replied_typed` add the reply of a command to the digest that nodes compare, and pass it on.
     let call = match (is_query(method), &method.error) {
         (true, _) => call,
         (false, None) => quote! { cx.replied(method, #call) },
@@ -263,6 +272,7 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
         quote! { |arguments| { #checks #call } }
     };
     let types = turbofish(service, method);
+    // The runtime's functions for a method without and with an error type of its own.
     let (plain, typed) = if is_query(method) {
         (quote! { query }, quote! { query_typed })
     } else {
@@ -272,6 +282,7 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
         None => quote! { #runtime::codegen::#plain #types(#stub::#constant, arguments, #call) },
         Some(_) => {
             let run = quote! { #runtime::codegen::#typed #types(#stub::#constant, arguments, status, #call) };
+            // Defines `status`, through which the error type chooses its code.
             methods::with_status(service, method, &run)
         }
     };
@@ -345,6 +356,7 @@ fn stub_method(service: &Service, method: &Method) -> TokenStream {
     let parameters = parameters(method);
     let arguments = message(method);
     let failed = quote! { #runtime::RpcError };
+    // The runtime's function that makes the call, and the two types of its result.
     let (ask, reply, error) = match (&method.stream, &method.error) {
         (Some(_), _) => (quote! { ask_for_stream }, quote! { #runtime::RpcStream<#reply> }, failed),
         (None, None) => (quote! { ask }, quote! { #reply }, failed),

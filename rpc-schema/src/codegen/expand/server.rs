@@ -89,6 +89,7 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
     let ident = method.ident();
     let names = method.wire_names().map(|name| &name.text);
     let fields = method.parameters.list.iter().map(|field| &field.ident);
+    // A closure that calls the trait: with the whole message, with nothing, or with each field of the struct.
     let call = match (&method.parameters.arguments, fields.len()) {
         (None, _) => quote! { |arguments| <T as #contract>::#ident(&*self.inner, arguments) },
         (Some(_), 0) => quote! { |_| <T as #contract>::#ident(&*self.inner) },
@@ -98,14 +99,16 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
     let answer = if method.stream.is_some() { format_ident!("answer_with_stream") } else { format_ident!("answer") };
     let answer = if method.input_item().is_some() {
         let answer = format_ident!("{answer}_from_items");
-        let answer =
+        // The caller sends a stream. `fail` turns the method's error into an `RpcError`.
+        let answer_with =
             |fail| quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, #fail, #call).await };
         match method.error {
             Some(_) => {
                 let fail = quote! { |error| #runtime::codegen::own_error #types(#stub::#constant, status, error) };
-                with_status(service, method, &answer(fail))
+                // `with_status` defines `status`, through which the error type chooses its code.
+                with_status(service, method, &answer_with(fail))
             }
-            None => answer(quote! { ::core::convert::identity }),
+            None => answer_with(quote! { ::core::convert::identity }),
         }
     } else if method.error.is_some() {
         let answer = format_ident!("{answer}_typed");

@@ -13,6 +13,7 @@ pub(super) fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     let name = &service.names.service;
     let stub = &service.names.stub;
     let docs = format!(" The client of [`{name}`]: it calls the methods on a server.");
+    // The struct and its common methods. Only the stub of a replicated service passes further ones.
     let declaration = declaration(service, extensions, &docs, &TokenStream::new(), &TokenStream::new());
     let implementation = contract::implementation(service, stub, |method| body(service, method));
     let quiet = super::quiet();
@@ -33,7 +34,8 @@ pub(super) fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     }
 }
 
-/// What the stubs of all services have, with further `constructors` and `methods`.
+/// The struct of a stub, with the descriptors of its methods and the functions that all stubs have. `constructors` and
+/// `methods` are further functions for the same `impl`.
 pub(super) fn declaration(
     service: &Service,
     extensions: &Extensions,
@@ -99,12 +101,14 @@ fn body(service: &Service, method: &Method) -> TokenStream {
     let constant = &method.constant;
     let types = turbofish(service, method);
     let arguments = arguments::value(method);
+    // The caller sends a stream.
     if method.input_item().is_some() {
         let ask = if method.stream.is_some() {
             quote! { ask_for_stream_with_items }
         } else {
             quote! { ask_with_items }
         };
+        // Turns an `RpcError` into the error type of the method.
         let fail = match method.error {
             Some(_) => quote! { #runtime::codegen::into_own_error #types },
             None => quote! { ::core::convert::identity },

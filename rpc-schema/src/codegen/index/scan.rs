@@ -20,6 +20,7 @@ pub(super) fn scan(root: &Path, module: &str) -> (ServiceIndex, Vec<SchemaError>
         errors: Vec::new(),
         open: Vec::new(),
     };
+    // The modules of `mod.rs`, `lib.rs` and `main.rs` are beside the file. Those of `name.rs` are in `name/`.
     let is_mod_rs =
         root.file_name().is_some_and(|name| ["mod.rs", "lib.rs", "main.rs"].iter().any(|mod_rs| name == *mod_rs));
     let directory = if is_mod_rs { parent(root) } else { root.with_extension("") };
@@ -59,11 +60,13 @@ impl Scan {
         }
         let source = match std::fs::read_to_string(file) {
             Ok(source) => source,
+            // Line 0 stands for the file as a whole.
             Err(error) => return self.error(file, 0, format!("cannot be read: {error}")),
         };
         match syn::parse_file(&source) {
             Ok(parsed) => {
                 let mut module = module.clone();
+                // A `#![cfg(..)]` at the top of the file applies to all its items.
                 module.cfgs.extend(cfgs(&parsed.attrs));
                 self.open.push(file.to_owned());
                 self.items(file, &parsed.items, &module);
@@ -104,6 +107,7 @@ impl Scan {
         }
         let found = match path {
             Some(path) => {
+                // A file that `#[path]` names has its modules beside it, as a `mod.rs` does.
                 module.directory = parent(&path);
                 Some(path).filter(|path| path.is_file())
             }
@@ -145,6 +149,7 @@ impl Scan {
         let mut cfgs_of_all = module.cfgs.clone();
         cfgs_of_all.extend(cfgs(&item.attrs));
         let mut item = item.clone();
+        // The parser takes the options apart from the trait, and refuses a trait with a `#[cfg]`.
         item.attrs.retain(|attribute| !is_named(attribute.path(), "service") && !attribute.path().is_ident("cfg"));
         if let Ok((service, extensions)) = crate::codegen::parse_with_extensions(attribute, item.to_token_stream()) {
             self.index.services.push(IndexedService {

@@ -13,7 +13,9 @@ const TIMER_OPTIONS: [&str; 3] = ["timer", "name", "aliases"];
 
 /// Whether a method that takes a context takes the typed one.
 pub(in crate::codegen) fn takes_typed_context(signature: &Signature, typed: &Ident) -> bool {
+    // With a name, `is_context` accepts that type and `ApplyContext`. With `None`, it accepts only `ApplyContext`.
     let is_typed = |ty: &Type| is_context(ty, Some(typed)) && !is_context(ty, None);
+    // The context is the parameter after `self`.
     matches!(signature.inputs.iter().nth(1), Some(FnArg::Typed(input)) if is_typed(&input.ty))
 }
 

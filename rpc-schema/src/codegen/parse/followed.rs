@@ -45,6 +45,7 @@ pub(super) fn add_streams(
 
 /// The method `events`, which is parsed as if the user had written it.
 fn events_method(service: &Service, event: &Type, index: usize, diagnostics: &mut Diagnostics) -> Option<Method> {
+    // `Style::Async` below lets it return a stream, which the methods of a replicated service cannot.
     let mut item: TraitItemFn = parse_quote! {
         #[doc = " Reports the events after a revision, or from now on."]
         #[doc = ""]
@@ -82,8 +83,10 @@ fn live_method(service: &Service, query: &Method, index: usize) -> Method {
     method.index = Literal::usize_unsuffixed(index);
     method.docs = docs(&method.item.attrs);
     method.constant = names::constant(&ident);
+    // If the query has a struct of arguments, the stream gets one of its own.
     method.parameters.arguments = method.parameters.arguments.map(|_| names::arguments(&service.ident, &ident));
     method.stream = Some(Stream { resume: None, heartbeat_ms: HEARTBEAT_MS });
+    // An error of the query arrives as an `RpcError`, and hedging needs a single reply.
     method.error = None;
     method.hedge_ms = None;
     method.item.sig.ident = ident;

@@ -43,20 +43,24 @@ pub(super) fn parse(
     let wire_name = wire_name(&item.sig.ident, attributes.name.as_ref(), prefix, diagnostics);
 
     let before = diagnostics.count();
+    // For a method in the style of tonic, this returns the signature to write instead.
     if let Some(signature) = without_tonic(&item.sig) {
         let message = format_args!("messages and errors travel without tonic's wrappers: write `{signature}`");
         diagnostics.report(&item.sig.output, message);
         return None;
     }
     check_qualifiers(&mut item.sig, style, diagnostics);
+    // Outside replicated services, every method counts as a command here. Its options may still make it read-only.
     let is_command = check_receiver(&item.sig, style, diagnostics);
     let has_body = item.default.is_some();
     let (parameters, has_context) = parameters(&mut item.sig, has_body, style, context, diagnostics);
+    // `output` has the types of the reply and of the method's own error, or is `None` after a reported error.
     let (output, is_infallible) = match style {
         Style::Async => (output(&item.sig, diagnostics), false),
         Style::Replicated => plain_output(&item.sig, diagnostics),
     };
     let stream = attributes.stream(is_stream(&item.sig), diagnostics);
+    // A stream from the caller cannot be sent again, so `retry`, `hedge` and `resume` are errors.
     if parameters.first().is_some_and(|only| stream_item(&only.ty).is_some()) {
         attributes.refuse_repeats(diagnostics);
     }
@@ -67,6 +71,7 @@ pub(super) fn parse(
     effects::check(&item.sig, &attributes, owner, is_command, diagnostics);
     let is_valid = diagnostics.count() == before;
     let (reply, error) = output?;
+    // The name of the struct for the parameters, unless the only one is the whole message.
     let arguments = (!is_message(&parameters, diagnostics)).then(|| names::arguments(service, &item.sig.ident));
     // If the only parameter is the whole message, `resume` names a field of it, which only the compiler can check.
     if let Some(resume) = stream.as_ref().and_then(|stream| stream.resume.as_ref())
@@ -256,7 +261,9 @@ fn check_receiver(signature: &Signature, style: Style, diagnostics: &mut Diagnos
         Style::Replicated => "a command takes `&mut self`, and a query takes `&self`",
     };
     match signature.receiver() {
+        // `&self`. In a replicated service that makes a query, and in any other it is the only valid receiver.
         Some(Receiver { kind: ReceiverKind::Reference(_, None, None), .. }) => return style == Style::Async,
+        // `&mut self`. Like the arm above, this does not match a receiver with a lifetime.
         Some(Receiver { kind: ReceiverKind::Reference(_, None, Some(_)), .. }) if style == Style::Replicated => {}
         Some(receiver) => diagnostics.report(receiver, reason),
         None => diagnostics.report(&signature.ident, format_args!("{reason}: `{}` has no `self`", signature.ident)),

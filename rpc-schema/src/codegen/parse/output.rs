@@ -17,8 +17,10 @@ pub(super) fn output(signature: &Signature, diagnostics: &mut Diagnostics) -> Op
     let (name, types) = result_types(ty);
     let message = match (name.as_deref(), &types[..]) {
         (Some("RpcResult"), [reply]) | (Some("Result"), [reply, _]) => {
+            // Of an `RpcStream<T>`, the reply is `T`. `check_owned` reports what cannot be part of a message.
             let reply = stream_item(reply).unwrap_or(reply);
             check_owned(reply, Role::Reply, diagnostics);
+            // `Result<T, RpcError>` is the same as `RpcResult<T>`: the method has no error of its own.
             let own =
                 types.get(1).filter(|error| last_segment(error).is_none_or(|segment| segment.ident != "RpcError"));
             if let Some(error) = own {
@@ -59,6 +61,7 @@ pub(super) fn without_tonic(signature: &Signature) -> Option<String> {
     if last_segment(error)?.ident != "Status" {
         return None;
     }
+    // The text of `T`, if `ty` is `wrapper<T>`.
     let unwrapped = |ty: &Type, wrapper: &str| {
         let (name, types) = result_types(ty);
         match (name.as_deref(), &types[..]) {
@@ -77,7 +80,9 @@ pub(super) fn without_tonic(signature: &Signature) -> Option<String> {
     Some(format!("async fn {}(&self{}) -> RpcResult<{reply}>", signature.ident, parameters.collect::<String>()))
 }
 
-/// Like [`output`], for a method that need not fail. Also returns whether the method returns its reply alone.
+/// Parses the return type of a method of a replicated service, which need not be a result. Returns the types of the
+/// reply and of the method's own error (`None` after reporting an invalid return type), and whether the method returns
+/// its reply alone.
 pub(super) fn plain_output(
     signature: &Signature,
     diagnostics: &mut Diagnostics,
