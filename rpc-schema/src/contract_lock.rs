@@ -173,7 +173,8 @@ impl ContractLock {
         Ok(findings)
     }
 
-    /// Replaces the contract, and remembers what the new one does not say about removed and deprecated methods.
+    /// Makes `contract` the approved one of `release`. Also records what a contract does not say: the names of removed
+    /// methods, the release in which each method became deprecated, and the Protobuf field numbers.
     fn replace(&mut self, contract: Contract, release: &str) {
         if self.releases.last().is_none_or(|last| last != release) {
             self.releases.push(release.to_owned());

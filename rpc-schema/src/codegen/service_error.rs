@@ -136,6 +136,7 @@ fn expand(item: &DeriveInput, cases: &[Case<'_>]) -> TokenStream {
             codes.push(code);
         }
     }
+    // `variant` gives the identifier of a code, such as `NotFound`.
     let codes = codes.into_iter().map(variant);
     let arms = cases.iter().map(|case| arm(&runtime, case));
     let from = cases.iter().filter_map(|case| from_inner(&runtime, item, case));
@@ -169,6 +170,7 @@ fn arm(runtime: &Path, case: &Case<'_>) -> TokenStream {
         Shown::Code { code, not_executed } => {
             let code = variant(code);
             let promise = not_executed.then(|| quote! { .not_executed() });
+            // At compile time, this chooses the error's `Display` if it has one, and otherwise `text`.
             let text = quote! { (&#runtime::codegen::Shown(self)).text(#text) };
             quote! { #path { .. } => #runtime::RpcError::new(#runtime::Code::#code, #text) #promise, }
         }

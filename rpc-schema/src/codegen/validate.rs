@@ -64,6 +64,7 @@ pub(super) fn validate(service: &mut Service, diagnostics: &mut Diagnostics) {
 /// of them has the same Rust name.
 fn check_against(earlier: &[Method], method: &Method, diagnostics: &mut Diagnostics) -> bool {
     let ident = method.ident();
+    // Methods under `#[cfg(x)]` and `#[cfg(not(x))]` are never compiled together, so they cannot clash.
     for other in earlier.iter().filter(|other| !are_exclusive(&other.cfgs, &method.cfgs)) {
         let other_ident = other.ident();
         if other_ident == ident {
@@ -77,6 +78,7 @@ fn check_against(earlier: &[Method], method: &Method, diagnostics: &mut Diagnost
             }
         }
         // Different names can generate the same item: `get` and `Get` both have the constant `GET`.
+        // `arguments` is the name of the struct that is generated for the parameters, if there is one.
         let same = if method.constant == other.constant {
             Some(&method.constant)
         } else if method.parameters.arguments == other.parameters.arguments {

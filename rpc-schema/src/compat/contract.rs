@@ -113,6 +113,7 @@ impl Contract {
     fn with_schemas(catalogue: &Catalogue, convert: fn(&Value) -> Value) -> Self {
         let services = catalogue.services().iter().map(|service| service_contract(catalogue, service, convert));
         let types = catalogue.types().iter().map(|(name, schema)| (name.clone(), convert(schema)));
+        // The entries of `types` that are not types, such as versions and tools.
         let extensions = catalogue.recorded_extensions();
         Self {
             format: if extensions.is_empty() { CONTRACT_FORMAT } else { EXTENDED_FORMAT },

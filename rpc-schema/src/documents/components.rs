@@ -43,6 +43,7 @@ fn convert(schema: &mut Value, adapt: fn(&mut Map<String, Value>)) {
         *schema = if *allows { json!({}) } else { nothing() };
     }
     let Some(keywords) = schema.as_object_mut() else { return };
+    // Tools would follow a key `$ref` inside data, such as a `default`, as a reference.
     keywords.retain(|keyword, value| !(is_data(keyword) && has_reference(value)));
     close_tuple(keywords);
     restore_booleans(keywords);

@@ -205,6 +205,7 @@ impl Catalogue {
     /// A message with its fields and an example. `note` is HTML that comes before them.
     fn html_message(&self, title: &str, message: &Message, note: &str) -> String {
         let outline = self.message_outline(message);
+        // `document` is the name of the message's schema. Only a named type has an article to link to.
         let is_type = self.types().contains_key(&message.document);
         let name = if is_type { type_html(&[Piece::Type(&message.document)]) } else { String::new() };
         // The first word of the title is the CSS class: `reply` for "Reply, item by item".
@@ -244,6 +245,7 @@ impl Catalogue {
         let mut add = |schema, anchor: String, name| {
             for used in references(schema) {
                 let places = users.entry(used).or_default();
+                // A method or type is listed once. All its uses are added in a row, so only the last can be the same.
                 if places.last().is_none_or(|(last, _)| *last != anchor) {
                     places.push((anchor.clone(), name));
                 }

@@ -61,6 +61,7 @@ impl Catalogue {
             described["tool"] = json!(name);
         }
         if service.is_replicated && !method.is_read_only() {
+            // A command takes idempotency keys. This is how long they are remembered.
             described["keep_keys_s"] = json!(service.extensions().keep_keys().as_secs());
         }
         described

@@ -109,8 +109,10 @@ impl Catalogue {
     fn openapi_operation(&self, service: &ServiceDescriptor, method: &MethodDescriptor, version: Version) -> Value {
         let messages = self.messages(method);
         // An empty body stands for `{}`, so a body is required unless `{}` is valid arguments.
-        let empty = check_definition(&messages.arguments.document, self.definitions(), &json!({}));
-        let is_required = !empty.is_ok_and(|violations| violations.is_empty());
+        // The check fails only if the schema is too complex for it.
+        let check_of_empty = check_definition(&messages.arguments.document, self.definitions(), &json!({}));
+        let is_required = !check_of_empty.is_ok_and(|violations| violations.is_empty());
+        // `None` if the arguments are not an object. An open object also takes keys that it does not name.
         let fields = self.fields(&messages.arguments);
         let has_arguments = fields.is_none_or(|fields| fields.is_open || !fields.properties.is_empty());
         let mut body = json!({ "required": is_required, "content": self.openapi_content(&messages.arguments) });
@@ -121,6 +123,7 @@ impl Catalogue {
                 body["content"]["application/jsonl"] = json!({ "itemSchema": item });
             }
         }
+        // How long idempotency keys are kept. `None` if the method takes none, and so has no headers for them.
         let keep_seconds = keep_seconds(service, method);
         let mut responses = self.openapi_responses(method, version);
         if keep_seconds.is_some() {
@@ -180,7 +183,8 @@ impl Catalogue {
         Value::Object(responses)
     }
 
-    /// The media types of a stream, which the header `Accept` chooses.
+    /// The `content` of a response that is a stream of `item`, in both media types that the header `Accept` can choose.
+    /// Version 3.1 has no `itemSchema`, so there the body is only described as text.
     fn stream_content(&self, item: &Message, version: Version) -> Value {
         if version == Version::V3_1 {
             let text = json!({ "schema": { "type": "string", "description": "One item after the other." } });
@@ -246,6 +250,7 @@ impl Catalogue {
     fn openapi_schemas(&self) -> Value {
         let mut schemas = self.component_schemas(adapted);
         for message in self.methods().flat_map(|(_, method)| self.messages(method).iter()) {
+            // A message that is only `null` gets no schema, because generators would try to name a type for it.
             if !schemas.contains_key(&message.document) && !self.is_null(message) {
                 schemas.insert(message.document.clone(), adapted(&message.schema));
             }

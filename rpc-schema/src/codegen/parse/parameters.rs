@@ -70,6 +70,7 @@ fn parameter(
         let message = "`check` is for replicated services: the method of any other service checks its arguments itself";
         diagnostics.report(check, message);
     }
+    // A replicated method may borrow a parameter. The message holds the owned form, such as `String` for `&str`.
     let ty = match &*input.ty {
         Type::Reference(reference) if style == Style::Replicated && reference.mutability.is_none() => {
             owned(&reference.elem)
@@ -87,6 +88,7 @@ fn parameter(
         diagnostics.report(&ty, message);
         return None;
     }
+    // `T`, if the parameter is an `RpcStream<T>`.
     let item = if may_be_stream { stream_item(&ty) } else { None };
     if item.is_some()
         && let Some(attribute) = attributes.first()
@@ -94,15 +96,18 @@ fn parameter(
         diagnostics.report(attribute, "each item of this stream is a whole message: describe the type of the items");
     }
     check_owned(item.unwrap_or(&ty), Role::Argument, diagnostics);
-    // An unsized type has been reported. It is replaced, or the compiler would report it again.
+    // `check_owned` has reported `str` or `[T]`. It is replaced by its owned form, or the compiler would report it
+    // again.
     let sized = sized_form(&ty);
     if let Some(sized) = &sized {
         *input.ty = sized.clone();
     }
+    // The pattern must be a plain name. Rust allows `mut` before it only in a method with a body.
     match &*input.pat {
         Pat::Ident(pattern)
             if pattern.by_ref.is_none() && pattern.subpat.is_none() && (has_body || pattern.mutability.is_none()) =>
         {
+            // Only the compiler knows the text of `#[doc = include_str!(..)]`, so it is passed on to the field.
             let computed_docs = attributes.iter().filter(|attribute| is_computed_doc(attribute)).cloned();
             Some(Parameter {
                 mutability: pattern.mutability,
@@ -132,6 +137,8 @@ fn parameter(
 /// struct of arguments. A plain value, such as a string, becomes a field, so that further parameters can follow it one
 /// day. A doc comment on a whole message is reported.
 pub(super) fn is_message(parameters: &[Parameter], diagnostics: &mut Diagnostics) -> bool {
+    // A wire name, a default or a `#[schemars]` attribute needs a field to apply to. `schema` also holds computed doc
+    // comments, such as `#[doc = include_str!(..)]`, which do not count.
     let [Parameter { ident, ty, docs, name: None, default: None, schema, .. }] = parameters else { return false };
     let is_message = schema.iter().all(is_computed_doc) && !is_plain_value(ty);
     if is_message && !docs.is_empty() {

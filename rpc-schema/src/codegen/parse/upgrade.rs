@@ -23,9 +23,12 @@ pub(super) struct UpgradeSearch {
 }
 
 impl UpgradeSearch {
-    /// Takes `item` if it has the option `upgrade`, and returns whether it has. Reports at most one error of its form.
+    /// Returns whether `item` has the option `upgrade`. If so, removes its `#[rpc]` attributes, and stores a copy in
+    /// `found` or in `broken`. Reports at most one error of its form. `owner` is the service that has the method.
     pub(super) fn take(&mut self, item: &mut TraitItemFn, owner: Owner<'_>, diagnostics: &mut Diagnostics) -> bool {
         let Some((option, others)) = upgrade_options(&item.attrs, diagnostics) else { return false };
+        // `option` is the token `upgrade`, and `others` are the further options in `#[rpc(..)]`.
+        // An `#[rpc]` inside `cfg_attr` is an error, because the macro cannot evaluate the condition.
         reject_conditional(&mut item.attrs, diagnostics);
         item.attrs.retain(|attribute| !is_rpc(attribute));
         let attribute = take_parameter_attributes(&mut item.sig);
@@ -54,6 +57,7 @@ impl UpgradeSearch {
         }
         self.first.get_or_insert_with(|| name.clone());
         if diagnostics.count() == before {
+            // Three inputs are `self`, the context and the version.
             self.found = Some(Upgrade { item: item.clone(), has_context: item.sig.inputs.len() == 3 });
         } else {
             self.broken.push(item.clone());
@@ -76,7 +80,8 @@ fn take_parameter_attributes(signature: &mut Signature) -> Option<syn::Attribute
     taken.into_iter().next()
 }
 
-/// The first part of `signature` that an upgrade method cannot have.
+/// The first part of `signature` that differs from `fn name(&mut self, to: u32)`, for an error to point at. A context
+/// may come before `to`. `typed` is the name of the service's own context type, if it has one.
 fn wrong_part<'a>(signature: &'a Signature, typed: Option<&Ident>) -> Option<&'a dyn ToTokens> {
     let Signature { constness, asyncness, safety, abi, generics, variadic, inputs, output, .. } = signature;
     let takes_mut_self =

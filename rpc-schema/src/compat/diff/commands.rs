@@ -33,15 +33,15 @@ impl Upgrade<'_> {
             Part::Name => Some(ClusterImpact::error(format!(
                 "{UNREADABLE_LOG}: keep it for as long as a log can hold them, and mark it `deprecated`"
             ))),
-            Part::Arguments => self.arguments(change),
+            Part::Arguments => self.arguments_impact(change),
             // Strings in errors are not compared.
             Part::Error if change.detail == Detail::TextFormat => None,
-            Part::Reply | Part::Error => self.reply(change),
+            Part::Reply | Part::Error => self.reply_impact(change),
         }
     }
 
     /// The impact of a change of the arguments, or `None` if it is harmless. The first arm that matches counts.
-    fn arguments(&self, change: &Change) -> Option<ClusterImpact> {
+    fn arguments_impact(&self, change: &Change) -> Option<ClusterImpact> {
         let breaks = change.effect.breaks();
         let needs_new_command = |harm: &str| ClusterImpact::error(format!("{harm}: {NEW_COMMAND}"));
         Some(match change.rule {
@@ -55,8 +55,10 @@ impl Upgrade<'_> {
                 self.needs_version(Severity::Note, "old nodes ignore it, so the states would differ")
             }
             Rule::FieldRemoved => self.needs_oldest("old entries would run without it"),
+            // The two defaults only look different, for example because a struct has gained a field.
             Rule::DefaultChanged if change.detail == Detail::Presence => return None,
             Rule::VariantRemoved | Rule::DefaultChanged => needs_new_command("old entries would do something else"),
+            // `Range` means that each value keeps its form, as in an integer of another width.
             Rule::FormatChanged if change.detail != Detail::Range => {
                 needs_new_command("old and new nodes may read a call differently")
             }
@@ -65,12 +67,14 @@ impl Upgrade<'_> {
     }
 
     /// The impact of a change of the reply or of the method's own error, or `None` if it is harmless.
-    fn reply(&self, change: &Change) -> Option<ClusterImpact> {
+    fn reply_impact(&self, change: &Change) -> Option<ClusterImpact> {
         const DIFFERS: &str = "a node stops if it answers an entry otherwise than the others";
+        // Each value keeps its form, and only its range or the presence of a field differs. Nodes compare neither.
         if matches!(change.detail, Detail::Range | Detail::Presence) {
             return None;
         }
         Some(match change.rule {
+            // Nodes ignore fields that only one of them has, and bounds change no value.
             Rule::RequiredFieldAdded
             | Rule::OptionalFieldAdded
             | Rule::FieldRemoved
@@ -80,6 +84,7 @@ impl Upgrade<'_> {
             // The enum is no longer open, which only readers notice.
             Rule::VariantRemoved if change.effect == Effect::Warns => return None,
             Rule::VariantAdded => self.needs_version(Severity::Note, DIFFERS),
+            // The command has gained an error of its own. The next arm is for one that has lost it.
             Rule::ErrorChanged if change.old.as_deref() == Some(NO_ERROR) => {
                 self.needs_version(Severity::Warning, DIFFERS)
             }
@@ -89,19 +94,19 @@ impl Upgrade<'_> {
     }
 
     /// The changes of a command that its schemas do not show. `new` belongs to `service`.
-    pub(super) fn beyond_schemas(
+    pub(super) fn changes_beyond_schemas(
         &self,
         old: &MethodContract,
         new: &MethodContract,
         service: &ServiceContract,
     ) -> Vec<(Change, ClusterImpact)> {
-        let mut changes = self.codes(old, new);
-        changes.extend(self.moved(&old.name, service));
+        let mut changes = self.changed_codes(old, new);
+        changes.extend(self.move_to_other_service(&old.name, service));
         changes
     }
 
     /// The variants of a command's own error that have another code.
-    fn codes(&self, old: &MethodContract, new: &MethodContract) -> Vec<(Change, ClusterImpact)> {
+    fn changed_codes(&self, old: &MethodContract, new: &MethodContract) -> Vec<(Change, ClusterImpact)> {
         let mut changes = Vec::new();
         let Some(old_codes) = self.old.codes.get(&old.name) else { return changes };
         let Some(new_codes) = self.new.codes.get(&new.name) else { return changes };

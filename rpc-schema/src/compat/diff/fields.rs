@@ -63,41 +63,42 @@ fn agree(one: &Value, other: &Value) -> bool {
 
 impl MessageDiff<'_> {
     /// Compares two objects, and reports each difference below `path`.
-    pub(super) fn objects(&mut self, path: &str, old: &Object, new: &Object) {
+    pub(super) fn compare_objects(&mut self, path: &str, old: &Object, new: &Object) {
         let old_names: BTreeSet<&String> = old.properties.keys().collect();
         let new_names: BTreeSet<&String> = new.properties.keys().collect();
         let mut removed: Vec<&String> = old_names.difference(&new_names).copied().collect();
         let mut added: Vec<&String> = new_names.difference(&old_names).copied().collect();
         // Renames come first, so that a renamed field is not also reported as removed and as added.
-        for (before, after) in self.renames(path, (&removed, old), (&added, new)) {
+        for (before, after) in self.find_renames(path, (&removed, old), (&added, new)) {
             removed.retain(|name| *name != before);
             added.retain(|name| *name != after);
-            self.renamed(path, (before, old), (after, new));
+            self.report_renamed(path, (before, old), (after, new));
         }
         for name in removed {
-            self.removed(path, name, old, new);
+            self.report_removed(path, name, old, new);
         }
         for name in added {
-            self.added(path, name, old, new);
+            self.report_added(path, name, old, new);
         }
         for name in old_names.intersection(&new_names) {
             let before = Field::new(old, name, self.old);
             let after = Field::new(new, name, self.new);
-            self.field(&format!("{path}.{name}"), name, before, after);
+            self.compare_field(&format!("{path}.{name}"), name, before, after);
         }
-        self.unknown_fields(path, old, new);
-        self.counts(path, "fields", old.count, new.count);
+        self.compare_unknown_fields(path, old, new);
+        self.compare_counts(path, "fields", old.count, new.count);
+        // Enums with `#[serde(flatten)]` have no field name, so they are paired by position.
         if old.flattened.len() == new.flattened.len() {
             for (before, after) in old.flattened.iter().zip(&new.flattened) {
-                self.schemas(path, before, after);
+                self.compare_schemas(path, before, after);
             }
         } else {
-            self.undecided(path, "the number of flattened enums has changed");
+            self.report_undecided(path, "the number of flattened enums has changed");
         }
     }
 
     /// Reports a new field. An old writer fails if it is required, and an old reader if it refuses unknown fields.
-    fn added(&mut self, path: &str, name: &str, old: &Object, new: &Object) {
+    fn report_added(&mut self, path: &str, name: &str, old: &Object, new: &Object) {
         let required = new.required.contains(name);
         let breaks = match self.role {
             Role::Request => Breaks { backward: required, forward: old.is_closed() },
@@ -113,7 +114,7 @@ impl MessageDiff<'_> {
     }
 
     /// Reports a removed field. An old reader fails if it requires the field, and a new one if it refuses unknown ones.
-    fn removed(&mut self, path: &str, name: &str, old: &Object, new: &Object) {
+    fn report_removed(&mut self, path: &str, name: &str, old: &Object, new: &Object) {
         let required = old.required.contains(name);
         let breaks = match self.role {
             Role::Request => Breaks { backward: new.is_closed(), forward: required },
@@ -128,7 +129,7 @@ impl MessageDiff<'_> {
 
     /// The old and the new name of each renamed field. A removed and an added field are the same if the added one lists
     /// the old name as an alias, or if they mean the same and no other field does.
-    fn renames<'o>(
+    fn find_renames<'o>(
         &mut self,
         path: &str,
         (removed, old): (&[&'o String], &Object),
@@ -145,11 +146,11 @@ impl MessageDiff<'_> {
             }
             for (to, new_field) in after.iter().enumerate() {
                 // Each trial counts against the limit on the work for one message.
-                self.spend(1);
+                self.count_steps(1);
                 if old_field.required != new_field.required || old_field.default != new_field.default {
                     continue;
                 }
-                if self.finds_nothing(|diff| diff.schemas(path, &old_field.schema, &new_field.schema)) {
+                if self.finds_nothing(|diff| diff.compare_schemas(path, &old_field.schema, &new_field.schema)) {
                     candidates.push((from, to));
                 }
             }
@@ -167,7 +168,7 @@ impl MessageDiff<'_> {
 
     /// Reports that the field `before` is now called `after`. If the old name is still an alias, also compares the two
     /// fields.
-    fn renamed(&mut self, path: &str, (before, old): (&str, &Object), (after, new): (&str, &Object)) {
+    fn report_renamed(&mut self, path: &str, (before, old): (&str, &Object), (after, new): (&str, &Object)) {
         let field = Field::new(new, after, self.new);
         let is_alias = field.aliases.iter().any(|alias| alias == before);
         // Even an optional field is lost if the reader only knows its other name.
@@ -181,18 +182,19 @@ impl MessageDiff<'_> {
         self.report(change.was(before).became(after));
         if is_alias {
             let before = Field::new(old, before, self.old);
-            self.field(&format!("{path}.{after}"), after, before, field);
+            self.compare_field(&format!("{path}.{after}"), after, before, field);
         }
     }
 
     /// Compares a field that is on both sides: whether it may be absent or null, its default, and then its type.
-    fn field(&mut self, path: &str, name: &str, mut old: Field, mut new: Field) {
+    fn compare_field(&mut self, path: &str, name: &str, mut old: Field, mut new: Field) {
         // Where anything is allowed, null is nothing special.
         let are_typed = !old.shape.any && !new.shape.any;
         let null_lost = are_typed && old.shape.null && !new.shape.null;
         let null_gained = are_typed && !old.shape.null && new.shape.null;
         let stays_required = old.required && new.required;
         let stays_optional = !old.required && !new.required;
+        // `Presence` tells the rules for replicated services that a value which is there keeps its form.
         let detail = if null_lost || null_gained { Detail::None } else { Detail::Presence };
         let mut report = |rule, moved, what: String| {
             let describe = |field: &Field| format!("{}{}", if field.required { "" } else { "optional " }, field.shape);
@@ -212,6 +214,7 @@ impl MessageDiff<'_> {
             let rule = if stays_required { Rule::MadeOptional } else { Rule::TypeWidened };
             report(rule, WIDENED, format!("`{name}` may be null"));
         }
+        // Only the reader of a message fills in defaults, and only the schema of a request describes the reader.
         if self.role == Role::Request && stays_optional && old.default != new.default {
             let what = format!("the absent field `{name}` means something else");
             let detail = if old.has_default_like(&new) { Detail::Presence } else { Detail::None };
@@ -225,23 +228,25 @@ impl MessageDiff<'_> {
             old.shape.null = false;
             new.shape.null = false;
         }
-        self.once(&old.schema, &new.schema, Nulls::Settled, |diff| diff.shapes(path, &old.shape, &new.shape));
+        self.once_per_pair(&old.schema, &new.schema, Nulls::Settled, |diff| diff.compare_shapes(path, &old.shape, &new.shape));
     }
 
     /// Compares what happens to keys that an object does not name: they are ignored, refused, or the keys of a map.
-    fn unknown_fields(&mut self, path: &str, old: &Object, new: &Object) {
+    fn compare_unknown_fields(&mut self, path: &str, old: &Object, new: &Object) {
         let nothing = Breaks::default();
         let (rule, breaks, what) = match (&old.more, &new.more) {
             (More::Ignored, More::Ignored) | (More::Refused, More::Refused) => return,
             (More::Map { keys, values }, More::Map { keys: new_keys, values: new_values }) => {
-                self.keys(path, keys.as_deref(), new_keys.as_deref());
-                return self.schemas(&format!("{path}{{}}"), values, new_values);
+                self.compare_key_patterns(path, keys.as_deref(), new_keys.as_deref());
+                return self.compare_schemas(&format!("{path}{{}}"), values, new_values);
             }
+            // Old clients may send fields that a new server refuses. In a reply, a stricter writer harms no reader.
             (More::Ignored, More::Refused) => (
                 Rule::Closed,
                 if self.role == Role::Request { Breaks::BACKWARD } else { nothing },
                 "fields that it does not name are refused",
             ),
+            // The old reader still refuses unknown fields: the server for a request, the client for a reply.
             (More::Refused, More::Ignored) => (
                 Rule::Opened,
                 if self.role == Role::Request { Breaks::FORWARD } else { Breaks::BACKWARD },
@@ -259,12 +264,13 @@ impl MessageDiff<'_> {
             }
         };
         let is_map = matches!(old.more, More::Map { .. }) || matches!(new.more, More::Map { .. });
+        // The keys of a map are data. Without one, the change only concerns which fields may be present.
         let detail = if is_map { Detail::None } else { Detail::Presence };
         self.report(Change::new(rule, breaks, path, what).with_detail(detail));
     }
 
     /// Compares the patterns that the keys of two maps must match. `None` allows any key.
-    fn keys(&mut self, path: &str, old: Option<&str>, new: Option<&str>) {
+    fn compare_key_patterns(&mut self, path: &str, old: Option<&str>, new: Option<&str>) {
         /// The pattern that schemars derives for keys that are unsigned integers.
         const UNSIGNED: &str = r"^\d+$";
         /// The pattern for signed integers, which allows more.
@@ -275,9 +281,10 @@ impl MessageDiff<'_> {
         let (rule, moved) = match (old, new) {
             (None, _) | (Some(SIGNED), Some(UNSIGNED)) => (Rule::TypeNarrowed, NARROWED),
             (_, None) | (Some(UNSIGNED), Some(SIGNED)) => (Rule::TypeWidened, WIDENED),
-            _ => return self.undecided(path, "its keys must match another pattern"),
+            _ => return self.report_undecided(path, "its keys must match another pattern"),
         };
         let what = format!("{} keys are allowed", if moved.narrowed { "fewer" } else { "more" });
+        // With two patterns, the keys stay integers, and only their range differs.
         let detail = if old.is_some() && new.is_some() { Detail::Range } else { Detail::None };
         let change = Change::new(rule, self.role.breaks(moved), path, what).with_detail(detail);
         self.report(change.was(old.unwrap_or("any key")).became(new.unwrap_or("any key")));

@@ -154,31 +154,31 @@ impl<'a> MessageDiff<'a> {
             steps: 0,
             gave_up: false,
         };
-        diff.schemas(path, &Schema::parse(old_schema), &Schema::parse(new_schema));
+        diff.compare_schemas(path, &Schema::parse(old_schema), &Schema::parse(new_schema));
         if diff.gave_up {
-            diff.undecided(path, "the schemas are too deep or too large to be compared");
+            diff.report_undecided(path, "the schemas are too deep or too large to be compared");
         }
         diff.changes
     }
 
     /// Compares two schemas, once.
-    pub(super) fn schemas(&mut self, path: &str, old: &Schema, new: &Schema) {
-        self.once(old, new, Nulls::Compared, |diff| {
+    pub(super) fn compare_schemas(&mut self, path: &str, old: &Schema, new: &Schema) {
+        self.once_per_pair(old, new, Nulls::Compared, |diff| {
             let old = Shape::new(old, diff.old);
             let new = Shape::new(new, diff.new);
-            diff.shapes(path, &old, &new);
+            diff.compare_shapes(path, &old, &new);
         });
     }
 
     /// Runs `compare` unless it has begun for this pair of schemas before, which ends the recursion through recursive
     /// types. At `DEPTH_MAX` or `STEPS_MAX` it sets `gave_up` instead, and nothing more is compared.
-    pub(super) fn once(&mut self, old: &Schema, new: &Schema, nulls: Nulls, compare: impl FnOnce(&mut Self)) {
+    pub(super) fn once_per_pair(&mut self, old: &Schema, new: &Schema, nulls: Nulls, compare: impl FnOnce(&mut Self)) {
         let pair = Rc::new((old.clone(), new.clone(), nulls));
         if self.gave_up || self.seen.contains(&pair) {
             return;
         }
         self.gave_up = self.depth == DEPTH_MAX;
-        self.spend(1);
+        self.count_steps(1);
         if self.gave_up {
             return;
         }
@@ -206,7 +206,7 @@ impl<'a> MessageDiff<'a> {
     }
 
     /// Counts what has been compared. Past the bound all comparison ends, and the message is undecided.
-    pub(super) fn spend(&mut self, steps: usize) {
+    pub(super) fn count_steps(&mut self, steps: usize) {
         self.steps += steps;
         self.gave_up |= self.steps > STEPS_MAX;
     }
@@ -217,65 +217,70 @@ impl<'a> MessageDiff<'a> {
     }
 
     /// Compares what two schemas allow, and reports the differences: first in the kinds of values (string, list and so
-    /// on), then within each kind that both allow.
-    pub(super) fn shapes(&mut self, path: &str, old: &Shape, new: &Shape) {
-        self.unsupported(path, old, new);
+    /// on), then within each kind that both allow. `NARROWED` and `WIDENED` decide which programs a change breaks.
+    pub(super) fn compare_shapes(&mut self, path: &str, old: &Shape, new: &Shape) {
+        self.compare_unsupported(path, old, new);
         // These keywords mark a reference that leads nowhere, and a value that could not be parsed as a schema.
         let is_unreadable =
             |shape: &Shape| ["$ref", "schema"].iter().any(|keyword| shape.unsupported.contains_key(*keyword));
         if is_unreadable(old) || is_unreadable(new) {
             return;
         }
+        // A shape with `any` allows every JSON value, so it has no kinds to compare.
         match (old.any, new.any) {
             (true, true) => return,
-            (true, false) => return self.typed(path, Rule::TypeNarrowed, NARROWED, old, new),
-            (false, true) => return self.typed(path, Rule::TypeWidened, WIDENED, old, new),
+            (true, false) => return self.report_type_change(path, Rule::TypeNarrowed, NARROWED, old, new),
+            (false, true) => return self.report_type_change(path, Rule::TypeWidened, WIDENED, old, new),
             (false, false) => {}
         }
-        // If both are enums with named variants, this also compares them and reports the differences.
-        let is_enum = self.variants(path, old, new);
+        // True if both are enums with named variants. Their differences have then been reported.
+        let is_enum = self.compare_if_enums(path, old, new);
         let old_kinds = old.kinds();
         let new_kinds = new.kinds();
         let is_disjoint = !old_kinds.is_empty() && !new_kinds.is_empty() && old_kinds.is_disjoint(&new_kinds);
         if is_disjoint && !is_enum {
+            // No value fits both. A change to or from a list breaks as much as any other, but has a rule of its own.
             let only_list = |kinds: &BTreeSet<Type>| kinds.iter().eq([&Type::Array]);
             let is_list = only_list(&old_kinds) || only_list(&new_kinds);
             let rule = if is_list { Rule::StructureChanged } else { Rule::TypeChanged };
-            return self.typed(path, rule, Moved { narrowed: true, widened: true }, old, new);
+            return self.report_type_change(path, rule, Moved { narrowed: true, widened: true }, old, new);
         }
-        // The variants of an enum may be of several kinds, and are reported already.
+        // A kind that an enum gains or loses belongs to a variant, which is reported already. Only null is no variant:
+        // it comes from an `Option` around the enum.
         let is_unreported = |kind: &Type| !is_enum || *kind == Type::Null;
         if old_kinds.difference(&new_kinds).any(is_unreported) {
-            self.typed(path, Rule::TypeNarrowed, NARROWED, old, new);
+            self.report_type_change(path, Rule::TypeNarrowed, NARROWED, old, new);
         }
         if new_kinds.difference(&old_kinds).any(is_unreported) {
-            self.typed(path, Rule::TypeWidened, WIDENED, old, new);
+            self.report_type_change(path, Rule::TypeWidened, WIDENED, old, new);
         }
         if is_enum {
             return;
         }
         for kind in old_kinds.intersection(&new_kinds) {
-            self.values_of_kind(path, *kind, old, new);
+            self.compare_values_of_kind(path, *kind, old, new);
         }
     }
 
-    /// Compares unsupported keywords: they, and the definitions that they refer to, must not have changed.
-    fn unsupported(&mut self, path: &str, old: &Shape, new: &Shape) {
+    /// Compares the JSON Schema keywords whose meaning `Shape` does not know. Reports each as undecided if its value,
+    /// or a definition that it refers to, has changed.
+    fn compare_unsupported(&mut self, path: &str, old: &Shape, new: &Shape) {
         let keywords: BTreeSet<&String> = old.unsupported.keys().chain(new.unsupported.keys()).collect();
         for keyword in keywords {
             let old_value = old.unsupported.get(keyword);
             let new_value = new.unsupported.get(keyword);
+            // The keyword alone as a schema, to find the names of the definitions that it refers to, even indirectly.
             let schema = Value::from_iter([(keyword.clone(), old_value.cloned().unwrap_or_default())]);
             let mut needed = reachable([&schema], self.old_json).into_iter();
             let has_changed = |name: &str| self.old_json.get(name) != self.new_json.get(name);
             if old_value != new_value || needed.any(has_changed) {
-                self.undecided(path, format!("what `{keyword}` says has changed"));
+                self.report_undecided(path, format!("what `{keyword}` says has changed"));
             }
         }
     }
 
     /// Reports a change of type.
-    pub(super) fn typed(&mut self, path: &str, rule: Rule, moved: Moved, old: &Shape, new: &Shape) {
+    pub(super) fn report_type_change(&mut self, path: &str, rule: Rule, moved: Moved, old: &Shape, new: &Shape) {
         let how = match rule {
             Rule::TypeWidened => ", which is more",
             Rule::TypeNarrowed => ", which is less",
@@ -286,12 +291,12 @@ impl<'a> MessageDiff<'a> {
     }
 
     /// Reports a change whose meaning is not known.
-    pub(super) fn undecided(&mut self, path: &str, what: impl Into<String>) {
+    pub(super) fn report_undecided(&mut self, path: &str, what: impl Into<String>) {
         self.report(Change::new(Rule::Undecided, Effect::Undecided, path, what));
     }
 
     /// Gives `detail` to all that `compare` reports.
-    pub(super) fn detailed(&mut self, detail: Detail, compare: impl FnOnce(&mut Self)) {
+    pub(super) fn tag_changes_with(&mut self, detail: Detail, compare: impl FnOnce(&mut Self)) {
         let first = self.changes.len();
         compare(self);
         for change in &mut self.changes[first..] {

@@ -27,10 +27,10 @@ pub fn compare(old: &Contract, new: &Contract, history: &History) -> Vec<Finding
     let new_types = &Types::new(&new.types);
     let mut comparison = Comparison { old, new, old_types, new_types, history, findings: Vec::new() };
     for service in &old.services {
-        comparison.old_service(service);
+        comparison.compare_old_service(service);
     }
     for service in &new.services {
-        comparison.new_service(service);
+        comparison.report_additions(service);
     }
     comparison.findings
 }
@@ -57,14 +57,15 @@ struct Subject<'a> {
 impl Comparison<'_> {
     /// Reports what has become of a service of the old contract: of its level, reserved names, tools and gRPC form, of
     /// its versions, state and timers if it is replicated, and of each method.
-    fn old_service(&mut self, service: &ServiceContract) {
+    fn compare_old_service(&mut self, service: &ServiceContract) {
         let subject = Subject { service: &service.name, level: service.compat, method: None, upgrade: None };
-        self.level(subject, service);
-        self.reserved(subject, service);
+        self.check_level(subject, service);
+        self.check_reserved(subject, service);
         let tools = super::protocols::tool_changes(service, self.old, self.new);
         for change in super::protocols::changes(service, self.old, self.new).into_iter().chain(tools) {
             self.report(subject, change);
         }
+        // `None` unless the service is replicated. Its `changes` are the mistakes in the version numbers themselves.
         let upgrade = Upgrade::new(service, self.old, self.new);
         if let Some(upgrade) = &upgrade {
             self.report_for_cluster(subject, upgrade.changes());
@@ -78,17 +79,17 @@ impl Comparison<'_> {
             let upgrade = if has_commands { upgrade } else { None };
             self.report_part(Subject { upgrade, ..subject }, Part::Name, change.was(&service.name));
             for method in &service.methods {
-                self.deprecation(Subject { method: Some(&method.name), ..subject }, method);
+                self.check_deprecation(Subject { method: Some(&method.name), ..subject }, method);
             }
             return;
         }
         if let Some(upgrade) = upgrade {
-            self.report_for_cluster(subject, upgrade.state(&format!("{}.state", service.name)));
-            self.report_for_cluster(subject, upgrade.timers());
+            self.report_for_cluster(subject, upgrade.state_changes(&format!("{}.state", service.name)));
+            self.report_for_cluster(subject, upgrade.timer_changes());
         }
         for method in &service.methods {
             let upgrade = if method.is_logged { upgrade } else { None };
-            self.old_method(Subject { method: Some(&method.name), upgrade, ..subject }, method);
+            self.compare_old_method(Subject { method: Some(&method.name), upgrade, ..subject }, method);
         }
     }
 
@@ -100,8 +101,9 @@ impl Comparison<'_> {
         service.methods.iter().flat_map(MethodContract::names).all(|name| self.new.method(name).is_none())
     }
 
-    /// Finds what has become of a method of the old contract, and of each of its names.
-    fn old_method(&mut self, subject: Subject<'_>, method: &MethodContract) {
+    /// Reports each name of an old method (its wire name and aliases) that the new contract lacks. If one of them still
+    /// reaches a method, compares the two.
+    fn compare_old_method(&mut self, subject: Subject<'_>, method: &MethodContract) {
         let gone: Vec<&str> = method.names().filter(|name| self.new.method(name).is_none()).collect();
         for name in &gone {
             let what = if gone.len() == method.names().count() {
@@ -114,16 +116,16 @@ impl Comparison<'_> {
         }
         match method.names().find_map(|name| self.new.method(name)) {
             Some((new_service, new)) => {
-                self.command(subject, method, new, new_service);
-                self.method(subject, method, new);
+                self.compare_command(subject, method, new, new_service);
+                self.compare_method(subject, method, new);
             }
-            None => self.deprecation(subject, method),
+            None => self.check_deprecation(subject, method),
         }
     }
 
     /// Reports a service that promises less compatibility than it did. If no new service has its name, the lowest level
     /// among the services that now have its methods counts.
-    fn level(&mut self, subject: Subject<'_>, service: &ServiceContract) {
+    fn check_level(&mut self, subject: Subject<'_>, service: &ServiceContract) {
         let strictness = |level: Compat| match level {
             Compat::None => 0,
             Compat::Backward => 1,
@@ -145,7 +147,7 @@ impl Comparison<'_> {
     }
 
     /// Reports each name that the old `service` has reserved, and that is now in use or no longer reserved.
-    fn reserved(&mut self, subject: Subject<'_>, service: &ServiceContract) {
+    fn check_reserved(&mut self, subject: Subject<'_>, service: &ServiceContract) {
         for name in &service.reserved {
             let what = match self.new.method(name) {
                 Some((_, method)) => {
@@ -159,7 +161,7 @@ impl Comparison<'_> {
     }
 
     /// Warns if a method is removed soon after its deprecation.
-    fn deprecation(&mut self, subject: Subject<'_>, method: &MethodContract) {
+    fn check_deprecation(&mut self, subject: Subject<'_>, method: &MethodContract) {
         let Some(reason) = &method.deprecated else { return };
         let what = match self.history.deprecated_releases.get(&method.name) {
             Some(releases) if *releases >= DEPRECATED_RELEASES_MIN => return,
@@ -175,7 +177,7 @@ impl Comparison<'_> {
 
     /// Reports what a service of the new contract adds: itself or some methods, and names of removed methods that it
     /// uses again.
-    fn new_service(&mut self, service: &ServiceContract) {
+    fn report_additions(&mut self, service: &ServiceContract) {
         let reaches_old = |method: &MethodContract| method.names().any(|name| self.old.method(name).is_some());
         let is_new = !service.methods.iter().any(reaches_old) && self.old.service(&service.name).is_none();
         let promised = self.old.counterpart(service).map_or(service.compat, |old| old.compat);
@@ -203,28 +205,28 @@ impl Comparison<'_> {
 
     /// Reports a command that is no longer one, has other error codes, or has moved to another service. `new` belongs
     /// to `service`. Does nothing unless the subject has an upgrade.
-    fn command(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract, service: &ServiceContract) {
+    fn compare_command(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract, service: &ServiceContract) {
         let Some(upgrade) = subject.upgrade else { return };
         if !new.is_logged {
             let change = Change::new(Rule::CallChanged, Breaks::BACKWARD, &old.name, "it is not a command any more");
             return self.report_part(subject, Part::Name, change);
         }
-        self.report_for_cluster(subject, upgrade.beyond_schemas(old, new, service));
+        self.report_for_cluster(subject, upgrade.changes_beyond_schemas(old, new, service));
     }
 
     /// Compares a method that both contracts have.
-    fn method(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
-        self.idempotency(subject, old, new);
-        self.call(subject, old, new);
+    fn compare_method(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
+        self.compare_idempotency(subject, old, new);
+        self.compare_call(subject, old, new);
         let path = |role: &str| format!("{}.{role}", old.name);
         // If old clients send a bare value that the new server takes as its only field, that field is compared.
         let arguments = self.accepted_value(old, new).unwrap_or(&new.arguments).clone();
-        self.message(subject, Part::Arguments, &path("arguments"), &old.arguments, &arguments);
-        self.message(subject, Part::Reply, &path("reply"), &old.reply, &new.reply);
+        self.compare_message(subject, Part::Arguments, &path("arguments"), &old.arguments, &arguments);
+        self.compare_message(subject, Part::Reply, &path("reply"), &old.reply, &new.reply);
         let (old, new, what) = match (&old.error, &new.error) {
             (None, None) => return,
             (Some(old), Some(new)) => {
-                return self.message(subject, Part::Error, &path("error"), old, new);
+                return self.compare_message(subject, Part::Error, &path("error"), old, new);
             }
             (Some(_), None) => ("its own error", NO_ERROR, "it has no error of its own any more"),
             (None, Some(_)) => (NO_ERROR, "its own error", "it has an error of its own"),
@@ -234,7 +236,7 @@ impl Comparison<'_> {
     }
 
     /// Reports a change in whether clients may repeat calls. The order is `None`, `Idempotent`, `ReadOnly`.
-    fn idempotency(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
+    fn compare_idempotency(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
         let (rule, breaks, what) = match new.idempotency.cmp(&old.idempotency) {
             Ordering::Equal => return,
             Ordering::Less => {
@@ -249,7 +251,7 @@ impl Comparison<'_> {
     }
 
     /// Compares how many messages a call has, and the positions of the arguments.
-    fn call(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
+    fn compare_call(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
         let change = |effect, what: &str| Change::new(Rule::CallChanged, effect, &old.name, what);
         let breaks = Effect::Breaks(Breaks::BOTH);
         if old.exchange != new.exchange {
@@ -262,6 +264,7 @@ impl Comparison<'_> {
         if before != after {
             self.report(subject, change(breaks, "callers send another number of messages").was(before).became(after));
         }
+        // `parameters` lists the fields in the order of their positions. It is `None` if the message is one argument.
         match (&old.parameters, &new.parameters) {
             (None, None) => {}
             (Some(before), Some(after)) => {
@@ -273,6 +276,7 @@ impl Comparison<'_> {
                     self.report(subject, change.was(before.join(", ")).became(after.join(", ")));
                 }
             }
+            // The new server still accepts the bare value that old clients send.
             (None, Some(after)) if self.accepted_value(old, new).is_some() => {
                 let what = "the only argument is a field now, which an old server does not know";
                 let change = change(Effect::Breaks(Breaks::FORWARD), what);
@@ -308,7 +312,7 @@ impl Comparison<'_> {
     }
 
     /// Compares the old and the new schema of one message, and reports each change with its consequence.
-    fn message(&mut self, subject: Subject<'_>, part: Part, path: &str, old: &Value, new: &Value) {
+    fn compare_message(&mut self, subject: Subject<'_>, part: Part, path: &str, old: &Value, new: &Value) {
         let role = if part == Part::Arguments { Role::Request } else { Role::Response };
         for mut change in MessageDiff::compare(role, path, (old, self.old_types), (new, self.new_types)) {
             change.what = with_consequence(&change, role);

@@ -14,6 +14,7 @@ const WIDENED: [[&str; 2]; 5] =
 /// The tools that the methods of `service`, which belongs to `old`, have lost or gained. Other rules report methods
 /// that are gone or new.
 pub(super) fn tool_changes(service: &ServiceContract, old: &Contract, new: &Contract) -> Vec<Change> {
+    // Both map the name of each MCP tool to the wire name of its method.
     let before = old.tools().unwrap_or_default();
     let after = new.tools().unwrap_or_default();
     let stays = |name: &str| service.methods.iter().any(|method| method.name == name) && new.method(name).is_some();
@@ -57,9 +58,10 @@ pub(super) fn changes(service: &ServiceContract, old: &Contract, new: &Contract)
             comparison.changes.push(Change::new(Rule::Removed, Breaks::BACKWARD, &path, what).was(name));
             continue;
         };
+        // Each text has the type names of the request, the response and any error, separated by spaces.
         let pairs = old_messages.split(' ').zip(new_messages.split(' '));
         for (role, (old, new)) in ["request", "response", "error"].iter().zip(pairs) {
-            comparison.named(&format!("{path}.{role}"), old, new);
+            comparison.compare_if_declared(&format!("{path}.{role}"), old, new);
         }
     }
     comparison.changes
@@ -77,12 +79,14 @@ struct Comparison<'a> {
 impl<'a> Comparison<'a> {
     /// Compares two messages or enums by their names, and reports changed numbers, changed types and reused numbers.
     /// Returns whether both names are declared types, as opposed to scalars, and not whether they are equal.
-    fn named(&mut self, path: &str, old_name: &'a str, new_name: &'a str) -> bool {
+    fn compare_if_declared(&mut self, path: &str, old_name: &'a str, new_name: &'a str) -> bool {
         let Some(old) = self.before.types.get(old_name) else { return false };
         let Some(new) = self.after.types.get(new_name) else { return false };
         if !self.seen.insert((old_name, new_name)) {
             return true;
         }
+        // A field is looked up by its key to see whether its number has changed. Otherwise the number identifies it,
+        // as on the wire, even if it has another key now.
         for (key, before) in &old.fields {
             let path = format!("{path}.{key}");
             if let Some(after) = new.fields.get(key).filter(|after| after.number != before.number) {
@@ -90,7 +94,7 @@ impl<'a> Comparison<'a> {
                 let change = Change::new(Rule::FieldRenamed, Breaks::BOTH, &path, what);
                 self.changes.push(change.was(before.number).became(after.number));
             } else if let Some(after) = new.fields.values().find(|after| after.number == before.number) {
-                self.field(&path, before, after);
+                self.compare_field(&path, before, after);
             }
         }
         for (key, field) in &new.fields {
@@ -106,13 +110,13 @@ impl<'a> Comparison<'a> {
     /// Whether a field of the type `old` can become one of the type `new`. Two declared types can: they are compared
     /// here field by field, and each difference is a finding of its own.
     fn elements_match(&mut self, path: &str, old: &'a str, new: &'a str) -> bool {
-        let are_declared = self.named(path, old, new);
+        let are_declared = self.compare_if_declared(path, old, new);
         let differ_in_width = WIDENED.contains(&[old, new]) || WIDENED.contains(&[new, old]);
         are_declared || old == new || differ_in_width
     }
 
     /// Compares two fields that have the same number.
-    fn field(&mut self, path: &str, before: &'a Numbered, after: &'a Numbered) {
+    fn compare_field(&mut self, path: &str, before: &'a Numbered, after: &'a Numbered) {
         if before.label() != after.label() || !self.elements_match(path, before.element(), after.element()) {
             let what = "its type in Protobuf has changed: old and new do not understand each other's binary messages";
             let change = Change::new(Rule::TypeChanged, Breaks::BOTH, path, what);

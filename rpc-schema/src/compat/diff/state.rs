@@ -17,9 +17,9 @@ const OLD_CANNOT_READ: &str = "the old binary cannot read new snapshots";
 
 impl Upgrade<'_> {
     /// The changes of the state that matter. `path` names the state.
-    pub(super) fn state(&self, path: &str) -> Vec<(Change, ClusterImpact)> {
+    pub(super) fn state_changes(&self, path: &str) -> Vec<(Change, ClusterImpact)> {
         match (&self.old.state, &self.new.state) {
-            (Some(old), Some(new)) if old != new => self.stored(path, old, new),
+            (Some(old), Some(new)) if old != new => self.stored_type_changes(path, old, new),
             (Some(_), None) => {
                 let change = Change::new(Rule::LevelLowered, Effect::Forbidden, path, "the option `state` is gone");
                 vec![(change, ClusterImpact::error("nothing checks that snapshots stay readable: name the type again"))]
@@ -29,12 +29,12 @@ impl Upgrade<'_> {
     }
 
     /// The changes of the timers that matter.
-    pub(super) fn timers(&self) -> Vec<(Change, ClusterImpact)> {
+    pub(super) fn timer_changes(&self) -> Vec<(Change, ClusterImpact)> {
         let mut changes = Vec::new();
         for (name, old) in &self.old.timers {
             match self.new.timers.get(name) {
                 Some(new) if new == old => {}
-                Some(new) => changes.extend(self.stored(name, old, new)),
+                Some(new) => changes.extend(self.stored_type_changes(name, old, new)),
                 None => {
                     let change = Change::new(Rule::Removed, Breaks::BACKWARD, name, "the timer is gone");
                     changes.push((change, self.needs_oldest("a pending timer would stop every node")));
@@ -49,9 +49,9 @@ impl Upgrade<'_> {
     }
 
     /// The changes of a type that snapshots hold.
-    fn stored(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
-        let mut changes = self.old_snapshots(path, old, new);
-        let mut more = self.new_snapshots(path, old, new);
+    fn stored_type_changes(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
+        let mut changes = self.changes_for_old_snapshots(path, old, new);
+        let mut more = self.changes_for_new_snapshots(path, old, new);
         // One finding for each path is enough.
         more.retain(|(change, _)| changes.iter().all(|(known, _)| known.path != change.path));
         changes.append(&mut more);
@@ -60,7 +60,7 @@ impl Upgrade<'_> {
 
     /// The changes that matter when the new binary reads an old snapshot. It compares what both binaries read. What the
     /// old one writes is not enough: it may have found an older snapshot.
-    fn old_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
+    fn changes_for_old_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
         let mut changes = Vec::new();
         // An old snapshot is like a request from an old client: the new binary must accept it.
         for change in compare(Role::Request, path, &old.read, &new.read) {
@@ -71,7 +71,11 @@ impl Upgrade<'_> {
         changes
     }
 
-    /// What a change does when the new binary reads an old snapshot. `None` if it is harmless.
+    /// What a change does when the new binary reads an old snapshot. `None` if it is harmless. The first arm that
+    /// matches counts.
+    ///
+    /// `breaks.backward` means that the new binary cannot read old snapshots, and `forward` the reverse. The detail
+    /// `Presence` means that only the presence of fields differs, and `Range` that each value keeps its form.
     fn reading_impact(&self, change: &Change) -> Option<ClusterImpact> {
         const UNREADABLE: &str = "the new binary cannot read old snapshots";
         let breaks = change.effect.breaks();
@@ -107,7 +111,7 @@ impl Upgrade<'_> {
 
     /// The changes that matter when the old binary reads a new snapshot, as an old client reads a new server's
     /// response. It compares what the old binary reads with what the new one writes.
-    fn new_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
+    fn changes_for_new_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
         // A type with its own conversions may have two schemas that do not seem to fit each other. Mismatches that the
         // old binary has with itself are not changes.
         let old_mismatches = compare(Role::Response, path, &old.read, old.written());
@@ -119,6 +123,7 @@ impl Upgrade<'_> {
                 continue;
             }
             if let Some(impact) = self.writing_impact(&change) {
+                // In a report, "forward" is the direction in which an old binary reads new data.
                 changes.push((Change { effect: Breaks::FORWARD.into(), ..change }, impact));
             }
         }
@@ -127,6 +132,10 @@ impl Upgrade<'_> {
 
     /// What a change does when the old binary reads a new snapshot. `None` if it is harmless. A new version helps if
     /// the new binary can avoid the change by not storing certain values.
+    ///
+    /// The snapshot was compared as a response, so `backward` means that the old binary cannot read it. The detail
+    /// `Presence` means that only the presence of fields differs, and `NumberForm` that a number is written otherwise,
+    /// such as an integer as a float.
     fn writing_impact(&self, change: &Change) -> Option<ClusterImpact> {
         let error = |remedy: &str| ClusterImpact::error(format!("{OLD_CANNOT_READ}, whatever the version: {remedy}"));
         Some(match change.rule {

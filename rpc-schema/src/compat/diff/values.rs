@@ -18,38 +18,39 @@ const TYPE: Rules = Rules { narrowed: Rule::TypeNarrowed, widened: Rule::TypeWid
 const BOUNDS: Rules = Rules { narrowed: Rule::BoundsTightened, widened: Rule::BoundsLoosened };
 
 impl MessageDiff<'_> {
-    /// Compares what two schemas allow of one kind of values.
-    pub(super) fn values_of_kind(&mut self, path: &str, of: Type, old: &Shape, new: &Shape) {
+    /// Compares what two schemas allow of the kind `of`, such as strings, and reports the differences. A shape can have
+    /// several alternatives of one kind, as an untagged enum does, so these are paired first.
+    pub(super) fn compare_values_of_kind(&mut self, path: &str, of: Type, old: &Shape, new: &Shape) {
         match of {
             Type::Null => return,
             Type::Boolean => {}
             Type::Integer | Type::Number => {
                 let several = "it chooses from several ranges of numbers";
-                self.only_difference(path, (&old.numbers, &new.numbers), several, Self::numbers);
+                self.compare_alternatives(path, (&old.numbers, &new.numbers), several, Self::compare_numbers);
             }
             Type::String => {
                 let several = "it chooses from several sorts of strings";
-                self.only_difference(path, (&old.texts, &new.texts), several, Self::texts);
+                self.compare_alternatives(path, (&old.texts, &new.texts), several, Self::compare_texts);
             }
             Type::Array => {
                 let compare =
-                    |diff: &mut Self, old: &ArrayValidation, new: &ArrayValidation| diff.arrays(path, old, new);
+                    |diff: &mut Self, old: &ArrayValidation, new: &ArrayValidation| diff.compare_arrays(path, old, new);
                 // Lists have no names to go by, so any two are equally similar.
-                let pairs = self.pairs(&old.arrays, &new.arrays, compare, |_, _| 1);
-                self.compare_pairs(path, (old, new), pairs, Self::arrays, |_| "a list".to_owned());
+                let pairs = self.pair_up(&old.arrays, &new.arrays, compare, |_, _| 1);
+                self.compare_pairs(path, (old, new), pairs, Self::compare_arrays, |_| "a list".to_owned());
             }
             Type::Object => {
-                let compare = |diff: &mut Self, old: &Object, new: &Object| diff.objects(path, old, new);
-                let pairs = self.pairs(&old.objects, &new.objects, compare, common_fields);
-                self.compare_pairs(path, (old, new), pairs, Self::objects, object_text);
+                let compare = |diff: &mut Self, old: &Object, new: &Object| diff.compare_objects(path, old, new);
+                let pairs = self.pair_up(&old.objects, &new.objects, compare, common_fields);
+                self.compare_pairs(path, (old, new), pairs, Self::compare_objects, object_text);
             }
         }
-        self.single_values(path, of, old, new);
+        self.compare_listed_values(path, of, old, new);
     }
 
     /// Compares the listed values (`enum`, `const`) of the kind `of`, and reports those that are new or gone. If only
     /// one side has a general type, such as any string, that is reported as a change of type instead.
-    fn single_values(&mut self, path: &str, of: Type, old: &Shape, new: &Shape) {
+    fn compare_listed_values(&mut self, path: &str, of: Type, old: &Shape, new: &Shape) {
         let allows_all = |shape: &Shape| match of {
             Type::Boolean => shape.boolean,
             Type::Integer | Type::Number => !shape.numbers.is_empty(),
@@ -58,30 +59,31 @@ impl MessageDiff<'_> {
         };
         match (allows_all(old), allows_all(new)) {
             // An enum has become a type without a list of values, or the other way round.
-            (false, true) => return self.typed(path, Rule::TypeWidened, WIDENED, old, new),
-            (true, false) => return self.typed(path, Rule::TypeNarrowed, NARROWED, old, new),
+            (false, true) => return self.report_type_change(path, Rule::TypeWidened, WIDENED, old, new),
+            (true, false) => return self.report_type_change(path, Rule::TypeNarrowed, NARROWED, old, new),
             _ => {}
         }
         let of_kind = |shape: &Shape| -> Vec<String> {
             let values = shape.values.iter().filter(|(_, value)| kind(value) == of);
             values.map(|(text, _)| text.clone()).collect()
         };
+        // An `open` enum also reads values that it does not list.
         let old_values = of_kind(old);
         let new_values = of_kind(new);
         for value in old_values.iter().filter(|value| !new_values.contains(value)) {
-            self.variant_removed(path, value, new.open);
+            self.report_variant_removed(path, value, new.open);
         }
         for value in new_values.iter().filter(|value| !old_values.contains(value)) {
-            self.variant_added(path, value, old.open);
+            self.report_variant_added(path, value, old.open);
         }
         if old.open && !new.open {
-            self.no_longer_open(path);
+            self.report_no_longer_open(path);
         }
     }
 
     /// Compares two lists of alternatives, ignoring those that both have. If one is left on each side, `compare` gets
     /// the pair. If the rest cannot be paired like that, the change is reported as undecided with the text `several`.
-    fn only_difference<T: PartialEq>(
+    fn compare_alternatives<T: PartialEq>(
         &mut self,
         path: &str,
         (old, new): (&[T], &[T]),
@@ -93,44 +95,47 @@ impl MessageDiff<'_> {
         match (before.as_slice(), after.as_slice()) {
             ([before], [after]) => compare(self, path, before, after),
             ([], []) => {}
-            // The whole kind is new or gone, which `single_values` reports.
+            // The whole kind is new or gone, which `compare_listed_values` reports.
             _ if old.is_empty() || new.is_empty() => {}
-            _ => self.undecided(path, several),
+            _ => self.report_undecided(path, several),
         }
     }
 
     /// Compares two sorts of numbers, and notes on each change whether the values keep their form: they do between
     /// integers, but not between an integer and a float.
-    fn numbers(&mut self, path: &str, old: &Number, new: &Number) {
+    fn compare_numbers(&mut self, path: &str, old: &Number, new: &Number) {
+        // `is_other_type` is true for another format, such as `f32` and `f64`, and between an integer and a float.
         let keeps_form = (old.is_integer && new.is_integer) || !old.is_other_type(new);
         let detail = if keeps_form { Detail::Range } else { Detail::NumberForm };
-        self.detailed(detail, |diff| diff.number_ranges(path, old, new));
+        self.tag_changes_with(detail, |diff| diff.compare_number_ranges(path, old, new));
     }
 
     /// Reports other bounds if the number type is the same. For another type, it reports that fewer or more numbers are
     /// allowed, or else that only the format differs. Also compares `multipleOf`.
-    fn number_ranges(&mut self, path: &str, old: &Number, new: &Number) {
+    fn compare_number_ranges(&mut self, path: &str, old: &Number, new: &Number) {
+        // Whether `new` allows fewer numbers, more, or both. The default means the same numbers.
         let moved = old.moved_to(new);
         if !old.is_other_type(new) {
             let what = ["the bounds of its value are tighter", "the bounds of its value are looser"];
-            self.moved(path, BOUNDS, moved, what, (range_text(old.range), range_text(new.range)));
+            self.report_moved(path, BOUNDS, moved, what, (range_text(old.range), range_text(new.range)));
         } else if moved == Moved::default() {
             let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format has changed");
             self.report(change.was(old).became(new));
         } else {
             let what = ["fewer numbers are allowed", "more numbers are allowed"];
-            self.moved(path, TYPE, moved, what, (old.to_string(), new.to_string()));
+            self.report_moved(path, TYPE, moved, what, (old.to_string(), new.to_string()));
         }
         let text = |number: &Number| number.multiple_of.as_ref().map(ToString::to_string);
-        self.optional(path, "`multipleOf`", text(old), text(new));
+        self.compare_constraint(path, "`multipleOf`", text(old), text(new));
     }
 
     /// Compares two sorts of strings: their lengths, patterns and formats.
-    fn texts(&mut self, path: &str, old: &Text, new: &Text) {
-        self.counts(path, "letters", old.rules.length, new.rules.length);
+    fn compare_texts(&mut self, path: &str, old: &Text, new: &Text) {
+        self.compare_counts(path, "letters", old.rules.length, new.rules.length);
+        // A pattern only limits which strings are allowed, and changes the form of none. That is what `Range` says.
         let before = old.rules.pattern.clone();
         let after = new.rules.pattern.clone();
-        self.detailed(Detail::Range, |diff| diff.optional(path, "the pattern", before, after));
+        self.tag_changes_with(Detail::Range, |diff| diff.compare_constraint(path, "the pattern", before, after));
         let format = |text: &Text| {
             let rules = [&text.rules.content_encoding, &text.rules.content_media_type, &text.format];
             let words: Vec<&str> = rules.into_iter().flatten().map(String::as_str).collect();
@@ -145,7 +150,7 @@ impl MessageDiff<'_> {
     }
 
     /// Compares two lists or tuples. Another fixed length is a single finding, and the items are not compared then.
-    fn arrays(&mut self, path: &str, old: &ArrayValidation, new: &ArrayValidation) {
+    fn compare_arrays(&mut self, path: &str, old: &ArrayValidation, new: &ArrayValidation) {
         let fixed_count_differs = matches!((fixed_count(old), fixed_count(new)), (Some(old), Some(new)) if old != new);
         let is_list = |array: &ArrayValidation| array.prefix_items.is_empty();
         if old.prefix_items.len() != new.prefix_items.len() || fixed_count_differs {
@@ -159,7 +164,7 @@ impl MessageDiff<'_> {
             return self.report(change.was(text(old)).became(text(new)));
         }
         for (index, (before, after)) in old.prefix_items.iter().zip(&new.prefix_items).enumerate() {
-            self.schemas(&format!("{path}[{index}]"), before, after);
+            self.compare_schemas(&format!("{path}[{index}]"), before, after);
         }
         // A tuple that allows no further items has no schema for them to compare.
         let is_full =
@@ -167,9 +172,9 @@ impl MessageDiff<'_> {
         if !(is_full(old) && is_full(new)) {
             let anything = Schema::default();
             let items = |array: &'_ ArrayValidation| array.items.as_deref().unwrap_or(&anything).clone();
-            self.schemas(&format!("{path}[]"), &items(old), &items(new));
+            self.compare_schemas(&format!("{path}[]"), &items(old), &items(new));
         }
-        self.counts(path, "items", old.count, new.count);
+        self.compare_counts(path, "items", old.count, new.count);
         let (rule, moved, what) = match (old.has_unique_items, new.has_unique_items) {
             (false, true) => (Rule::BoundsTightened, NARROWED, "its items must differ"),
             (true, false) => (Rule::BoundsLoosened, WIDENED, "its items need not differ any more"),
@@ -181,7 +186,7 @@ impl MessageDiff<'_> {
     /// Matches old items to new ones when they have no names. Equal ones are left out; the others are paired with their
     /// closest match. An item without a match is paired with `None`. `compare` is only run as a trial: items are equal
     /// if it finds nothing. A greater `similarity` is a closer match.
-    fn pairs<'t, T>(
+    fn pair_up<'t, T>(
         &mut self,
         old: &'t [T],
         new: &'t [T],
@@ -196,7 +201,7 @@ impl MessageDiff<'_> {
         let mut after: Vec<&T> = new.iter().collect();
         for old_item in old {
             let equal = after.iter().position(|new_item| {
-                self.spend(1);
+                self.count_steps(1);
                 !self.has_given_up() && self.finds_nothing(|diff| compare(diff, old_item, new_item))
             });
             if let Some(index) = equal {
@@ -207,7 +212,7 @@ impl MessageDiff<'_> {
         }
         let mut pairs = Vec::new();
         while !before.is_empty() && !after.is_empty() {
-            self.spend(before.len() * after.len());
+            self.count_steps(before.len() * after.len());
             if self.has_given_up() {
                 break;
             }
@@ -240,28 +245,28 @@ impl MessageDiff<'_> {
         for pair in pairs {
             match pair {
                 (Some(before), Some(after)) => compare(self, path, before, after),
-                (Some(removed), None) => self.variant_removed(path, &text(removed), new.open),
-                (None, Some(added)) => self.variant_added(path, &text(added), old.open),
+                (Some(removed), None) => self.report_variant_removed(path, &text(removed), new.open),
+                (None, Some(added)) => self.report_variant_added(path, &text(added), old.open),
                 (None, None) => {}
             }
         }
     }
 
     /// Compares the bounds on the number of `unit`, such as letters or items.
-    pub(super) fn counts(&mut self, path: &str, unit: &str, old: Count, new: Count) {
+    pub(super) fn compare_counts(&mut self, path: &str, unit: &str, old: Count, new: Count) {
         let tighter = format!("the bounds of its {unit} are tighter");
         let looser = format!("the bounds of its {unit} are looser");
         let both = (format!("{old} {unit}"), format!("{new} {unit}"));
-        self.moved(path, BOUNDS, count_moved(old, new), [&tighter, &looser], both);
+        self.report_moved(path, BOUNDS, count_moved(old, new), [&tighter, &looser], both);
     }
 
     /// Compares an optional constraint whose values cannot be ordered by strictness.
-    fn optional(&mut self, path: &str, name: &str, old: Option<String>, new: Option<String>) {
+    fn compare_constraint(&mut self, path: &str, name: &str, old: Option<String>, new: Option<String>) {
         let (rule, moved, how) = match (&old, &new) {
             _ if old == new => return,
             (None, _) => (Rule::BoundsTightened, NARROWED, "new"),
             (_, None) => (Rule::BoundsLoosened, WIDENED, "gone"),
-            (Some(old), Some(new)) => return self.undecided(path, format!("{name} was {old} and is {new}")),
+            (Some(old), Some(new)) => return self.report_undecided(path, format!("{name} was {old} and is {new}")),
         };
         let change = Change::new(rule, self.role.breaks(moved), path, format!("{name} is {how}"));
         self.report(Change { old, new, ..change });
@@ -269,7 +274,7 @@ impl MessageDiff<'_> {
 
     /// Reports that fewer values are allowed, with the text `fewer`, or more, with the text `more`, or both. `old` and
     /// `new` describe what is allowed.
-    fn moved(
+    fn report_moved(
         &mut self,
         path: &str,
         rules: Rules,

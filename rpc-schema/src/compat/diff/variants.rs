@@ -45,7 +45,8 @@ impl std::fmt::Display for Style {
 impl MessageDiff<'_> {
     /// Compares two enums whose variants have names, and reports the differences. Returns false, and reports nothing,
     /// if one of them is not such an enum.
-    pub(super) fn variants(&mut self, path: &str, old: &Shape, new: &Shape) -> bool {
+    pub(super) fn compare_if_enums(&mut self, path: &str, old: &Shape, new: &Shape) -> bool {
+        // With a single alternative on both sides, a struct with one field would pass for an enum.
         if old.alternatives() < 2 && new.alternatives() < 2 {
             return false;
         }
@@ -57,7 +58,7 @@ impl MessageDiff<'_> {
             Some((old, same))
         });
         let Some((old_tagging, new_tagging)) = common else {
-            return self.tagging_changed(path, (old, &old_taggings), (new, &new_taggings));
+            return self.report_if_tagging_changed(path, (old, &old_taggings), (new, &new_taggings));
         };
         let is_shared = |name: &String| new_tagging.variants.contains_key(name);
         if old.kinds().is_disjoint(&new.kinds()) && !old_tagging.variants.keys().any(is_shared) {
@@ -71,28 +72,30 @@ impl MessageDiff<'_> {
             self.report_tagging(path, what, before, after);
             return true;
         }
+        // An `open` enum also reads variants that it does not know.
         for (name, before) in &old_tagging.variants {
             match new_tagging.variants.get(name) {
-                Some(after) => self.variant(&format!("{path}/{name}"), before, after),
-                None => self.variant_removed(&format!("{path}/{name}"), &format!("`{name}`"), new.open),
+                Some(after) => self.compare_variant(&format!("{path}/{name}"), before, after),
+                None => self.report_variant_removed(&format!("{path}/{name}"), &format!("`{name}`"), new.open),
             }
         }
         for name in new_tagging.variants.keys().filter(|name| !old_tagging.variants.contains_key(*name)) {
-            self.variant_added(&format!("{path}/{name}"), &format!("`{name}`"), old.open);
+            self.report_variant_added(&format!("{path}/{name}"), &format!("`{name}`"), old.open);
         }
         if old.open && !new.open {
-            self.no_longer_open(path);
+            self.report_no_longer_open(path);
         }
         true
     }
 
     /// Reports two enums that are tagged in different ways. False, and nothing is reported, unless both are enums.
-    fn tagging_changed(
+    fn report_if_tagging_changed(
         &mut self,
         path: &str,
         (old, old_taggings): (&Shape, &[Tagging]),
         (new, new_taggings): (&Shape, &[Tagging]),
     ) -> bool {
+        // Having a tagging is not enough, because a struct with one field has one too. And an untagged enum has none.
         let is_enum = |shape: &Shape, taggings: &[Tagging]| {
             let has_object_variants = shape.alternatives() > 1 && !shape.objects.is_empty();
             let mut variants = taggings.iter().flat_map(|tagging| tagging.variants.values());
@@ -135,11 +138,11 @@ impl MessageDiff<'_> {
     }
 
     /// Compares the contents of a variant that both enums have.
-    fn variant(&mut self, path: &str, old: &Variant, new: &Variant) {
+    fn compare_variant(&mut self, path: &str, old: &Variant, new: &Variant) {
         match (old, new) {
             (Variant::Unit, Variant::Unit) => {}
-            (Variant::Content(old), Variant::Content(new)) => self.schemas(path, old, new),
-            (Variant::Fields(old), Variant::Fields(new)) => self.objects(path, old, new),
+            (Variant::Content(old), Variant::Content(new)) => self.compare_schemas(path, old, new),
+            (Variant::Fields(old), Variant::Fields(new)) => self.compare_objects(path, old, new),
             _ => {
                 let text = |variant: &Variant, definitions: &Definitions| match variant {
                     Variant::Unit => "a name alone".to_owned(),
@@ -155,19 +158,19 @@ impl MessageDiff<'_> {
 
     /// Reports a value that can no longer occur. It breaks nothing if `reader_is_open`: the enum accepts unknown
     /// values.
-    pub(super) fn variant_removed(&mut self, path: &str, name: &str, reader_is_open: bool) {
+    pub(super) fn report_variant_removed(&mut self, path: &str, name: &str, reader_is_open: bool) {
         let breaks = if reader_is_open { Breaks::default() } else { self.role.breaks(NARROWED) };
         self.report(Change::new(Rule::VariantRemoved, breaks, path, format!("{name} is gone")).was(name));
     }
 
     /// Reports a value that can occur from now on.
-    pub(super) fn variant_added(&mut self, path: &str, name: &str, reader_is_open: bool) {
+    pub(super) fn report_variant_added(&mut self, path: &str, name: &str, reader_is_open: bool) {
         let breaks = if reader_is_open { Breaks::default() } else { self.role.breaks(WIDENED) };
         self.report(Change::new(Rule::VariantAdded, breaks, path, format!("{name} is new")).became(name));
     }
 
     /// Reports that the enum no longer accepts unlisted values.
-    pub(super) fn no_longer_open(&mut self, path: &str) {
+    pub(super) fn report_no_longer_open(&mut self, path: &str) {
         let what = "unknown values are no longer accepted";
         let change = Change::new(Rule::VariantRemoved, Effect::Warns, path, what);
         self.report(change.was("open enum").became("closed enum"));
@@ -194,6 +197,7 @@ fn taggings(shape: &Shape, definitions: &Definitions) -> Vec<Tagging> {
     }
     let mut taggings: Vec<Tagging> = external(shape).into_iter().collect();
     if shape.values.is_empty() && !shape.objects.is_empty() {
+        // All variants are objects. Each of them has the tag, so the fields of the first are the only candidates.
         let tags = shape.objects[0].properties.keys();
         taggings.extend(tags.filter_map(|tag| internal(shape, tag, definitions)));
     }
@@ -211,6 +215,7 @@ fn external(shape: &Shape) -> Option<Tagging> {
             return None;
         }
         let (name, content) = object.properties.first_key_value()?;
+        // The key must be the only one: neither a flattened enum nor a map may bring further keys.
         let is_wrapper =
             object.required.contains(name) && object.flattened.is_empty() && !matches!(object.more, More::Map { .. });
         if !is_wrapper || variants.contains_key(name) {

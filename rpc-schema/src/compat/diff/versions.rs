@@ -34,7 +34,9 @@ impl<'a> Upgrade<'a> {
         if before == RecordedExtensions::default() && !service.methods.iter().any(|method| method.is_logged) {
             return None;
         }
-        // Several traits can share a prefix, and a trait can have another name than it had.
+        // Several traits can share a prefix, and a trait can have another name than it had. So the new service is the
+        // first that has: the same name and prefix; one of the methods; the same version name (the prefix, or without
+        // one the trait's name); the same name.
         let names = || service.methods.iter().flat_map(|method| method.names());
         let by_methods = || names().find_map(|name| new.method(name)).map(|(service, _)| service);
         let by_version_name = || new.services.iter().find(|other| other.version_name() == service.version_name());
@@ -60,6 +62,7 @@ impl<'a> Upgrade<'a> {
         let old_name = self.old_service.version_name();
         let new_name = new_service.version_name();
         let mut changes = Vec::new();
+        // Version 1 is the default for any name, so a new name loses nothing until the version has risen.
         if old.version > 1 && old_name != new_name {
             let what = format!("the name of the version was `{old_name}`, and is `{new_name}`");
             let text =
@@ -89,9 +92,11 @@ impl<'a> Upgrade<'a> {
 
     /// The finding for a command that has moved to another service, `service`, where `cx.version()` is another number.
     /// `None` if it has not moved, or if its old service was still at version 1.
-    pub(super) fn moved(&self, command: &str, service: &ServiceContract) -> Option<(Change, ClusterImpact)> {
+    pub(super) fn move_to_other_service(&self, command: &str, service: &ServiceContract) -> Option<(Change, ClusterImpact)> {
         let old_name = self.old_service.version_name();
         let new_name = service.version_name();
+        // Services with the same version name share one version. And if the whole service has become `service`, the
+        // command has not moved: `changes` reports the new name.
         if self.old.version == 1 || old_name == new_name || self.new_service == Some(service) {
             return None;
         }

@@ -48,6 +48,7 @@ impl Table {
         let catalogue = Catalogue::new(&[service])?;
         // The option is a package, `shop.v1`, or a package and the name of the service, `shop.v1.Shop`.
         let is_name = |(_, last): &(&str, &str)| last.starts_with(|first: char| first.is_ascii_uppercase());
+        // `type_name` gives PascalCase, with its second argument in front if that would not begin with a letter.
         let own_name = type_name(service.name, "Service");
         let (package, name) = options.name.rsplit_once('.').filter(is_name).unwrap_or((options.name, &own_name));
         let mut builder = Builder {
@@ -60,6 +61,7 @@ impl Table {
                 gaps: Vec::new(),
                 unrecorded: Vec::new(),
             },
+            // A type that is read and written differently has two schemas, which become one message.
             definitions: &forms::united(catalogue.types()),
             names: Names::default(),
             known: BTreeMap::new(),
@@ -67,13 +69,14 @@ impl Table {
             mistake: None,
         };
         for method in service.methods {
-            builder.method(method, &catalogue, options);
+            builder.add_method(method, &catalogue, options);
         }
         let Builder { mut table, mistake, .. } = builder;
         for declared in &mut table.types {
             declared.denies_unknown |= options.denies_unknown;
             declared.refuses_typos = options.refuses_typos;
         }
+        // Numbering gives each field its Protobuf number and name, and can find further mistakes.
         let numbered = match mistake {
             Some(mistake) => Err(mistake),
             None => table.number(options),
@@ -101,7 +104,8 @@ struct Builder<'a> {
 impl Builder<'_> {
     /// Adds a method to the table, with the types of its request, response and error. A name that another method has
     /// already is recorded in `mistake`.
-    fn method(&mut self, descriptor: &'static MethodDescriptor, catalogue: &Catalogue, options: GrpcOptions) {
+    fn add_method(&mut self, descriptor: &'static MethodDescriptor, catalogue: &Catalogue, options: GrpcOptions) {
+        // The gRPC name is that of `#[rpc(grpc = "Name")]`, or else the wire name in PascalCase, without the prefix.
         let prefix = format!("{}.", self.table.service.prefix);
         let derived = |name: &str| type_name(name.strip_prefix(&prefix).unwrap_or(name), "Method");
         let explicit = options.method_names.iter().find(|(wire_name, _)| *wire_name == descriptor.name);
@@ -120,11 +124,11 @@ impl Builder<'_> {
         if matches!(descriptor.parameters, Parameters::Fields(_)) {
             arguments.name = None;
         }
-        let request = self.exchanged(arguments, &format!("{name}Request"));
-        let response = self.exchanged(self.mapped(&messages.reply.schema), &format!("{name}Response"));
+        let request = self.declare_method_message(arguments, &format!("{name}Request"));
+        let response = self.declare_method_message(self.mapped(&messages.reply.schema), &format!("{name}Response"));
         let mut error = None;
         if let Some(message) = &messages.error {
-            error = Some(self.exchanged(self.mapped(&message.schema), &format!("{name}Error")));
+            error = Some(self.declare_method_message(self.mapped(&message.schema), &format!("{name}Error")));
         }
         let takes_stream = catalogue.takes_stream(descriptor);
         self.table.methods.push(Method { descriptor, names, takes_stream, request, response, error });
@@ -137,7 +141,7 @@ impl Builder<'_> {
 
     /// Declares the request, response or error message of a method, and returns its index. It is called `wish` unless
     /// its type is a message with a name. Methods can only exchange messages, so anything else is wrapped in one.
-    fn exchanged(&mut self, mapped: Mapped, wish: &str) -> usize {
+    fn declare_method_message(&mut self, mapped: Mapped, wish: &str) -> usize {
         let is_message = match &mapped.kind {
             Kind::Variants(form, _) => !matches!(form, Form::Enum { .. }),
             kind => matches!(kind, Kind::Object(_) | Kind::Tuple(_) | Kind::Unit),
@@ -145,8 +149,8 @@ impl Builder<'_> {
         if is_message && !mapped.is_nullable {
             return self.declare(mapped, wish);
         }
-        let at = self.add(wish, Form::Value);
-        self.wrap(at, mapped);
+        let at = self.add_empty_type(wish, Form::Value);
+        self.set_value_field(at, mapped);
         at
     }
 
@@ -157,6 +161,7 @@ impl Builder<'_> {
         if mapped.is_nullable {
             return Element::Message(self.declare(mapped, wish));
         }
+        // A stand-in is one of Protobuf's own messages for any JSON. Here it ends a nesting that may be endless.
         if self.depth > DEPTH_MAX {
             return self.stand_in(Json::Value, Some("value deep inside of others".into()), wish);
         }
@@ -175,6 +180,7 @@ impl Builder<'_> {
         if let Some(at) = key.as_ref().and_then(|key| self.known.get(key)) {
             return *at;
         }
+        // `Form::Value` is a message that wraps a single field. It says null by leaving the field out.
         let form = match &mapped.kind {
             _ if mapped.is_nullable => Form::Value,
             Kind::Unit => Form::Unit,
@@ -185,8 +191,8 @@ impl Builder<'_> {
         };
         let optional = if mapped.is_nullable { "Optional" } else { "" };
         let at = match &mapped.name {
-            Some(name) => self.add(&format!("{optional}{name}"), form),
-            None => self.add(wish, form),
+            Some(name) => self.add_empty_type(&format!("{optional}{name}"), form),
+            None => self.add_empty_type(wish, form),
         };
         let outer = self.depth;
         if let Some(key) = key {
@@ -203,12 +209,13 @@ impl Builder<'_> {
     }
 
     /// Adds a type without fields, and returns its index.
-    fn add(&mut self, wish: &str, form: Form) -> usize {
+    fn add_empty_type(&mut self, wish: &str, form: Form) -> usize {
         let mut wish = type_name(wish, "Type");
         // The service shares the scope of the types.
         if wish == self.table.name {
             wish.push_str("Message");
         }
+        // A name that is taken gets a number at its end.
         let name = self.names.claim(&wish, "");
         self.table.types.push(Type::new(name, form));
         self.table.types.len() - 1
@@ -217,22 +224,23 @@ impl Builder<'_> {
     /// Gives the type `at` its fields.
     fn fill(&mut self, at: usize, mapped: Mapped) {
         if self.table.types[at].form == Form::Value {
-            self.wrap(at, mapped);
+            self.set_value_field(at, mapped);
             return;
         }
         let owner = self.table.types[at].name.clone();
         self.table.types[at].fields = match mapped.kind {
             Kind::Object(flat) => {
                 let object = &flat.object;
+                // An object that allows further fields is never a `Kind::Object`, so these can only be `false`.
                 let is_closed = object.additional_properties.is_some() || object.unevaluated_properties.is_some();
                 self.table.types[at].denies_unknown = is_closed || flat.protobuf.denies_unknown;
-                let field = |(key, schema): &(String, Schema)| self.named(&owner, key, schema, object.is_required(key));
+                let field = |(key, schema): &(String, Schema)| self.field_from_schema(&owner, key, schema, object.is_required(key));
                 object.properties.iter().map(field).collect()
             }
             Kind::Tuple(parts) => {
                 let field = |(number, schema): (u32, &Schema)| Field {
                     explicit: Some(number.into()),
-                    ..self.named(&owner, &format!("field_{number}"), schema, true)
+                    ..self.field_from_schema(&owner, &format!("field_{number}"), schema, true)
                 };
                 (1..).zip(&parts).map(field).collect()
             }
@@ -244,15 +252,16 @@ impl Builder<'_> {
     }
 
     /// Gives the message `at` a single field: `value`, with the number 1 and the type `mapped`.
-    fn wrap(&mut self, at: usize, mapped: Mapped) {
+    fn set_value_field(&mut self, at: usize, mapped: Mapped) {
         let field = self.field(&self.table.types[at].name.clone(), "value", mapped, None, true);
         self.table.types[at].fields = vec![Field { explicit: Some(1.into()), ..field }];
     }
 
     /// The field `key` of the message `owner`, with the type that `x-field-type` asks for, if any. A type that does not
     /// fit the field is recorded in `mistake`.
-    fn named(&mut self, owner: &str, key: &str, schema: &Schema, is_required: bool) -> Field {
+    fn field_from_schema(&mut self, owner: &str, key: &str, schema: &Schema, is_required: bool) -> Field {
         let mut mapped = Mapped::new(schema, self.definitions);
+        // `x-field-type` has two uses: `string` sends any JSON as its text, and an integer can choose its encoding.
         let wanted = schema.protobuf.scalar.as_deref();
         let is_text = wanted == Some("string") && matches!(mapped.kind, Kind::Any(..));
         if is_text {
@@ -272,8 +281,7 @@ impl Builder<'_> {
                  `string` for any JSON"
             ));
         }
-        // Adds the aliases, the documentation and the explicit number.
-        declared(field, schema)
+        with_annotations(field, schema)
     }
 
     /// The field `key` of the message `owner`. Its label and type are chosen so that an absent field in Protobuf means
@@ -306,12 +314,17 @@ impl Builder<'_> {
     fn variant(&mut self, owner: &str, form: &Form, variant: Variant) -> Field {
         let Variant { key, content, declared: schema } = variant;
         let wish = format!("{owner}{}", type_name(&key, ""));
+        // A value of an enum has no type, and `Null` fills the place. A field of a `oneof` needs one, so a variant
+        // without content gets an empty message.
         let element = match &content {
             None if matches!(form, Form::Enum { .. }) => Element::Null,
-            None => Element::Message(self.add(&wish, Form::Unit)),
+            None => Element::Message(self.add_empty_type(&wish, Form::Unit)),
             Some(content) => self.element(Mapped::new(content, self.definitions), &wish),
         };
-        declared(Field { label: Label::Optional, is_bare: content.is_none(), ..Field::new(&key, element) }, &schema)
+        with_annotations(
+            Field { label: Label::Optional, is_bare: content.is_none(), ..Field::new(&key, element) },
+            &schema,
+        )
     }
 
     /// The type `json` of `google/protobuf/struct.proto`, for a value at `place` that has no exact Protobuf type. Adds
@@ -332,7 +345,7 @@ impl Builder<'_> {
 }
 
 /// `field` with the aliases, the documentation, the deprecation and the explicit number of `schema`.
-fn declared(field: Field, schema: &Schema) -> Field {
+fn with_annotations(field: Field, schema: &Schema) -> Field {
     let default = schema.default.as_ref().filter(|default| !is_empty(default));
     let default = default.map(|default| format!("\n\n`{default}` if it is absent.")).unwrap_or_default();
     Field {

@@ -49,9 +49,11 @@ impl Mapped {
         let core = Core::new(schema, definitions);
         let flat = flatten(core.schema, definitions);
         let shape = Shape::from_flat(flat.clone(), definitions);
+        // The fallback notes what the schema allows, unless that is any JSON and so nothing is lost.
         let any = |json| Kind::Any(json, (!shape.any).then(|| shape.to_string()));
         let kinds: Vec<Type> = shape.kinds().into_iter().filter(|kind| *kind != Type::Null).collect();
         let kind = match kinds[..] {
+            // An unsupported `$ref` is a reference that leads nowhere.
             _ if shape.any || shape.unsupported.contains_key("$ref") => any(Json::Value),
             [] => Kind::Unit,
             _ if let Some(variants) = variants(core.schema, shape.open, definitions) => variants,
@@ -78,6 +80,7 @@ impl Mapped {
 
 /// The type for a shape that allows only numbers. `None` if it mixes several sorts of them.
 fn number(shape: &Shape) -> Option<Element> {
+    // `numbers` are whole ranges, such as all `u32`, and `values` are listed ones, as in an enum of integers.
     let (format, is_integer) = match &shape.numbers[..] {
         [] if shape.values.values().all(Value::is_i64) => (None, true),
         [Number { format, is_integer, .. }] if shape.values.is_empty() => (format.as_deref(), *is_integer),
@@ -115,6 +118,7 @@ fn object(flat: Schema) -> Option<Kind> {
         return None;
     }
     let object = &flat.object;
+    // An open object has a schema for keys that it does not name, as a map does.
     if !object.is_open() {
         return Some(Kind::Object(Box::new(flat)));
     }
@@ -138,12 +142,14 @@ fn object(flat: Schema) -> Option<Kind> {
 /// Reads `schema` as an enum whose JSON names each variant: by a tag field, as the only key, or as a string. `None` for
 /// anything else, such as an untagged enum. `is_open` is whether the enum also reads unknown variants.
 fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option<Kind> {
+    // The schemas of the variants: one list of values, or the branches of the only `oneOf` (exclusive) or `anyOf`.
     let (declared, is_exclusive) = match &schema.alternatives[..] {
         [] if !schema.values.is_empty() => (std::slice::from_ref(schema), true),
         [group] if !schema.has_own_rules() => (&group.schemas[..], group.is_exclusive),
         _ => return None,
     };
     let flat: Vec<Schema> = declared.iter().map(|variant| flatten(variant, definitions)).collect();
+    // A variant with alternatives of its own, or with the keys of a map, has no fixed fields.
     if flat.iter().any(|variant| !variant.alternatives.is_empty() || variant.object.is_open()) {
         return None;
     }
@@ -174,7 +180,8 @@ fn tag<'a>(variant: &'a Schema, key: &str) -> Option<&'a str> {
     variant.object.is_required(key).then_some(name)
 }
 
-/// A variant of an enum whose tag is the field `key`. Its content is its other fields.
+/// A variant of an enum whose tag is the field `key`. Its content is its other fields. `declared` is its schema as
+/// written, and `flat` the same with its references merged in. `None` if `key` has no fixed text.
 fn tagged(key: &str, declared: &Schema, flat: &Schema) -> Option<Variant> {
     let mut content = flat.clone();
     content.object.properties.retain(|(other, _)| other != key);
@@ -191,6 +198,7 @@ fn tagged(key: &str, declared: &Schema, flat: &Schema) -> Option<Variant> {
 /// has another form.
 fn keyed(declared: &Schema, flat: &Schema, is_exclusive: bool) -> Option<Vec<Variant>> {
     if !flat.values.is_empty() {
+        // The documentation and the number of a schema only belong to a variant that has the schema to itself.
         let declared = if flat.values.len() == 1 { declared.clone() } else { Schema::default() };
         let unit = |key: &Value| Some(Variant { key: key.as_str()?.into(), content: None, declared: declared.clone() });
         return flat.values.iter().filter(|value| !value.is_null()).map(unit).collect();

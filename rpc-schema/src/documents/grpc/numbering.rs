@@ -13,6 +13,7 @@ use crate::extensions::GrpcOptions;
 impl Table {
     /// Numbers and names the fields of all types. The error says what is wrong.
     pub(super) fn number(&mut self, options: GrpcOptions) -> Result<(), String> {
+        // Without a file of numbers the text is empty, which parses as a file without entries.
         let (name, text) = options.numbers.unwrap_or_default();
         let file = NumbersFile::parse(name, text).map_err(|error| error.to_string())?;
         let none = ServiceNumbers::default();
@@ -44,6 +45,7 @@ impl Table {
         for method in &self.methods {
             if let Some(before) = method.names.iter().find_map(|name| recorded.methods.get(name)) {
                 let messages = [method.request, method.response].into_iter().chain(method.error);
+                // `before` has the recorded type names in the same order, separated by spaces.
                 pending.extend(messages.zip(before.split(' ')));
             }
         }
@@ -103,6 +105,7 @@ impl Type {
     fn number(&mut self, recorded: &TypeNumbers, unrecorded: &mut Vec<String>) -> Result<(), String> {
         let owner = &self.name;
         let is_enum = self.is_enum();
+        // Protobuf allows any `i32` for a value of an enum, but for a field only the numbers in the error below.
         let is_allowed = |number: u32| if is_enum { i32::try_from(number).is_ok() } else { is_valid(number) };
         // Explicit and recorded numbers come first, because new fields are numbered above all of them.
         let mut taken: BTreeMap<u32, String> = BTreeMap::new();
@@ -136,7 +139,8 @@ impl Type {
             field.number = last;
         }
         self.fields.sort_by_key(|field| field.number);
-        // The older field keeps its name. The package names the values of enums.
+        // If two keys have the same snake case, the field with the lower number keeps it, and the other gets `_2`.
+        // The values of enums get their final names later, from their package.
         let mut names = Names::default();
         for field in &mut self.fields {
             field.name = names.claim(&snake(&field.key), "_");

@@ -301,6 +301,7 @@ impl Type {
                 ..Field::new(&key, element)
             }
         };
+        // ProtoJSON also has a name for the 0 of an enum that has no such variant.
         let unspecified = self.unspecified.iter().map(|name| Field::new(name, Element::Null));
         Self {
             form: if self.is_enum() { self.form.clone() } else { Form::Object },

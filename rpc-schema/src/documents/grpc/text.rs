@@ -14,16 +14,16 @@ impl Package {
         }
         text.options(&self.options);
         for table in &self.tables {
-            self.service(table, &mut text);
+            self.write_service(table, &mut text);
         }
         for (declared, types) in self.types() {
-            self.declaration(declared, types, &mut text);
+            self.write_declaration(declared, types, &mut text);
         }
         text.0
     }
 
     /// Writes the `service` block of `table`.
-    fn service(&self, table: &Table, text: &mut Text) {
+    fn write_service(&self, table: &Table, text: &mut Text) {
         text.line("");
         text.comment(&[&table.docs()], "");
         text.line(&format!("service {} {{", table.name));
@@ -64,7 +64,7 @@ impl Package {
     }
 
     /// Writes the message or enum `declared`, which is one of `types`.
-    fn declaration(&self, declared: &Type, types: &[Type], text: &mut Text) {
+    fn write_declaration(&self, declared: &Type, types: &[Type], text: &mut Text) {
         text.line("");
         text.comment(&[&declared.docs], "");
         let keyword = if declared.is_enum() { "enum" } else { "message" };
@@ -72,8 +72,11 @@ impl Package {
             return text.line(&format!("{keyword} {} {{}}", declared.name));
         }
         text.line(&format!("{keyword} {} {{", declared.name));
+        // Reserves the numbers of removed fields, and their names unless `is_used`. An enum reserves only numbers,
+        // because the recorded keys are not the names of its values.
         let is_used = |name: &str| declared.is_enum() || declared.fields.iter().any(|field| field.name == name);
         text.reserved(&declared.reserved, is_used);
+        // Protobuf requires an enum to begin with 0. This is the name for it if no variant has that number.
         if let Some(unspecified) = &declared.unspecified {
             text.line(&format!("  {unspecified} = 0;"));
         }

@@ -19,7 +19,8 @@ pub(super) fn type_html(pieces: &[Piece<'_>]) -> String {
     format!("<code class=\"type-text\">{}</code>", pieces.iter().map(piece).collect::<String>())
 }
 
-/// The fields and branches of a message or type.
+/// The HTML of the parts that a message or type has: the type in words (`whole`), its fields, and its alternatives,
+/// such as the variants of an enum.
 pub(super) fn fields(outline: &Outline<'_>) -> String {
     let mut out = String::new();
     if let Some(whole) = &outline.whole {

@@ -19,6 +19,7 @@ impl Catalogue {
     /// The responses of failed calls, by status. Methods with an error of their own have responses of their own, in
     /// which every status has the schema with that error: it can come with any code.
     pub(super) fn error_responses(&self, method: &MethodDescriptor) -> impl Iterator<Item = (String, Value)> {
+        // Examples of the method's own error. There are none if it has no such error.
         let own = self.own_errors(method);
         by_status().into_iter().map(move |(status, codes)| {
             let response = match &own[..] {
@@ -62,6 +63,7 @@ fn typed_response(method: &MethodDescriptor, codes: &[ErrorCode], own: &[Value])
     // Tools would follow a key `$ref` in an example as a reference.
     let own: Vec<_> = own.iter().filter(|error| has_this_status(error) && !has_reference(error)).collect();
     if !own.is_empty() {
+        // OpenAPI allows `example` or `examples`, but not both, so the general one moves among the others.
         let content = &mut response["content"]["application/json"];
         let general = content.as_object_mut().and_then(|content| content.shift_remove("example"));
         content["examples"] = json!({ "general": { "value": general } });
