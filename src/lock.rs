@@ -240,8 +240,8 @@ impl Lock {
         match freed {
             Ok(()) => Released::Freed,
             Err(KVError::Maybe) => {
-                // The put may have been applied without an answer. Only the holder writes the key while the lock is
-                // held, so a higher version counts as proof of that.
+                // The put may have been applied without an answer. A higher version counts as proof of that, although
+                // `break_lock` raises the version too, and cannot be told from it.
                 let has_changed = self.kv.get(&self.name).await.is_ok_and(|(_, current)| current > version);
                 if has_changed { Released::Freed } else { Released::Lost }
             }

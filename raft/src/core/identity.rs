@@ -319,7 +319,7 @@ mod tests {
         }
     }
 
-    /// Node 1 with a new folder.
+    /// Node 1 with a new directory.
     fn new_node(none: &Membership) -> Receiver<'_> {
         Receiver { cluster_id: None, membership_index: 0, log_is_empty: true, ..node(none) }
     }
@@ -365,7 +365,7 @@ mod tests {
         check(Sender { cluster_id: None, ..sender() }, "cluster_id");
     }
 
-    /// A node with a new folder is a different node: it answers for neither its predecessor nor its successor.
+    /// A node with a new directory is a different node: it answers for neither its predecessor nor its successor.
     #[test]
     fn a_message_for_another_incarnation_is_refused() {
         let (membership, none) = (membership(), Membership::default());
@@ -457,7 +457,7 @@ mod tests {
         assert_eq!(kind(&self::node(&named), &earlier_sender()), "cluster_id");
     }
 
-    /// An empty folder in a cluster of an earlier version proves nothing either.
+    /// An empty directory in a cluster of an earlier version proves nothing either.
     #[test]
     fn a_new_node_refuses_messages_without_its_incarnation() {
         let none = Membership::default();

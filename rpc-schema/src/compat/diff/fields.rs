@@ -228,7 +228,9 @@ impl MessageDiff<'_> {
             old.shape.null = false;
             new.shape.null = false;
         }
-        self.once_per_pair(&old.schema, &new.schema, Nulls::Settled, |diff| diff.compare_shapes(path, &old.shape, &new.shape));
+        self.once_per_pair(&old.schema, &new.schema, Nulls::Settled, |diff| {
+            diff.compare_shapes(path, &old.shape, &new.shape)
+        });
     }
 
     /// Compares what happens to keys that an object does not name: they are ignored, refused, or the keys of a map.

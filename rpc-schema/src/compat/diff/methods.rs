@@ -205,7 +205,13 @@ impl Comparison<'_> {
 
     /// Reports a command that is no longer one, has other error codes, or has moved to another service. `new` belongs
     /// to `service`. Does nothing unless the subject has an upgrade.
-    fn compare_command(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract, service: &ServiceContract) {
+    fn compare_command(
+        &mut self,
+        subject: Subject<'_>,
+        old: &MethodContract,
+        new: &MethodContract,
+        service: &ServiceContract,
+    ) {
         let Some(upgrade) = subject.upgrade else { return };
         if !new.is_logged {
             let change = Change::new(Rule::CallChanged, Breaks::BACKWARD, &old.name, "it is not a command any more");

@@ -92,7 +92,11 @@ impl<'a> Upgrade<'a> {
 
     /// The finding for a command that has moved to another service, `service`, where `cx.version()` is another number.
     /// `None` if it has not moved, or if its old service was still at version 1.
-    pub(super) fn move_to_other_service(&self, command: &str, service: &ServiceContract) -> Option<(Change, ClusterImpact)> {
+    pub(super) fn move_to_other_service(
+        &self,
+        command: &str,
+        service: &ServiceContract,
+    ) -> Option<(Change, ClusterImpact)> {
         let old_name = self.old_service.version_name();
         let new_name = service.version_name();
         // Services with the same version name share one version. And if the whole service has become `service`, the

@@ -234,7 +234,9 @@ impl Builder<'_> {
                 // An object that allows further fields is never a `Kind::Object`, so these can only be `false`.
                 let is_closed = object.additional_properties.is_some() || object.unevaluated_properties.is_some();
                 self.table.types[at].denies_unknown = is_closed || flat.protobuf.denies_unknown;
-                let field = |(key, schema): &(String, Schema)| self.field_from_schema(&owner, key, schema, object.is_required(key));
+                let field = |(key, schema): &(String, Schema)| {
+                    self.field_from_schema(&owner, key, schema, object.is_required(key))
+                };
                 object.properties.iter().map(field).collect()
             }
             Kind::Tuple(parts) => {
