@@ -229,7 +229,7 @@ impl MessageDiff<'_> {
             new.shape.null = false;
         }
         self.once_per_pair(&old.schema, &new.schema, Nulls::Settled, |diff| {
-            diff.compare_shapes(path, &old.shape, &new.shape)
+            diff.compare_shapes(path, &old.shape, &new.shape);
         });
     }
 
