@@ -317,7 +317,8 @@ impl Applier {
         Ok(Some(index))
     }
 
-    /// Tells the snapshotter and the other tasks that the state is now that of the snapshot at `index`.
+    /// Tells the snapshotter and the other tasks that the state is now that of the snapshot at `index`. That ends the
+    /// rebuild, unless the node had applied more before it.
     fn note_restored(&mut self, index: Index) {
         let mut state = self.state.lock();
         // Commands before the snapshot are never applied again, so their aborts can be forgotten.
@@ -326,7 +327,8 @@ impl Applier {
         self.publish(&state);
         // A snapshot holds only commands that a quorum has run or aborted.
         self.status.note_settled(index);
-        // An older snapshot is only the start of a rebuild, and queries must wait for the rest.
+        // `applied` still has its value from before the rebuild. If the snapshot is behind that, queries must wait
+        // until the entries in between are applied again.
         if index >= self.status.applied.get() {
             self.status.set_rebuilding(false);
             self.status.applied.set(index);

@@ -102,7 +102,7 @@ impl Comparison<'_> {
     }
 
     /// Reports each name of an old method (its wire name and aliases) that the new contract lacks. If one of them still
-    /// reaches a method, compares the two.
+    /// reaches a method, compares the two. If none does, warns if the method was removed soon after its deprecation.
     fn compare_old_method(&mut self, subject: Subject<'_>, method: &MethodContract) {
         let gone: Vec<&str> = method.names().filter(|name| self.new.method(name).is_none()).collect();
         for name in &gone {
@@ -116,6 +116,8 @@ impl Comparison<'_> {
         }
         match method.names().find_map(|name| self.new.method(name)) {
             Some((new_service, new)) => {
+                // The first has the stricter rules for the commands of a replicated service, and ignores other methods.
+                // The second has the rules for all methods.
                 self.compare_command(subject, method, new, new_service);
                 self.compare_method(subject, method, new);
             }

@@ -25,12 +25,13 @@ pub(super) struct Reply<'a> {
 }
 
 impl Reply<'_> {
-    /// The reply with this `result`, which must be an object. In the stateless revision it must not be empty, because
-    /// its members follow a comma.
+    /// The reply with this `result`, which must be an object. In MCP's stateless revision it must not be empty,
+    /// because its members follow those that describe the server, and a comma.
     pub(super) fn result(self, result: &Value) -> Bytes {
         let result = result.to_string();
         let mut out = self.begin(result.len());
-        // `begin` has opened the object already.
+        // `out` is now `{…,"result":{`, perhaps with the server's members. So the result goes in without its own `{`,
+        // and a last `}` closes the JSON-RPC reply.
         append(&mut out, [&result[1..], "}"]);
         out.into()
     }

@@ -350,9 +350,11 @@ impl ser::SerializeMap for Items<'_> {
             self.next_value = Some(self.walk.reborrow().field(&name).location);
             return Ok(());
         }
-        // The key counts for the map's own field, and its value for the field `{}` below that.
         let key_hash = self.walk.hash_key(key);
+        // The map's own sum gets the number 1 at this key, so that a key leaves a trace even if its value, such as 0,
+        // adds nothing.
         self.walk.reborrow().at_key(key_hash).add(1);
+        // The value is summed in the field `{}` below the map, tied to its key.
         self.next_value = Some(self.walk.reborrow().field("{}").at_key(key_hash).location);
         Ok(())
     }
