@@ -51,8 +51,10 @@ impl Serve {
         if !self.memory {
             // A data directory that is not new says which node it belongs to.
             if let Some((id, cluster)) = settings::owner(&self.data)? {
-                return Ok(self.identity_with_defaults(id, cluster));
+                return Ok(self.identity_from_flags_or(id, cluster));
             }
+            // A new directory is about to get an identity for good. So a misspelt variable, or an odd cluster name or
+            // data path, is refused now.
             self.refuse_mistakes()?;
         }
         let Some(url) = &self.join else { return self.identity_for_bootstrap(certified) };
@@ -70,13 +72,13 @@ impl Serve {
         let Some(CertifiedNode { id, cluster, is_shared }) = certified else {
             // Without a shared certificate, node 1 may have any host name, so one that fits no peer is not an error.
             let id = self.id_by_host_name().ok().flatten().unwrap_or(1);
-            return Ok(self.identity_with_defaults(id, program_name().to_owned()));
+            return Ok(self.identity_from_flags_or(id, program_name().to_owned()));
         };
         if !is_shared {
-            return Ok(self.identity_with_defaults(id, cluster));
+            return Ok(self.identity_from_flags_or(id, cluster));
         }
         let id_by_host_name = self.id_by_host_name().map_err(Failure::usage)?;
-        Ok(self.identity_with_defaults(id_by_host_name.unwrap_or(id), cluster))
+        Ok(self.identity_from_flags_or(id_by_host_name.unwrap_or(id), cluster))
     }
 
     /// The id of this machine's entry in `--peers`: see [`own_id::among_peers`]. With `--id`, it is not looked for.
@@ -89,7 +91,7 @@ impl Serve {
     }
 
     /// The identity that `--id` and `--cluster` give, with these values for those that are missing.
-    fn identity_with_defaults(&self, id: u64, cluster: String) -> Identity {
+    fn identity_from_flags_or(&self, id: u64, cluster: String) -> Identity {
         Identity { id: self.id.unwrap_or(id), cluster: self.cluster.clone().unwrap_or(cluster), join: None }
     }
 }

@@ -383,13 +383,13 @@ impl Snapshotter {
         let is_paced = self.shutdown.is_none() && !flushes;
         let saving = Saving { check: Some(verify), is_paced, kept_log_bytes };
 
-        // Once the snapshot is read to its end, `measure` stores its length in `size`.
-        let bytes = self.measure(bytes);
-        let raft = self.raft.clone();
+        // The length of the snapshot arrives in `size` once `reader` is read to its end.
         let size = self.newest.bytes.clone();
+        let reader = self.measure(bytes);
+        let raft = self.raft.clone();
         let began = self.newest.began;
         let task = tokio::spawn(async move {
-            let result = match raft.save_as(index, bytes, saving, obsolete_up_to).await {
+            let result = match raft.save_as(index, reader, saving, obsolete_up_to).await {
                 Ok(()) => flush_rows(&raft, flush, index).await,
                 Err(error) => Err(describe("a snapshot could not be saved, so the log keeps growing", &error)),
             };

@@ -46,11 +46,9 @@ impl DynRsm {
         wait.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))
     }
 
-    /// Takes the size of these commands from the budget, the bytes that the quota and the disks still allow. Waits up
-    /// to `SPACE_WAIT_MAX` for room. The commands count as in flight until the result is dropped.
-    ///
-    /// Returns `None` for commands that pass without a budget: this node does not lead, they all free space, or they
-    /// are all retries whose replies are kept.
+    /// Takes commands from the budget, and returns their share of it. If they do not fit, they still pass without a
+    /// share, as `None`, in three cases: this node does not lead, they all free space, or they are all retries whose
+    /// replies are kept.
     ///
     /// # Errors
     /// `Exhausted`, if they do not fit or too many timers are pending.
@@ -59,9 +57,8 @@ impl DynRsm {
             commands.iter().map(|submission| submission.command.get().len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
         // `is_full` says whether `TIMERS_MAX` timers are pending. Any command might set another.
         let has_room_for_timers = !self.effects().is_full();
-        if let Some(admitted) = self.budget.try_admit(bytes)
-            && has_room_for_timers
-        {
+        // The usual case: they fit.
+        if has_room_for_timers && let Some(admitted) = self.budget.try_admit(bytes) {
             return Ok(Some(admitted));
         }
         if !self.raft.is_leader() || self.all_free_space(commands) {

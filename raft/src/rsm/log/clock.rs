@@ -91,10 +91,14 @@ impl LogClock {
         stamp_ms
     }
 
-    /// Keeps reading the clock of the leader of a term, so that it notices if the process is paused. Never returns.
+    /// Keeps reading the clock of the leader of a term. Never returns.
+    ///
+    /// A gap of `PAUSE_MIN` between two readings shows that the process was paused. That time is left out of log time,
+    /// because the leader has served nobody meanwhile, and leases must not expire for it.
     pub(in crate::rsm) async fn tick(&self, term: Term) {
         loop {
-            // The stamp is not needed, but taking it starts the clock of the term and skips a pause.
+            // Only the side effects of `stamp` are needed: it starts the clock of the term, and leaves out a gap since
+            // `read_at`. So it comes before `read_at` is renewed.
             self.stamp(term);
             if let Some(term_clock) = &mut *self.term_clock.lock() {
                 term_clock.read_at = Some(Instant::now());
