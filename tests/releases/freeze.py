@@ -45,8 +45,8 @@ Call = tuple[str, Any] | tuple[str, Any, str]
 
 def request(url: str, call: Call, headers: dict[str, str]) -> urllib.request.Request:
     headers = {"content-type": "application/json"} | headers
-    if len(call) == 3:
-        headers["idempotency-key"] = call[2]
+    for key in call[2:]:
+        headers["idempotency-key"] = key
     return urllib.request.Request(f"{url}/{call[0]}", json.dumps(call[1]).encode(), headers)
 
 
@@ -87,8 +87,8 @@ def record(path: Path, url: str, calls: list[Call], tokens: dict[str, str | None
                 method, arguments = call[:2]
                 status, reply = send(url, call, token)
                 line: dict[str, Any] = {"caller": caller, "token": token} if tokens else {}
-                if len(call) == 3:
-                    line["key"] = call[2]
+                for key in call[2:]:
+                    line["key"] = key
                 line |= {"method": method, "arguments": arguments, "status": status}
                 if status != 200:
                     assert tokens, f"{method} {arguments}: {reply}"
@@ -291,7 +291,8 @@ def write_story(release: Release, url: str, prefix: str) -> list[Call]:
         ]
         assert all(send(url, call)[0] == 200 for call in keyed)
         repeated += keyed
-    return [("get", {"key": name}) for name in sorted(keys)] + repeated
+    reads: list[Call] = [("get", {"key": name}) for name in sorted(keys)]
+    return reads + repeated
 
 
 def fill(url: str, count: int) -> None:

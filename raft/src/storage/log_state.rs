@@ -106,8 +106,11 @@ impl LogHead {
 /// If the stream is read from its middle, they may begin too late; see [`LogState::gap`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogState {
+    /// Where the log begins and ends. The entries up to its `base_index` are compacted: a snapshot has replaced them.
     pub(super) head: LogHead,
+    /// The terms of the older entries, which are only on the disk.
     evicted: Evicted,
+    /// The newer entries, which are in memory.
     entries: VecDeque<Entry>,
     /// The size of `entries`.
     bytes: usize,
@@ -129,7 +132,9 @@ impl LogState {
         let count = self.entries.len();
         // How many of the entries in memory have this index or a lower one.
         let count_up_to = |index: Index| usize_of(index.saturating_sub(before_memory).min(count as u64));
-        // The offsets in `entries` of those that the operation removes.
+        // An append only adds. A truncation removes the end of the log, and a snapshot its beginning or all of it.
+        // Those arms shorten `evicted` at once, and give the offsets of what must leave `entries`. `head` is the new
+        // one now.
         let removed = match op {
             Op::Truncate(first) => {
                 self.evicted.truncate(first);

@@ -46,9 +46,11 @@ impl DynRsm {
         wait.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))
     }
 
-    /// Takes commands from the budget, and returns their share of it. If they do not fit, they still pass without a
-    /// share, as `None`, in three cases: this node does not lead, they all free space, or they are all retries whose
-    /// replies are kept.
+    /// Takes the size of these commands from the budget, the bytes that the quota and the disks still allow. Waits up
+    /// to `SPACE_WAIT_MAX` for room. The commands count as in flight until the result is dropped.
+    ///
+    /// If they do not fit, they still pass, with `None`, in three cases: this node does not lead, they all free space,
+    /// or they are all retries whose replies are kept.
     ///
     /// # Errors
     /// `Exhausted`, if they do not fit or too many timers are pending.

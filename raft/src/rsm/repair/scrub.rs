@@ -210,7 +210,7 @@ impl Scrub {
         loop {
             // The highest index for which a snapshot was requested to repair files or to make room, here in an earlier
             // round or by another task. Such a request holds even if snapshots are turned off.
-            let requested_index = requests.lock().files_replaced_up_to();
+            let requested_index = requests.lock().highest_request_about_files();
             // `are_replaced_by(index)` says whether a node could start from a snapshot at that index without any of the
             // old segments. If so, the request is late enough, and needs repeating only if saving has failed.
             let is_request_enough = self.signals.are_replaced_by(requested_index);
@@ -222,6 +222,7 @@ impl Scrub {
                     // `note_time` appends an entry that only records the time, and so changes no data.
                     let _ = timeout(REPAIR_PAUSE, rsm.note_time()).await;
                 }
+                // This index may still be in an old segment. The next round notices that, and requests a later one.
                 requests.request(SnapshotReason::Repair, rsm.applied_index());
             }
             // Done once the newest saved snapshot makes the old segments unnecessary.

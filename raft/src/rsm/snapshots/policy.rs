@@ -138,11 +138,12 @@ pub(in crate::rsm) struct ShutdownInputs<'a> {
 
 /// Whether a node that stops takes another snapshot first, only finishes the one that it is saving, or needs none.
 pub(in crate::rsm) fn last_snapshot(inputs: &ShutdownInputs<'_>) -> LastSnapshot {
-    // After a start, the replayed state may have entries that Raft has not delivered as committed yet. It cannot be
-    // saved until then, so its requests would only delay the stop.
-    let can_be_saved = inputs.applied <= inputs.seen;
+    // A start replays its log before Raft has delivered it, and that repeats the requests of old entries. They count
+    // only once Raft has caught up. Otherwise a node that is stopped right after its start would wait for them in vain.
+    let are_requests_current = inputs.applied <= inputs.seen;
     // A request is open if the newest snapshot does not meet it, and one taken now would.
-    let is_requested = can_be_saved && inputs.requests.open(inputs.newest_snapshot, inputs.applied).next().is_some();
+    let is_requested =
+        are_requests_current && inputs.requests.open(inputs.newest_snapshot, inputs.applied).next().is_some();
     let is_useful = is_requested || inputs.replay_is_slow || inputs.has_stale_timers;
     if !inputs.is_enabled || !is_useful {
         return LastSnapshot::Unneeded;

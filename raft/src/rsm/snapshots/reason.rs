@@ -95,8 +95,9 @@ impl Requests {
         self.highest_index(SnapshotReason::makes_entries_obsolete)
     }
 
-    /// The files that hold the entries up to here will be replaced, even if snapshots are turned off.
-    pub(in crate::rsm) fn files_replaced_up_to(&self) -> Index {
+    /// The highest index that was requested to repair files or to make room. A snapshot will replace the files up to
+    /// there, even if snapshots are turned off.
+    pub(in crate::rsm) fn highest_request_about_files(&self) -> Index {
         self.highest_index(SnapshotReason::is_about_files)
     }
 
@@ -125,7 +126,7 @@ mod tests {
             requests.add(reason, 9);
             requests.add(reason, 4);
             assert_eq!(
-                (requests.obsolete_up_to(), requests.files_replaced_up_to()),
+                (requests.obsolete_up_to(), requests.highest_request_about_files()),
                 (obsolete, replaced),
                 "{reason:?}"
             );

@@ -125,8 +125,8 @@ impl SpaceMonitor {
         SpaceMeasurement { size, usage, segment_bytes, own, others, waiting_bytes, demand }
     }
 
-    /// Asks the state machine for its size. Returns false, and keeps the last estimate, while the state is being
-    /// rebuilt.
+    /// Asks the state machine for its size; a state with stored tables needs no estimate. Returns false while the state
+    /// is being rebuilt and cannot be asked.
     fn update_estimate(&mut self) -> bool {
         // The outer `None` means that the state is being rebuilt, and the inner one that it makes no estimate.
         let peeked = self.rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
