@@ -182,6 +182,8 @@ impl RpcClientBuilder {
 }
 
 /// The transport to one server. Without a `source`, it has an HTTP client with the default settings.
+///
+/// `websockets` is the greatest number of WebSockets over which it sends calls. With 0, all calls are HTTP requests.
 #[cfg(feature = "client")]
 fn http_transport(
     url: &str,

@@ -156,15 +156,18 @@ impl<R: Replicated> Program<R> {
         self
     }
 
-    /// Sets the commands of the application, which derive `Subcommand` of clap 4. `run` returns the exit code. Their
-    /// options get variables like the others, and [`Endpoints`](super::Endpoints) has those that reach a cluster.
+    /// Sets the commands of the application, which derive `Subcommand` of clap 4. `run` returns the exit code.
+    ///
+    /// Each of their options can also be set by an environment variable, like those of the built-in commands. Flatten
+    /// [`Endpoints`](super::Endpoints) into a command to give it the options for connecting to a cluster.
     pub fn commands<C, F>(mut self, run: impl FnOnce(C) -> F + 'static) -> Self
     where
         C: clap::Subcommand + 'static,
         F: Future<Output = Result<u8, Failure>> + 'static,
     {
         self.application.add_commands = C::augment_subcommands;
-        // This is called only later, with the parsed arguments. It returns the future that runs the command.
+        // This closure is called later, if the command line names one of these commands. It returns the future that
+        // runs it.
         self.read_own = Some(Box::new(|matches| {
             let command = C::from_arg_matches(matches)?;
             Ok(Box::pin(async { run(command).await }))

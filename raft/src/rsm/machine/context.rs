@@ -368,9 +368,10 @@ impl ApplyContext {
         Self { versions: Some(versions), ..self }
     }
 
-    /// Runs a command, and returns its reply. Its reply and its effects are added to `digest`, which is created if it
-    /// is `None`. If the state machine has not added the reply with its type, it is added as JSON, in which every
-    /// object is a map.
+    /// Runs a command, and returns its reply. Meanwhile the context borrows `digest`, which is created if it is `None`.
+    ///
+    /// The context adds each timer and event to it as the command records them, and generated code adds the typed
+    /// reply. For any other state machine, this function adds the reply's JSON afterwards.
     pub(crate) fn run_with_digest<E>(
         &self,
         digest: &mut Option<Box<Digest>>,
