@@ -166,10 +166,13 @@ impl Engine {
 /// the rows of all others.
 fn open_tree(directory: &Path, cache_bytes: u64, live_tables: Arc<LiveTables>) -> io::Result<AnyTree> {
     let next_seqno = SequenceNumberCounter::default();
+    // Only the engine's own reads go by this counter. Ours read the files directly, so it need not be restored.
+    let visible_seqno = SequenceNumberCounter::default();
     // The indexes and Bloom filters of the files are split into small parts (partitioning), and none is kept in memory
     // outside the cache (pinning). So memory does not grow with the rows.
-    let config = Config::new(directory, next_seqno.clone(), SequenceNumberCounter::default())
+    let config = Config::new(directory, next_seqno.clone(), visible_seqno)
         .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)))
+        // Without a cache of descriptors, each file stays open for as long as a view has it.
         .use_descriptor_table(None)
         .index_block_partitioning_policy(PinningPolicy::all(true))
         .filter_block_partitioning_policy(PinningPolicy::all(true))

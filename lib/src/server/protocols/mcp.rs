@@ -45,8 +45,9 @@ pub(super) fn refuse(rejection: Rejection) -> Response<Body> {
 
 /// Reads and answers a request to `/mcp`. Every failure becomes a JSON-RPC error, with the request's id if it is known.
 pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head: Parts, body: Body) -> Response<Body> {
-    let is_gzip = match check(&head) {
+    let is_gzip = match check_headers(&head) {
         Ok(is_gzip) => is_gzip,
+        // The body will not be read. If the caller may still be sending it, the response also closes the connection.
         Err(rejection) => return source.leave_unread(&body, refuse(rejection)),
     };
     let body = match text::receive(state, source, &head.headers, body, BodyKind { is_gzip, is_peer: false }).await {
@@ -63,7 +64,7 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
 }
 
 /// Checks what can be checked before the body is read. Returns whether the body is in gzip.
-fn check(head: &Parts) -> Result<bool, Rejection> {
+fn check_headers(head: &Parts) -> Result<bool, Rejection> {
     if head.method != Method::POST {
         let error = RpcError::unimplemented("this MCP server only accepts POST: it has no event stream or sessions");
         return Err(Rejection::new(StatusCode::METHOD_NOT_ALLOWED, error).accepts(header::ALLOW, "POST"));

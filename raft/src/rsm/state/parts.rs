@@ -76,15 +76,15 @@ impl Parts {
         self.map_used(|_, part_type| part_type.name())
     }
 
-    /// The snapshot that [`Parts::layout`] describes, or that of the whole machine if there is no layout. `encode`
-    /// takes the snapshot of one part.
+    /// Takes a snapshot of each part that is in use, with `encode`, and joins them from left to right. A state machine
+    /// that has no parts, or none in use, is encoded whole.
     pub(crate) fn save(
         &self,
         machine: &dyn DynMachine,
         encode: fn(&dyn Snapshot) -> Box<dyn Read + Send>,
     ) -> Box<dyn Read + Send> {
         let parts = machine.state_parts();
-        match self.map_used(|position, _| encode(parts[position])) {
+        match self.map_used(|position, _part_type| encode(parts[position])) {
             Some(snapshots) => join(snapshots),
             None => encode(machine),
         }
