@@ -23,7 +23,8 @@ const BATCH_MAX: usize = 256;
 /// Reads a range of a layer in memory.
 ///
 /// The iterator owns the map, so it cannot also keep a cursor that borrows from it. Instead, it copies a batch of
-/// changes, and searches the map again for the next batch.
+/// changes, and searches the map again for the next batch. The batches start small and grow, since most scans are
+/// short.
 pub(super) fn iter_layer(changes: Arc<Changes>, mut range: KeyRange, direction: Direction) -> LayerIter {
     let mut batch_size = 1;
     let batches = std::iter::from_fn(move || {

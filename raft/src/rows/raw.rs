@@ -135,6 +135,7 @@ impl RawTable {
         let mut guard = self.0.lock();
         let inner = &mut *guard;
         let mut lower = store.lower.lock();
+        // A stored table loses its id when it is cleared. `was_stored` remembers that it had one, so it is not new.
         if inner.stored.is_none() && (stores_new_tables || inner.was_stored) {
             lower.last_id += 1;
             // The lower layers have no keys of this table yet, which an empty `max_key` says.

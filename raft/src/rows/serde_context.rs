@@ -186,7 +186,8 @@ pub(crate) enum Representation {
 /// keys, such as `(text, integer)`.
 ///
 /// During a freeze, this moves the table's recent changes into the store, and lists the table in the header. During a
-/// digest, it adds the table's totals.
+/// digest, it adds the table's totals. While the value of a row is encoded, it returns `Nested`, which fails the
+/// encoding: a row must not contain a table. At any other time, the table is serialized as a map (`Inline`).
 pub(crate) fn representation(table: &RawTable, key_kind: fn() -> String) -> Representation {
     CONTEXT.with_borrow_mut(|context| match context {
         Some(SerdeContext::Freeze { store, stores_new_tables, header }) => {

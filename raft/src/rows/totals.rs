@@ -93,6 +93,8 @@ impl<'a> ValueHasher<'a> {
         let from_item = self.rest;
         let &[first] = self.take(1) else { return 0 };
         let argument = self.take_argument(first);
+        // Tags and strings are known by their major type, the top three bits. Arrays, maps and floats are known by
+        // their whole first byte.
         match (first & cbor::MAJOR_BITS, first) {
             (_, cbor::ARRAY) => return self.hash_array(seed),
             (_, cbor::MAP) => return self.hash_map(seed),

@@ -208,7 +208,9 @@ impl Applier {
         }
     }
 
-    /// When the marker may be written again, or the last snapshot is given up.
+    /// When the applier must wake even if nothing arrives. That is the earlier of two times: when a postponed write of
+    /// the marker is due, and when a stopping node gives up waiting for the consistency check that its last snapshot
+    /// needs. `None` if it waits for neither.
     fn next_wake_up(&self) -> Option<Instant> {
         let marker_due = self.marker.as_ref().and_then(MarkerWriter::due_at);
         let check_deadline = match &self.shutdown {
@@ -278,8 +280,8 @@ impl Applier {
         }
     }
 
-    /// Applies those of the entries that are new to the state, until one panics. Heartbeats and the first replies leave
-    /// between the turns.
+    /// Applies those of the entries that are new to the state, until one panics. It works in *turns* of at most
+    /// `TURN_ENTRIES` entries, and yields between them, so that heartbeats and replies need not wait for all entries.
     async fn apply_in_turns(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
         let next_index = self.state.lock().position.index + 1;
         let already_applied = next_index.checked_sub(first).expect("the state has all entries before these");
@@ -347,6 +349,7 @@ impl Applier {
     /// Outcomes up to the index `answered` are dropped: a rebuild applies those entries again, and their callers have
     /// their replies.
     fn apply_entries(state: &mut AppliedState, first: Index, entries: &[raft::Entry], answered: Index) -> Turn {
+        // Only stored tables need a time limit, because reading a row may wait for the disk.
         let deadline = state.handles.tables.are_stored().then(|| Instant::now() + TURN_TIME);
         let prepared: Vec<_> = entries.iter().map(PreparedEntry::new).collect();
         // This is only a hint, by which the state machine may load the data of these commands into the CPU's cache.
@@ -413,6 +416,9 @@ impl Applier {
 
     /// Writes the applied marker and begins a snapshot, as far as they are due. If a snapshot needs a consistency check
     /// first, this wakes the leader's task that begins one.
+    ///
+    /// Does none of this while the next start could not continue from the state: during a rebuild, or before the state
+    /// has reached the last entry that aborts a command.
     fn persist_progress(&mut self) {
         let state = self.state.lock();
         if !self.may_persist(&state) {

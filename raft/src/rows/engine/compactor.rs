@@ -58,6 +58,8 @@ fn choose_compaction(usage: &DiskUsage) -> Option<Compaction> {
             return Some(Compaction::Major);
         }
     }
+    // A leveled compaction rewrites only some files. So a fixed amount of room is enough, or the size of all files if
+    // that is less. Whether one is due is left to the engine.
     if usage.free_bytes > usage.file_bytes.min(LEVELED_FREE_BYTES) {
         return Some(Compaction::Leveled);
     }

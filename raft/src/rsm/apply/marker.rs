@@ -160,7 +160,8 @@ pub(in crate::rsm) struct MarkerWriter {
 
 impl MarkerWriter {
     /// Spawns the task that writes the file. `binary` is the `binary_id` of this process, and `found` is the marker
-    /// that the data directory has.
+    /// that the data directory has. If another binary has written that, it is *inherited*, and is not overwritten until
+    /// this binary leads or a check confirms its replies. The rate limit begins with a whole burst of writes allowed.
     pub(in crate::rsm) fn start(
         disk: Arc<dyn Disk>,
         incarnation: Incarnation,
@@ -211,7 +212,8 @@ impl MarkerWriter {
         if state.position.index <= self.written_index {
             return false;
         }
-        // This binary takes the file over once it leads, or once a consistency check has confirmed its replies.
+        // The marker of the previous binary stays, so that it can return if this one is wrong. This binary takes the
+        // file over once it leads, and so answers callers, or once a consistency check has confirmed its replies.
         if leader_term.is_some() || state.digests.is_binary_confirmed {
             self.is_inherited = false;
         }

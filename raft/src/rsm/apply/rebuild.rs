@@ -229,8 +229,12 @@ impl Applier {
     }
 
     /// Restores the newest snapshot, and applies the log up to the last entry that Raft has delivered or this node has
-    /// applied. It also returns `Ok` if a command panics or the node stops on the way. The applier is blocked then.
+    /// applied. An earlier panic no longer blocks the applier afterwards. If a command panics on the way, or the node
+    /// stops, this still returns `Ok`, and leaves the applier blocked.
     pub(super) async fn rebuild(&mut self) -> Result<(), FatalError> {
+        // A panic is recorded in three places, which are all cleared: `checks.panicked` reports its index to the
+        // leader, the problem shows it to the operator, and `recovery.panicked` blocks the applier. The index comes
+        // from the first, because `look_ahead` may have cleared the last already.
         let panicked_at = self.status.summary().checks.panicked.take();
         self.raft.problems().set(self.raft.id(), MachineProblem::Panic, None);
         self.recovery.panicked = None;
@@ -240,16 +244,18 @@ impl Applier {
         // The entries up to here are applied a second time, so their log lines would be repeats.
         self.state.lock().lookahead.reapplied_end = applied;
 
-        // This begins again if a newer snapshot replaces the one that is read, or the entries after it.
         loop {
             // Only a test of the simulator switches on the bug, which goes on with the half changed state.
             let restored = match panicked_at {
                 Some(index) if VersionBug::PanicWithoutRebuild.is_seeded() => Some(index - 1),
                 Some(_) | None => self.restore().await?,
             };
+            // `restore` returns the index of the snapshot, or `None` if a newer one has replaced the file while it was
+            // read. The next round restores that one.
             let Some(restored) = restored else { continue };
             match self.reapply(restored, last).await? {
                 Reapplied::Done => break,
+                // A newer snapshot has replaced the entries, so the next round restores it.
                 Reapplied::Superseded => {}
                 Reapplied::NodeStopped => {
                     self.recovery.is_abandoned = true;
@@ -266,7 +272,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Reads the entries after `applied` and up to `last` from the log, and applies them.
+    /// Reads the entries after `applied` and up to `last` from the log, and applies them. If a command panics, this
+    /// stops there and still returns `Done`.
     async fn reapply(&mut self, mut applied: Index, last: Index) -> Result<Reapplied, FatalError> {
         while applied < last && !self.recovery.is_blocked() {
             // This may return only the first of the entries. `None` means that the log no longer has them, or that the

@@ -61,7 +61,7 @@ impl Transfers {
     }
 
     /// Reads up to `bytes_max` bytes at `offset`, and returns them and whether they end the snapshot. It continues the
-    /// transfer in the slot if it can, and begins a new one otherwise. A transfer that fails leaves the slot.
+    /// transfer in the slot if it can, and begins a new one otherwise. A transfer whose read fails is dropped.
     fn read_piece(
         &self,
         slot: &mut Option<Transfer>,

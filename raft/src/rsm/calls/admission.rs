@@ -69,6 +69,7 @@ impl DynRsm {
 
         let refusal = if has_room_for_timers {
             let deadline = deadline_within(SPACE_WAIT_MAX);
+            // The wait ends a little early, so that a refusal still reaches a caller whose deadline is near.
             let margin = REFUSAL_MARGIN.min((deadline - Instant::now()) / 2);
             match Box::pin(self.budget.admit(bytes, deadline - margin)).await {
                 Ok(admitted) => return Ok(Some(admitted)),

@@ -13,9 +13,9 @@ impl DynRsm {
     /// cluster, this first commits the entry that lists the known commands.
     pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
         let commands = &self.handles.commands;
+        // `None` means that this node has not applied any entry that lists commands.
         let mut is_known = commands.has(name);
         if is_known.is_none() {
-            // The log names no commands yet.
             Box::pin(self.name_first_commands()).await?;
             is_known = commands.has(name);
         }
@@ -28,11 +28,16 @@ impl DynRsm {
         Err(ReplyErr::NotYetKnown(message))
     }
 
-    /// Records in the log of a new cluster which commands this version has. The nodes of a new cluster run the same
-    /// version; from then on a leader with a newer one must ask them.
+    /// Commits the cluster's first list of known commands: all those of this binary. The other nodes are not asked,
+    /// since those of a new cluster run the same version. Does nothing if the log has a list already, or if the state
+    /// machine lists no commands.
+    ///
+    /// This is called before a user's command is submitted, as long as this node has applied no list. The monitor also
+    /// calls it before it extends the list.
     ///
     /// # Errors
-    /// If this node does not lead, or cannot confirm that in time. The log may get the entry nevertheless.
+    /// If this node does not lead, or a step takes too long. The list may still be committed. The user's command has
+    /// not been proposed, so it has no effect and can safely be sent again.
     pub(crate) async fn name_first_commands(&self) -> Result<(), ReplyErr> {
         let names = (self.machine_type.command_names)();
         if names.is_empty() {
@@ -40,13 +45,14 @@ impl DynRsm {
         }
         // A new cluster first needs the entry with its versions, which this writes if necessary.
         self.wait_until_begun().await?;
-        // This node may have just started, and not have applied the entry that names them yet. `confirm_read` waits
-        // until it has applied all that is committed.
+        // The log may have a list that this node has not applied yet, as after a start. `confirm_read` waits until it
+        // has applied all that is committed.
         self.confirm_read().await?;
         if self.handles.commands.are_named() {
             return Ok(());
         }
-        // Whatever becomes of this entry, the caller's own command is in no log, and the error must say so.
+        // `know_commands` commits the list. Its error may say "submitted", which the user would take to be about their
+        // command, so `not_submitted` clears that flag.
         self.know_commands(&names).await.map_err(ReplyErr::not_submitted)
     }
 

@@ -64,6 +64,7 @@ fn join_group(rsm: &Arc<DynRsm>, query: WaitingQuery, end: Instant) {
         && group.suits(rsm, runtime.id(), end)
     {
         let mut queries = group.queries.lock();
+        // A group is created with one query, and its task takes all queries out before it begins the confirmation.
         let has_begun = queries.is_empty();
         if !has_begun {
             queries.push(query);

@@ -145,6 +145,8 @@ impl DynRsm {
 
     /// Makes an entry of each command, with a random id and the log time. Once all members can read them, an entry also
     /// has its caller, and the system time if the date that commands see needs a correction.
+    ///
+    /// `unwritten` is the room that large commands have reserved in the log. It is only passed on with the entries.
     fn encode(&self, submissions: &[Submission<'_>], unwritten: Option<OwnedSemaphorePermit>) -> Proposal {
         let at = self.stamp_ms();
         let has_stamps = self.status.rsm_version().stamps_callers_and_dates();

@@ -44,7 +44,8 @@ fn quorum_where(
     membership.has_quorum(|node| nodes.contains(&node)).then_some(nodes)
 }
 
-/// Compares the digests that the voters have reported for a check. `None` until a quorum has reported.
+/// Compares the digests that the voters have reported for a check. `None` until a quorum has reported. If the result is
+/// a dispute, `awaited` lists the voters that have not reported, since their digests may still end it.
 pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, check: Index) -> Option<Tally> {
     let mut reply_sums = BTreeMap::new();
     let mut state_sums = BTreeMap::new();
