@@ -89,6 +89,7 @@ impl Effects {
         self.0.is_full.store(timers.len() >= TIMERS_MAX, Ordering::Relaxed);
         self.0.has_dates.store(timers.queue(Queue::Date).len() > 0, Ordering::Relaxed);
         let first_time_ms = timers.queue(Queue::Time).next().map_or(u64::MAX, |timer| timer.due_ms);
+        // The bits are inverted, so that the field's default of 0 stands for `u64::MAX`: no timer.
         self.0.inverted_first_time_ms.store(!first_time_ms, Ordering::Relaxed);
         send_if_changed(&self.0.next_due_ms, timers.next_due_ms());
         result

@@ -356,6 +356,8 @@ impl IdempotencyCache {
     /// Appends a record to the newest chunk for its expiry, and points the index to it. Begins a chunk if there is
     /// none, or if that one is full.
     fn add(&mut self, header: &RecordHeader, reply: &[u8], now_ms: u64) {
+        // The expiry of the chunk is that of the record, rounded up so that many records share it. The longer the
+        // record lives from `now_ms`, the coarser the rounding.
         let end_ms = chunk_end_ms(header.end_ms, now_ms);
         let bytes = RECORD_HEADER_BYTES + reply.len();
         // The last chunk that ends by `end_ms`. It is of use only if it ends exactly then.

@@ -86,7 +86,7 @@ impl MembershipKeeper {
         }
     }
 
-    /// Runs until the node stops.
+    /// Maintains the membership until the node stops. `raft.join()` waits for that stop, as one joins a thread.
     pub(super) async fn run(mut self) {
         let raft = self.raft.clone();
         tokio::select! {
@@ -186,7 +186,8 @@ impl MembershipKeeper {
     }
 
     /// The duties of a member: it looks for a copy of itself, saves the id of its cluster, and announces a new URL. If
-    /// another process runs with a copy of its data directory, this stops the node.
+    /// the cluster has no id, the leader first assigns one. If another process runs with a copy of this node's data
+    /// directory, this stops the node.
     ///
     /// Returns whether nothing is left to do until the membership changes.
     async fn act_as_member(&mut self, known: &KnownMembership) -> bool {
@@ -201,8 +202,8 @@ impl MembershipKeeper {
             self.raft.end(FatalError::Copied { url: Excerpt(&url).to_string() }).await;
             return false;
         }
+        // The node is a member now, so any earlier report that it waits, was refused or was removed is withdrawn.
         self.raft.problems().resolve(ProblemKind::Waiting);
-        // The cluster has added the node after it had refused it, or has undone its removal.
         self.raft.problems().resolve(ProblemKind::Expelled);
         self.save_cluster_id(known).await;
         // Only a cluster from the first release has no id.
@@ -219,8 +220,11 @@ impl MembershipKeeper {
 
     /// Looks for another process with a copy of this node's data directory, at the URLs that the cluster has for this
     /// node, and returns the URL at which one answers. `None` also if no check is due.
+    ///
+    /// `stored_url` is this node's URL in the membership. `new_url` is set if the node has moved, which makes a check
+    /// due at once.
     async fn find_copy(&mut self, known: &KnownMembership, stored_url: &str, new_url: Option<&str>) -> Option<String> {
-        // The run id tells this process from another one with the same directory.
+        // Only the run id tells this process from another one with the same directory, so a check needs it.
         let own_run = self.raft.profile().run?;
         let status = self.raft.status();
         let has_checked_before = self.copy_checks.has_checked();
@@ -230,7 +234,8 @@ impl MembershipKeeper {
         }
         let mut urls = Vec::new();
         if status.leader.is_none() && has_checked_before {
-            // No leader reaches this process. A copy may have announced a URL of its own, which the others know.
+            // No leader reaches this process, and it has not just started, as at the first check. A copy may have
+            // announced a URL of its own, which the others know.
             urls = self.asker.other_urls_of(self.id, stored_url, self.urls_of_others(known)).await;
         }
         // The cluster calls this node at `stored_url`, so a copy may answer there. That URL is left out if the setting
@@ -252,8 +257,9 @@ impl MembershipKeeper {
         others.map(|member| self.config.peers.get(&member.id).unwrap_or(&member.url).clone()).collect()
     }
 
-    /// This node's own URL, if it should replace `stored_url`, the one in the membership. It does if it is from
-    /// `--peers`, if this node is the only member, or if no URL is stored.
+    /// This node's configured URL, if it should replace a different `stored_url` in the membership. A URL from
+    /// `--peers` always does. One from the setting `url` does only if this node is the only member, or if the
+    /// membership has no URL for it.
     fn url_to_announce(&self, known: &KnownMembership, stored_url: &str) -> Option<String> {
         let url = self.url.as_ref()?;
         if url == stored_url {
@@ -265,9 +271,9 @@ impl MembershipKeeper {
         if is_from_peers || is_alone || has_no_stored_url { Some(url.clone()) } else { None }
     }
 
-    /// Acts for a node that knows a membership, but is not a member: the membership does not name it, names an earlier
-    /// data directory with its id, or may be undone. A removed node tells the operator so. Any other waits for a
-    /// leader, and asks to be taken back if it hears of none.
+    /// Acts for a node that knows a membership, but is not a member: the newest membership or the committed one lacks
+    /// this node, or names an earlier data directory with its id. A node that has been a member since it started tells
+    /// the operator that it was removed. Any other waits for a leader, and asks to be taken back if it hears of none.
     ///
     /// Returns whether nothing is left to do until the membership changes.
     async fn act_as_non_member(&mut self, known: &KnownMembership) -> bool {

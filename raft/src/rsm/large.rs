@@ -47,6 +47,7 @@ pub(crate) struct LargeAnswers {
 impl Default for LargeAnswers {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
+        // Each permit lets one thread encode an answer. One core is left to the rest of the node.
         let permits = (cores - 1).max(1);
         Self {
             queries: [const { AtomicU64::new(0) }; SLOTS],
@@ -75,6 +76,7 @@ impl LargeAnswers {
             return None;
         }
         let hash = hash_of(query);
+        // A slot holds the high bits of one query's hash, and in its low bits the size as an exponent of two.
         let remembered = self.slot(hash).load(Ordering::Relaxed);
         if remembered & HASH_MASK != hash & HASH_MASK {
             return None;
@@ -109,6 +111,7 @@ impl LargeAnswers {
     pub(crate) fn note(&self, query: &impl Hash, bytes: usize) {
         if bytes >= LARGE_BYTES {
             let hash = hash_of(query);
+            // The size is kept in the low bits of the hash, as the exponent of the next power of two: 22 for 3 MB.
             let size_exponent = u64::from(bytes.ilog2() + 1);
             self.slot(hash).store((hash & HASH_MASK) | size_exponent, Ordering::Relaxed);
             self.has_any.store(true, Ordering::Relaxed);

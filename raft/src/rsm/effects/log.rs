@@ -47,10 +47,11 @@ impl<Head: Copy> EventLog<Head> {
         Self { events: VecDeque::new(), chunks: VecDeque::new(), dropped_chunks: 0, bytes: 0, complete_after: revision }
     }
 
-    /// Adds an event.
+    /// Adds an event as the newest. `head` is kept beside the text, and tells the reader how to interpret it.
     pub fn push(&mut self, revision: u64, head: Head, text: String) {
         let bytes = text.len();
         let start = self.store_text(text);
+        // The text is in the last chunk. Dropped chunks count too, so that a chunk's number never changes.
         let chunk = self.dropped_chunks + self.chunks.len() as u64 - 1;
         self.events.push_back(StoredEvent { revision, head, chunk, start: start as u32, end: (start + bytes) as u32 });
         self.bytes += Self::OVERHEAD_BYTES + bytes;
@@ -74,6 +75,7 @@ impl<Head: Copy> EventLog<Head> {
                 last.shrink_to_fit();
             }
         }
+        // A long text becomes the new chunk itself, which spares a copy. A short one gets room for those that follow.
         let chunk = if text.len() > COPIED_BYTES_MAX { text } else { String::with_capacity(CHUNK_BYTES) + &text };
         self.chunks.push_back(chunk);
         0

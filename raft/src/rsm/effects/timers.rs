@@ -123,10 +123,12 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Sets a timer. It replaces any with the same key, in whichever queue.
+    /// Sets a timer. It replaces any with the same key, in whichever queue. Timers are numbered as they are set, so
+    /// that those of one queue and millisecond run in that order.
     pub(super) fn set(&mut self, key: &str, queue: Queue, due_ms: u64, call: &str) {
         self.cancel(key);
         self.set_count += 1;
+        // The key and the call share one allocation, which `key_bytes` divides.
         let text = [key, call].concat().into();
         let key_bytes = key.len() as u32;
         let timer = Arc::new(Timer { queue, due_ms, number: self.set_count, key_bytes, text });

@@ -36,6 +36,8 @@ impl MembershipKeeper {
             self.report_waiting(waits_to_be_added(identity.cluster_id, self.url.as_deref()));
             return;
         }
+        // A node without other peers and without `--bootstrap` would bootstrap a cluster alone. But it may have lost
+        // its directory, so it first gives its old cluster time to call.
         if self.bootstraps_by_default() {
             self.listen_for_old_cluster().await;
         }
@@ -137,7 +139,8 @@ impl MembershipKeeper {
         }
         // The ids as text, for the log line below.
         let members = ids(&membership.nodes());
-        // The node may have lost its directory, so `report_rival_cluster` watches for its old cluster from now on.
+        // A node that bootstraps alone and without `--bootstrap` may have lost its directory. So `report_rival_cluster`
+        // watches for its old cluster from now on.
         if self.bootstraps_by_default() {
             self.bootstrapped_alone_at = Some(Instant::now());
         }

@@ -359,6 +359,8 @@ impl Survey<'_> {
         {
             return NextStep::Wait(Wait::Claimed { directory: own.directory.clone(), claim: claim.clone() });
         }
+        // An unreachable node may be just starting, and about to bootstrap the cluster itself. So this one waits until
+        // the same nodes have been unreachable for a while (`is_settled`).
         if !unreachable.is_empty() && !own.is_settled {
             return NextStep::Wait(Wait::Settling(unreachable));
         }

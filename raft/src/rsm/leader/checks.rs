@@ -31,12 +31,14 @@ struct CheckHistory {
 }
 
 impl LeaderTasks {
-    /// Compares the nodes, and decides about commands that have panicked. Never returns.
+    /// Compares the nodes, and decides about commands that have panicked. Hands the leadership over if a check shows
+    /// that this node's state differs, or if a snapshot needs that. Never returns.
     pub(super) async fn check_nodes(&self, term: Term) {
         let elected_at = Instant::now();
         let mut history = CheckHistory { open: None, last_check_at: Instant::now(), last_state_check_at: None };
         loop {
             // A snapshot may be waiting for another leader, because its freeze would block this one for too long.
+            // A new leader stays for `TENURE_MIN` all the same, because the others need its checks for their snapshots.
             if elected_at.elapsed() >= TENURE_MIN {
                 let needs_successor = std::mem::take(&mut self.status.summary().snapshots.needs.successor);
                 if needs_successor {

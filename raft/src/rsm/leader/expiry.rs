@@ -21,7 +21,8 @@ impl LeaderTasks {
     /// Drops the replies that sessions keep for retries, once no client asks for them. They may hold data that was
     /// deleted since. Never returns.
     ///
-    /// Each round drops the replies of the sessions that have been idle since the round before.
+    /// Each round drops the replies of the sessions that have been idle since the round before. Rounds are
+    /// `REPLY_LIFETIME` apart, or only `SHORT_REPLY_LIFETIME` while space is short.
     pub(super) async fn expire_replies(&self, term: Term) {
         let mut last_round_index = self.status.applied.get();
         let mut last_round_at = Instant::now();

@@ -46,7 +46,8 @@ impl LeaderTasks {
             // Timers write too, so they wait like commands while too many changed rows of tables are not flushed.
             self.handles.tables.wait_out_stall().await;
 
-            // The log time of the last applied entry, and the current one.
+            // The next entry is written when the timer is due, or earlier just to record the log time: a new leader
+            // continues from the time of the last entry (`recorded_ms`), so any time after that would delay the timer.
             let recorded_ms = clock.applied_ms();
             let now_ms = clock.stamp(term);
             let wait_ms = next_entry_ms(recorded_ms, due_ms).saturating_sub(now_ms);

@@ -40,6 +40,7 @@ impl TermClock {
         let Some(read_at) = self.read_at else { return };
         let since_tick = now.saturating_duration_since(read_at);
         if since_tick >= PAUSE_MIN {
+            // Log time is measured from `began`, so moving that forward leaves the pause out.
             self.began += since_tick - TICK;
             self.read_at = Some(now);
         }

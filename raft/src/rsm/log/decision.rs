@@ -101,7 +101,8 @@ impl Decision {
         let sets_versions = matches!(self, Self::Begin(_) | Self::Bootstrap { .. } | Self::Raise { .. });
         let envelope = Envelope { format: self.lowest_format(), term, at, decision: self };
         let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
-        // A node of the first release must exit at this entry, and not skip it.
+        // A node of the first release must not continue past new versions. It skips an entry that it cannot read, but
+        // exits at a command that it cannot read. So the suffix adds such a command.
         if sets_versions {
             // The suffix replaces the closing brace.
             json.pop();

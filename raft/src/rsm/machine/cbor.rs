@@ -145,6 +145,8 @@ impl Draining {
 }
 
 impl Read for Draining {
+    /// Yields the next bytes of the snapshot, and frees them. A vector can shrink only at its end, so the first call
+    /// reverses it.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.bytes.as_mut().map_err(|error| error.clone())?;
         if !self.is_reversed {
@@ -169,6 +171,8 @@ impl Read for Draining {
 pub(in crate::rsm) struct WithoutCbor<R>(pub(in crate::rsm) R);
 
 impl<R: Read> Read for WithoutCbor<R> {
+    /// Passes the bytes on, and fails if they contain `MAGIC`, with which CBOR begins. It may be anywhere, because the
+    /// state does not come first in a snapshot.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.0.read(buffer)?;
         if memchr::memmem::find(&buffer[..count], &MAGIC).is_some() {
@@ -264,6 +268,8 @@ enum JsonOrCbor {
 }
 
 impl Read for JsonOrCbor {
+    /// Yields the next bytes of the snapshot. The first call lets `choose` turn the written CBOR into JSON, if that
+    /// holds the state exactly. If the first call fails, all later ones do.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         // An early return leaves `Failed` behind.
         let mut bytes = match std::mem::replace(self, Self::Failed) {

@@ -333,6 +333,7 @@ impl ApplyContext {
             self.set_timer(method, key, self.time_ms().saturating_add(wait_ms), call);
             return;
         }
+        // The key and the date also enter the digest, under the name of the timer's method, so that nodes compare them.
         self.record(Effect::SetDate { key: key.clone(), date_ms, call }, method, &(key, date_ms));
     }
 

@@ -151,9 +151,10 @@ impl Digest {
         field
     }
 
-    /// Finds or creates the child of a field with this name. If there is no room, it returns [`UNCOMPARED`].
+    /// Finds or creates the field `name` below `parent`. Once the digest has `FIELDS_MAX` fields, a new name gets
+    /// [`UNCOMPARED`] instead, which takes values without comparing them.
     ///
-    /// A field that has no room gets none later either, so no sum lacks a part of its values.
+    /// Such a name gets no field later either, so no sum lacks a part of its values.
     fn child(&mut self, parent: FieldId, name: &str) -> FieldId {
         let known = self.fields[parent].children.iter().find(|child| *self.fields[**child].name == *name);
         if let Some(child) = known {
@@ -205,7 +206,8 @@ impl Digest {
         field.children.iter().any(|&child| *self.fields[child].name == *PLACEHOLDER_FIELD)
     }
 
-    /// Adds the calls of this digest to earlier ones. A method that has been called before keeps its first index.
+    /// Notes in `calls`, for each method of this digest, the log indices of its first and its last call. A method that
+    /// `calls` already has from earlier entries keeps its first index.
     pub(crate) fn add_calls_to(&self, calls: &mut Calls) {
         for &child in &self.fields[ROOT].children {
             let method = &self.fields[child];

@@ -223,6 +223,7 @@ impl Serializer for &mut Writer {
         variant: &'static str,
         value: &T,
     ) -> Result<(), Error> {
+        // As in JSON, this is the map `{variant: value}`, which leaves one level to close.
         value.serialize(self.open_variant(variant)?)?;
         self.close(1)
     }
