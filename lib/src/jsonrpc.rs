@@ -110,6 +110,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StructAsMap<D> {
         self.0.deserialize_any(visitor)
     }
 
+    /// Asks for a map, so that an array of the fields is rejected.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
@@ -288,7 +289,8 @@ pub(crate) enum RequestId {
 }
 
 impl RequestId {
-    /// The id of a request; `None` for a notification.
+    /// The id of a request; `None` for a notification. It is `Measured` if it is a `u64` and the request has the member
+    /// `length`, as those of stubs do. The reply then states the length of its result.
     pub(crate) fn from_request(request: &Request<'_>) -> Option<Self> {
         let id = request.id?;
         if request.length

@@ -86,6 +86,7 @@ impl<'a> Next<'a> {
     /// Passes the call on and returns its reply. A layer that keeps a copy of `Next` can run a call again.
     pub fn run(self, mut call: Call) -> impl Future<Output = RpcResult<Bytes>> + Send + 'a {
         // This is not an `async fn`, for which each layer would keep room for another copy of the call.
+        // The previous layer may have changed the method, so the descriptor of the call is set again.
         self.endpoint.describe(&mut call);
         match self.layers.split_first() {
             Some((layer, layers)) => layer.call(call, Next { layers, endpoint: self.endpoint }),

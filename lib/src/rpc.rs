@@ -111,8 +111,10 @@ impl RpcClient {
         Self { shared: Arc::new(self.adapted(options)) }
     }
 
-    /// A client for many calls with the same `options` and their headers. If this client uses WebSockets, the new one
-    /// opens its own, which carry the headers once for all calls. Other calls with headers of their own go over HTTP.
+    /// A client that applies `options` to all its calls, for many calls with the same headers.
+    ///
+    /// A WebSocket sends headers only once, when it opens, so a call with different headers must go over HTTP. If this
+    /// client uses WebSockets, the new one avoids that: it opens its own, with the headers of `options` added.
     #[must_use]
     pub fn with_own_connections(&self, options: CallOptions) -> Self {
         let mut shared = self.adapted(options);
@@ -218,7 +220,10 @@ impl RpcClient {
         reply.map_err(|error| error.typed_as().unwrap_or_else(|| error.into()))
     }
 
-    /// [`RpcClient::invoke`] for a server that decodes the arguments as the same type. They are freed before the wait.
+    /// Calls a method by its descriptor, and frees `args` before it waits for the reply.
+    ///
+    /// The server must decode the arguments as `A` too. Then a value that JSON seems to lose, such as `Some(None)`, can
+    /// be sent as long as `A` decodes it to the same value again.
     pub(crate) async fn invoke_message<A, R>(&self, method: &'static MethodDescriptor, args: A) -> RpcResult<R>
     where
         A: Serialize + DeserializeOwned,

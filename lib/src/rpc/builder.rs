@@ -181,9 +181,10 @@ impl RpcClientBuilder {
     }
 }
 
-/// The transport to one server. Without a `source`, it has an HTTP client with the default settings.
+/// The transport to one server. `source` provides its HTTP client; without one, that has the default settings.
 ///
-/// `websockets` is the greatest number of WebSockets over which it sends calls. With 0, all calls are HTTP requests.
+/// It sends calls over at most `websockets` WebSockets, each of which is opened with `headers`. With 0, all calls are
+/// HTTP requests.
 #[cfg(feature = "client")]
 fn http_transport(
     url: &str,

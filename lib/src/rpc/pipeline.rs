@@ -125,7 +125,9 @@ impl Pipeline {
         }
     }
 
-    /// Sends a second copy of the call if the first has no reply after `hedge_ms`. The first successful reply wins.
+    /// Sends a call, and a second copy if the first has not ended after `hedge_ms` and the retry budget allows it. The
+    /// first successful reply wins; if both copies fail, the later error is returned.
+    ///
     /// This hides a server or a connection that is slow by chance, and costs a little more load.
     async fn send_hedged(&self, call: &Call, hedge_ms: u64) -> RpcResult<Bytes> {
         let first = self.send(call.clone());

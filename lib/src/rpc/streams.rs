@@ -155,8 +155,10 @@ impl<A: Serialize + DeserializeOwned> ResumableCall<A> {
         self.client.open(self.client.new_call(name, Some(self.method), encode::typed(&self.arguments))?).await
     }
 
-    /// Notes the position of an item, and decodes it. `None` if the item only carries a position.
+    /// Decodes an item; `None` if it only carries a position. The position, `id`, is written into the arguments, so
+    /// that a repeated call continues after this item.
     fn receive<R: DeserializeOwned>(&mut self, StreamItem { id, json }: StreamItem) -> Option<RpcResult<R>> {
+        // The stream works, so the next break begins with the shortest backoff.
         self.attempts = 0;
         if let Some(set_position) = self.set_position
             && let Some(position) = id

@@ -95,6 +95,9 @@ impl Access {
     }
 
     /// Accepts or rejects a request by the host and the origin that it names. Returns the CORS headers of its response.
+    ///
+    /// `address` is where the request has arrived. It is `Unknown` if an application serves the router; then `Host` may
+    /// be missing. Health checks may name any host, because load balancers often use a name of their own.
     pub(in crate::server) fn check(&self, address: LocalAddress, head: &Parts) -> Result<CorsHeaders, Rejection> {
         let hosts = hosts(head)?;
         let lacks_host = hosts == [None; 2];
@@ -154,6 +157,7 @@ impl Access {
         head: &Parts,
         own_host: impl FnOnce() -> Option<&'a str>,
     ) -> Result<CorsHeaders, Rejection> {
+        // If any origin is allowed, responses depend on `Origin`, and caches must be told so with `Vary`.
         let varies = !self.origins.is_empty();
         let mut origins = head.headers.get_all(header::ORIGIN).iter();
         let Some(origin) = origins.next() else {
@@ -181,7 +185,9 @@ impl Access {
         )))
     }
 
-    /// Whether `text` is a name of this server, and not one that a page has pointed at it.
+    /// Whether `text` is a name of this server, and not one that a page has pointed at it. IP addresses and `localhost`
+    /// always are, since no page can redirect them. So are the allowed hosts: the fixed ones, and the dynamic ones,
+    /// which can change while the server runs.
     fn allows_host(&self, address: LocalAddress, text: &str) -> bool {
         let Some(host) = Authority::parse(text) else { return false };
         if self.hosts.iter().any(|allowed| allowed.matches(&host)) || host.is_safe() {

@@ -131,7 +131,8 @@ impl BodyBuffer<'_> {
         self.bodies.make_room(|| self.try_push(chunk), Some(self.id))
     }
 
-    /// Adds a chunk if the budget has room for it as it is, and this body has not been given up.
+    /// Adds a chunk without giving up other bodies. Returns `false` if the budget has no room for the larger buffer, or
+    /// if this body has been given up.
     fn try_push(&self, chunk: &[u8]) -> bool {
         let mut buffer = self.body.buffer.lock();
         let Some(Buffer { bytes, reservation }) = buffer.as_mut() else { return false };
@@ -140,7 +141,8 @@ impl BodyBuffer<'_> {
             // Doubling keeps chunks of one byte from being copied over and over.
             let mut capacity = needed.max(bytes.capacity() * 2);
             if self.announced > 0 {
-                // A body gets what it has announced at once, up to a bound, and never more unless it needs that.
+                // The announced size may be a lie, so only `ALLOCATED_BYTES_MAX` of it are allocated in advance. The
+                // buffer grows beyond the announced size only as far as the bytes that have arrived need.
                 let at_least = self.announced.min(ALLOCATED_BYTES_MAX);
                 let at_most = self.announced.max(needed);
                 capacity = capacity.clamp(at_least, at_most);

@@ -92,6 +92,7 @@ impl Budget {
     /// Takes `bytes` for a reservation that then has `total_bytes`. Returns `false`, and takes nothing, unless there is
     /// room both in this budget and in the one that it is a part of.
     fn take(&self, bytes: usize, total_bytes: usize) -> bool {
+        // Large reservations must leave a quarter of the budget free, so that they never lock out small ones.
         let room = if total_bytes <= SMALL_BYTES { self.limit } else { self.limit_for_large() };
         let add = |used: usize| used.checked_add(bytes).filter(|used| *used <= room);
         if self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
@@ -116,7 +117,8 @@ impl Budget {
 impl Reservation {
     /// Reserves `more` bytes. Returns `false`, and changes nothing, if there is no room for them.
     pub(in crate::server) fn grow(&mut self, more: usize) -> bool {
-        // The total size counts, so that a large message cannot take the last quarter in small steps.
+        // A quarter of the budget is kept for small reservations. The total size decides whether this one is small, or
+        // a large message could take that quarter in small steps.
         let has_room = self.budget.take(more, self.bytes.saturating_add(more));
         if has_room {
             self.bytes += more;

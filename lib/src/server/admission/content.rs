@@ -150,7 +150,9 @@ pub(in crate::server) fn query_value<'a>(query: &'a str, name: &str) -> Option<&
 
 /// The decoded value of `message` in a query such as `message=%7B%7D&encoding=json`; `None` if there is none.
 ///
-/// Fails if the query names an encoding or a compression that is not listed. The message is not decompressed here.
+/// The value is percent-encoded, and with `base64=1` also in base64url. It is not decompressed here. Fails if the query
+/// has an `encoding` that is not in `encodings`, a `compression` that is not in `compressions`, or a version of the
+/// Connect protocol other than `connect=v1`.
 pub(in crate::server) fn query_message_in(
     query: &str,
     encodings: &[&str],

@@ -133,6 +133,8 @@ impl<S> FairSocket<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for FairSocket<S> {
+    /// Reads from the socket, and fails if the caller sends too many settings. After `TURN_BYTES` without a wait, it
+    /// pauses until the runtime has run other tasks, so that one fast caller cannot keep the thread.
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -171,6 +173,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FairSocket<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // This only logs a warning if the server's first answer refuses a malformed request.
         self.note_write(slices.first().map_or(&[], |first| first));
         Pin::new(&mut self.socket).poll_write_vectored(context, slices)
     }

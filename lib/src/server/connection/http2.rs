@@ -158,13 +158,15 @@ impl Requests {
         }
     }
 
-    /// Answers a request on a task of its own. Resets its stream instead if the server has no memory left for requests,
-    /// and this connection has its guaranteed number open already.
+    /// Answers a request on a task of its own, with an error if its headers exceed their limit. Resets its stream
+    /// instead if the server has no memory left for requests, and this connection has its guaranteed number open
+    /// already.
     fn begin(&mut self, request: Request<RecvStream>, mut sender: SendResponse<Piece>) {
         let context = Arc::clone(&self.context);
         let pending_writes = Arc::clone(&self.pending_writes);
         let (head, body) = request.into_parts();
         let text_bytes = text_bytes(&head);
+        // An estimate of the request's memory: the text of its path and headers, plus fixed overheads.
         let room = context.state.reserve_request(REQUEST_BYTES + text_bytes + HEADER_BYTES * head.headers.len());
         if room.is_none() && context.connection.requests() >= OWN_REQUESTS {
             // Clients know from this that the request was not executed.
@@ -183,6 +185,7 @@ impl Requests {
         let is_head = head.method == Method::HEAD;
         // The future is boxed because it is large, and tokio moves the future of a task several times.
         let response = Box::pin(async move {
+            // HTTP/2 counts each header as its text plus 32 bytes.
             if text_bytes + LISTED_HEADER_BYTES * head.headers.len() > limit {
                 return router::refuse(&context.state, &head, large_headers(limit));
             }
@@ -247,9 +250,11 @@ fn settings(limits: &Limits) -> Builder {
         // Either side may give up all calls at once.
         .max_pending_accept_reset_streams(limits.http2_streams)
         .max_concurrent_reset_streams(limits.http2_streams)
+        // h2 lets headers pass that are somewhat too large, so that `begin` can refuse them with an explanation.
         .max_header_list_size(clamped(header_bytes(limits).saturating_mul(EXPLAINED_HEADERS_FACTOR)))
         .initial_window_size(clamped(limits.http2_stream_window_bytes))
         .initial_connection_window_size(clamped(limits.http2_window_bytes))
+        // The memory that h2 may spend on small frames of data, until the inboxes take them.
         .data_frame_budget(SMALL_FRAMES_BYTES)
         .max_send_buffer_size(clamped(limits.http2_send_buffer_bytes) as usize);
     settings

@@ -42,7 +42,8 @@ struct Inbox {
 }
 
 impl Inbox {
-    /// Takes frames from h2 until the body has ended.
+    /// Takes frames from h2 until the body has ended. A frame that finds the inbox empty is kept as `first`, without a
+    /// copy. Those that arrive behind it are joined in `later`.
     fn poll_fill(&mut self, task: &mut Context<'_>) -> Poll<()> {
         while self.end.is_none() {
             match ready!(self.stream.poll_data(task)) {

@@ -156,7 +156,8 @@ impl WatchedBody {
     pub(super) fn next_piece(&mut self) -> Piece {
         let bytes = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
         self.total_bytes = self.total_bytes.saturating_add(bytes.len());
-        // Only a large response holds back its end until the last piece has left: see `SMALL_BYTES`.
+        // A large response holds back its end until h2 drops the last piece, which closes this channel. So its stream
+        // can still be reset. A small one is handed over with its end, which saves a write.
         let (sender, receiver) = (self.total_bytes > SMALL_BYTES).then(oneshot::channel).unzip();
         self.sent = receiver;
         // The piece is registered with the task of its stream, which is aborted if the piece waits too long.
@@ -191,7 +192,8 @@ impl hyper::body::Body for WatchedBody {
             return Poll::Ready(Some(Ok(Frame::data(self.next_piece()))));
         }
         if let Some(sent) = &mut self.sent {
-            // Nothing is ever sent on the channel: it closes when h2 drops the piece.
+            // The body ends only after its last piece has left, so that the stream can be reset until then. Nothing is
+            // ever sent on the channel: it closes when h2 drops the piece.
             let _ = ready!(sent.poll_unpin(context));
             self.sent = None;
         }

@@ -39,7 +39,8 @@ impl Responder {
             Poll::Ready(response) => Poll::Ready(Ok(response)),
             Poll::Pending => sender.poll_reset(task).map(reset_error),
         });
-        // From here on, `self.reset` always holds the reason that the caller gets if this ends early.
+        // Dropping `self` resets the stream with the reason in `self.reset`. So each step below first sets the reason
+        // that the caller gets if the step fails or the task is aborted.
         let (mut head, body) = response.await?.into_parts();
         self.reset = Some(Reason::INTERNAL_ERROR);
         if let Some(bytes) = body.size_hint().exact().filter(|bytes| *bytes > 0) {

@@ -154,7 +154,7 @@ impl Documents {
 }
 
 impl Document {
-    /// A response with the document.
+    /// A response with the document. An HTML page is sent with its `policy`, the Content-Security-Policy.
     pub(in crate::server) fn response(&self) -> Response<Body> {
         if let Some(policy) = &self.policy {
             return response::page(self.text.clone(), policy.clone());

@@ -43,7 +43,8 @@ impl Documents {
         _: DocumentInfo,
         has_opt_in_tools: bool,
     ) -> Self {
-        // MCP needs the schemas, so a tool that would be offered could not be called.
+        // Without the schemas, MCP cannot serve a tool, so offering one is a mistake. A tool that is marked as opt-in
+        // is offered only with `has_opt_in_tools`; any other always is.
         let mut tools = services.iter().flat_map(|service| service.extensions().tools());
         if let Some((name, _)) = tools.find(|(_, is_opt_in)| has_opt_in_tools || !is_opt_in) {
             panic!("the tool `{name}` needs the feature `documents` of the crate `traitwire`: add it");

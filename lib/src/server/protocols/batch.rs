@@ -109,8 +109,10 @@ async fn answer_single(state: &ServerState, body: &Bytes, context: &RequestConte
     Ok(replies.into_answer())
 }
 
-/// Starts as many calls as may run. If they all end soon, the answer is complete. Otherwise a task of its own runs the
-/// rest of the batch, and streams the replies.
+/// Answers a batch. Starts as many calls as may run; if they all end soon, the answer is complete. Otherwise a task of
+/// its own runs the rest of the batch, and streams the replies.
+///
+/// A batch that has only notifications gets an empty answer, after all of them have ended.
 async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext) -> Result<Answer, ErrorObject> {
     let max_calls = state.limits().batch_calls;
     let text = text(body)?;
@@ -230,7 +232,11 @@ impl Batch {
         fresh < self.max_fresh() && expected_bytes < room
     }
 
-    /// How many calls may be fresh now. If replies may be large, the number starts low and grows with `proven`.
+    /// How many calls may be fresh now: started, but neither ended nor known to be slow.
+    ///
+    /// The number starts low if replies may be large: in a long batch while the server expects large replies
+    /// (`is_careful`), and in a very long one with reads. It then grows with `proven`, which counts each time that a
+    /// call has ended or the fresh ones have proved to be slow.
     fn max_fresh(&self) -> usize {
         let allowed = if self.is_careful() {
             // 1, 2, 3, and so on.
@@ -287,6 +293,7 @@ impl Batch {
         self.turns.add(reply.result.as_ref().map_or(0, Bytes::len));
         // The call that has ended may have been a slow one.
         self.slow = self.slow.min(self.running.len());
+        // A batch that has begun with few calls at once may now start more.
         self.proven += 1;
         let was_refusing = self.replies.refusal().is_some();
         self.replies.write(reply);
@@ -318,11 +325,13 @@ impl Batch {
         }
     }
 
-    /// Waits until a call has ended, the caller has read something, or the fresh calls have proved to be slow.
+    /// Waits until a call has ended, the caller has read something, or the fresh calls have proved to be slow. Other
+    /// long batches may use this one's permit to work meanwhile.
     async fn step(&mut self) {
         self.turns.release_permit();
         // Running calls are fresh until they have taken `slow_after`. Slow ones do not keep others from starting.
         let has_fresh = self.running.len() > self.slow;
+        // A server that makes large replies is slow in everything, so calls get more time then.
         let slow_after = if self.is_careful() { SLOW_AFTER_CAREFUL } else { HEADERS_WAIT_MAX };
         tokio::select! {
             Some(reply) = self.running.next() => self.write(reply),

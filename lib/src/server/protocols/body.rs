@@ -52,6 +52,9 @@ pub(super) async fn receive(
 
 /// Reads a body, and reserves room for it in `bodies` until the result is dropped. Fails if the body is too large, too
 /// slow or cut off, if there is no room, or if the server shuts down meanwhile.
+///
+/// A body that is too large or finds no room is still read and discarded, up to `discarded_body_bytes`, so that a
+/// caller that is still sending can read the rejection afterwards.
 async fn read(state: &ServerState, bodies: &Bodies, headers: &HeaderMap, mut body: Body) -> Result<Bytes, Rejection> {
     let limits = state.limits();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);

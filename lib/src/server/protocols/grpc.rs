@@ -231,7 +231,8 @@ async fn read_call(
     let method = &route.method;
     let descriptor = method.descriptor();
     let deadline = wire.deadline(&head.headers)?;
-    // This is a `Result`. For a call with a single message, its error is returned only after the body has been read.
+    // This fails for an unsupported compression. A call with a single message returns that error only after it has read
+    // the body, so that a caller that is still sending gets the response.
     let is_gzip = wire.is_gzip(&head);
     let mut arguments = Bytes::new();
     let mut input = None;

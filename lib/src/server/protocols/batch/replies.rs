@@ -97,7 +97,7 @@ impl Drop for Chunk {
 }
 
 impl ReplyWriter {
-    /// Writes the reply to a single request.
+    /// An empty writer for the reply to a request that is not part of a batch.
     pub(in crate::server) fn for_single(state: &ServerState) -> Self {
         Self {
             state: state.clone(),

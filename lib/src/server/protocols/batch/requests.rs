@@ -199,6 +199,7 @@ impl Future for RunningCall {
     fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Reply> {
         let Self { call, busy, .. } = &mut *self;
         let result = ready!(match busy {
+            // This also times the poll. If it keeps the thread for long, the next calls get tasks of their own.
             Some(busy) => busy.poll(call, task),
             None => call.poll_unpin(task),
         });

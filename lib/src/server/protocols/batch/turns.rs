@@ -55,7 +55,9 @@ impl Turns {
 
     /// Lets other tasks run if this turn has done enough work. Returns whether the turn has ended.
     ///
-    /// A long batch also pauses while others make requests, and then waits for the permit for its next turn.
+    /// A batch is long after `LONG_WORK_BYTES` of work. It then also pauses if the server has received requests since
+    /// its last turn ended. And it needs a permit for each turn: the server has only a limited number, so that long
+    /// batches together never occupy every core.
     pub(in crate::server) async fn end_if_due(&mut self) -> bool {
         if !self.is_due() {
             // The turn goes on, but yields briefly if tokio's own cooperative budget is used up.

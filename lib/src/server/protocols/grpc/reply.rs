@@ -218,6 +218,7 @@ impl Replies {
             out.truncate(begin);
             return Err(RpcError::internal(format!("the reply cannot be sent in Protobuf: {}", brief(mistake))));
         }
+        // `compressed_bytes` is the size from which to compress. Only protocols with envelopes set it.
         if self.compressed_bytes.is_some_and(|bytes| out.len() - begin >= bytes) {
             let compressed = frame::compress(&out[begin + envelope::HEAD_BYTES..]);
             out.truncate(begin);
@@ -259,8 +260,10 @@ impl Framing for Replies {
     /// These protocols have no empty item. HTTP/2 has pings.
     fn write_heartbeat(&self, _: &mut Vec<u8>) {}
 
-    /// gRPC ends with trailers, gRPC-Web and streams of Connect with a last envelope, and a single reply of Connect
-    /// with nothing.
+    /// Ends a response with the handler's trailers and the status: `error`, or else success.
+    ///
+    /// For native gRPC, it returns them as HTTP trailers. For gRPC-Web and streams of Connect, it appends them to `out`
+    /// as a last envelope, and returns `None`. For a single reply of Connect, it does nothing.
     fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap> {
         if self.wire.protocol == Protocol::Connect {
             return None;
