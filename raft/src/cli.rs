@@ -85,7 +85,8 @@ enum Chosen {
 }
 
 impl Chosen {
-    /// Reads the typed command. For `serve` and `cluster`, this also stores the values of the application's settings.
+    /// Reads the command that the user has chosen: a built-in one, or one of the application, which `read_own` parses.
+    /// For `serve` and `cluster`, this also stores the values of the application's settings.
     fn read(matches: &ArgMatches, read_own: Option<ReadOwnCommand>) -> Result<Self, clap::Error> {
         let is_built_in = matches.subcommand_name().is_some_and(Command::has_subcommand);
         if !is_built_in && let Some(read_own) = read_own {

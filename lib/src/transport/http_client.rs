@@ -151,7 +151,8 @@ impl HttpClient {
         let mut request = Request::new(Method::POST, self.url(base, path));
         *request.headers_mut() = headers.clone();
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-        // Asks the server for a last response before it closes the connection.
+        // Asks the server to write an error response before it closes this connection between two requests. A request
+        // that is on its way just then is thus known not to have been executed.
         request.headers_mut().entry(header::CONNECTION).or_insert_with(|| FAREWELL.clone());
         if let Some(deadline) = deadline {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -276,7 +277,8 @@ fn redirect_policy() -> Policy {
     })
 }
 
-/// The error in a response that does not have a status of success. A typed error can be as large as a reply.
+/// The error for a response without a status of success: the `RpcError` in its body, or else one made from the HTTP
+/// status. At most `max_bytes` are read. Calls pass their limit for replies, because a typed error can be as large.
 pub(super) async fn error_from_response(response: Response, max_bytes: usize) -> RpcError {
     let status = response.status();
     if status.is_redirection() {

@@ -33,6 +33,9 @@ impl ItemsBody {
     }
 
     /// The items that are ready, as one chunk; `None` at the end of the stream.
+    ///
+    /// The first poll takes the stream out of `slot`, which all attempts of a call share. This fails if an earlier
+    /// attempt has taken it.
     pub(super) fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Option<Bytes>>> {
         let mut items = self.items.lock();
         if items.is_none() {

@@ -77,9 +77,11 @@ impl HttpClientSource {
         Self { reopen: Some(Arc::new(reopen)), ..self }
     }
 
-    /// A source like `source`, or like the default one, for calls to a peer. It keeps the last good addresses of the
-    /// host in `url`, and uses new connections when they change. `None` if the URL has no host name, or if the HTTP
-    /// client is the application's own.
+    /// A source of HTTP clients for the peer at `url`, with the settings of `source`, or the default ones for `None`.
+    /// It keeps the last good addresses of the peer's host. When the host loses an address, it makes a new HTTP client
+    /// with `reopen`, because open connections may lead to the wrong server.
+    ///
+    /// Returns `None` if the URL has no host name, or if the HTTP client is the application's own.
     #[doc(hidden)]
     pub fn keeping_addresses(source: Option<&Self>, url: &str) -> Option<Self> {
         // The source of an application's own client has no `reopen`.

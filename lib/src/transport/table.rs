@@ -43,7 +43,8 @@ enum Caller {
 }
 
 impl<T> CallTable<T> {
-    /// Adds a call and returns its id.
+    /// Adds a call and returns its id, which may be that of an earlier call that has ended. `note` is whatever the
+    /// transport wants to remember about the call, such as the number of its WebSocket message.
     pub(super) fn open(&mut self, deadline: Option<Instant>, note: T) -> usize {
         let slot = Slot { caller: Caller::Waiting { deadline, waker: None }, is_open: true, note };
         match self.free.pop() {

@@ -79,7 +79,7 @@ impl Caller {
         Self::from_extensions(&CallContext::current()?.extensions, cluster).map(Cow::into_owned)
     }
 
-    /// Whether the current caller may act as this node. Nodes can share a certificate that names them all.
+    /// Whether the current caller may act as the node `id`. Nodes can share a certificate that names them all.
     pub(crate) fn is_current_node(cluster: &str, id: NodeId) -> bool {
         // `current` yields only the first name in a certificate. The others are searched below.
         let Some(Self::Node(first)) = Self::current(cluster) else { return false };

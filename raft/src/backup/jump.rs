@@ -42,6 +42,10 @@ pub(super) fn claim_first_index(last: Index) -> Index {
 }
 
 /// The first index of a new cluster whose data ends at `last`, and how long to wait until the clock has reached it.
+///
+/// The index is the time since the start of 2026, at 4 indices a microsecond, but at least `REVISION_JUMP_MIN` above
+/// `last`. A clock that is before 2026, or more than `WAIT_MAX` behind that index, is taken to be wrong. Then the index
+/// is one to two times `BLIND_JUMP` above `last`, and there is no wait.
 fn first_index(last: Index, now: SystemTime) -> (Index, Duration) {
     // A restored cluster must not reuse revisions of the old one, which others remember as fencing tokens.
     if HealthBug::RevisionsGoOn.is_seeded() {

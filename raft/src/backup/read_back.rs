@@ -48,6 +48,8 @@ impl<R> ReadBack<R> {
 }
 
 impl<R: Read> Read for ReadBack<R> {
+    /// Reads the next bytes of the state, and sends a copy to the thread of the check, which the first read starts. At
+    /// the end of the state, this waits for the check, and reports the end only if the check has passed.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.is_accepted || buffer.is_empty() {
             return Ok(0);
@@ -63,7 +65,6 @@ impl<R: Read> Read for ReadBack<R> {
             self.checking = Some(checking);
             return Ok(count);
         }
-        // The state has ended. This waits for the check, and words its error as a state that cannot be read back.
         checking.finish().map_err(not_read_back)?;
         self.is_accepted = true;
         Ok(0)

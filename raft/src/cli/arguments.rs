@@ -84,6 +84,8 @@ impl Endpoints {
 
     /// Asks the nodes for their cluster, and fails if they name several. Returns the same endpoints, bound to that
     /// cluster, so that nodes of others refuse the calls. A single URL is not asked, and stays unbound.
+    ///
+    /// Also fails for a *foreign* URL: one whose scheme belongs to another kind of server than a node.
     pub(super) async fn in_one_cluster(&self) -> Result<Self, Failure> {
         self.refuse_foreign()?;
         if self.urls().count() == 1 {
@@ -138,13 +140,15 @@ struct EndpointParser;
 impl TypedValueParser for EndpointParser {
     type Value = String;
 
+    /// Checks one URL of `--endpoints`. clap's usual error repeats the value, so a URL that may contain a password gets
+    /// an error that does not.
     fn parse_ref(
         &self,
         command: &clap::Command,
         arg: Option<&clap::Arg>,
         value: &OsStr,
     ) -> Result<String, clap::Error> {
-        // Without a password, clap may repeat the URL. It turns the function `endpoint` into a parser.
+        // clap lets the function `endpoint` act as a parser, with the usual error.
         let Some(text) = value.to_str().filter(|text| may_contain_password(text)) else {
             return endpoint.parse_ref(command, arg, value);
         };

@@ -187,7 +187,8 @@ impl Backup {
     }
 
     /// Tries the nodes one after the other until one has delivered a whole backup. Each attempt gets a new output.
-    /// If all attempts fail, returns the first failure.
+    /// If all attempts fail, returns the first failure. It gives up at once if the output fails, or if a backup to
+    /// standard output breaks off.
     async fn save<W: Write + Send + 'static>(
         &self,
         mut output: impl FnMut() -> Result<W, Failure>,

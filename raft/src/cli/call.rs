@@ -228,7 +228,8 @@ impl Call {
         }
     }
 
-    /// Makes one attempt at one node.
+    /// Makes one attempt at one node. A broken stream resumes after `position`. A command with an idempotency key gets
+    /// only a part of `--timeout`, so that time remains to repeat it if this node stays silent.
     async fn send(&self, mut client: RpcClient, request: Request<'_>, kind: &MethodKind) -> Result<Reply, RpcError> {
         let Request { arguments, position } = request;
         if let Some(position) = position {
@@ -274,6 +275,9 @@ impl Call {
 
     /// Checks the call against the schemas of the server at `url`. Fails if the method does not exist or the arguments
     /// are invalid. With `--no-check`, or if the server publishes no schema, the call passes unchecked.
+    ///
+    /// Returns `Unreachable` if the server does not answer. With `--no-check`, that holds only for a call with an
+    /// idempotency key.
     async fn check(&self, url: &str, arguments: &RawValue) -> Result<Checked, Failure> {
         let published = self.published(url.trim_end_matches('/')).await;
         let is_silent = matches!(published, Ok(Published { schema: Err(NoDocument::NoAnswer(_)), .. }));
@@ -312,6 +316,7 @@ impl Call {
     /// document cannot be fetched, the reason is in `schema`.
     async fn published(&self, url: &str) -> Result<Published, Failure> {
         let nothing = |why| Ok(Published { schema: Err(why), kind: MethodKind::default() });
+        // Each document has its own time limit, so that a silent server leaves time to try the next one.
         let document_time = DOCUMENT_TIME_MIN.max(self.timeout / 3);
         let index = match fetch(self.endpoints.http(), &format!("{url}/_schema"), document_time).await {
             Ok(index) => index,

@@ -156,7 +156,8 @@ struct Restarts {
 }
 
 impl Restarts {
-    /// Starts a node again after a delay: 1 s, then 2 s, 4 s and so on while it keeps exiting.
+    /// Starts a node again after a delay: 1 s, then 2 s, 4 s and so on up to 30 s while it keeps exiting. `last` has
+    /// the time and the delay of its previous restart. If that is at least `STEADY_AFTER` ago, the delay is 1 s again.
     fn schedule(&mut self, nodes: &Nodes, id: u64) {
         let now = Instant::now();
         let delay = match self.last.get(&id) {

@@ -75,7 +75,8 @@ enum Format {
     Json,
 }
 
-/// Runs `debug wal`, and returns its exit code.
+/// Runs `debug wal`: prints the node's identity and each record of its log, checks its other files too, and prints
+/// whether the node would start. Returns the exit code: 1 if a file is damaged, and otherwise 0.
 fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     // The inspection cannot be interrupted, so the first error of the output is kept until its end.

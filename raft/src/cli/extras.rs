@@ -86,6 +86,8 @@ impl Started {
         Self::dyn_node(node.as_dyn(), server)
     }
 
+    /// Pairs a server with its node, whatever the type of the state machine. It keeps what `serve` needs of the node:
+    /// its Raft handle, a future that stops it when awaited, and one that completes if it fails.
     pub(super) fn dyn_node(node: &Arc<DynNode>, server: HttpServer) -> Self {
         let node_to_stop = node.clone();
         let node_to_watch = node.clone();

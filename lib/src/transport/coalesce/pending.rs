@@ -71,7 +71,8 @@ impl PendingReplies {
         }
     }
 
-    /// Whether any caller still waits for a reply.
+    /// Whether any caller still waits for a reply. A caller that has stopped waiting never waits again, so each search
+    /// continues at `first_waiting`, where the last one ended.
     fn has_caller(&mut self) -> bool {
         let table = &self.batcher.state().table;
         while let Some(id) = self.ids.get(self.first_waiting) {

@@ -37,6 +37,8 @@ pub(super) struct Replies {
 impl Replies {
     /// Waits for the headers of a response, and copies them to `metadata`. Fails if they already have an error status,
     /// or if the response is not gRPC. `max_bytes` limits each message.
+    ///
+    /// A call that sends a stream passes `cancel`. It is only held, so that dropping the replies stops that stream too.
     pub(super) async fn open(
         response: Responding,
         method: Arc<GrpcMethod>,

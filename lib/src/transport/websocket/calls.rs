@@ -76,7 +76,7 @@ impl Calls {
     }
 
     /// Queues a call, and returns the future of its reply, or an error if too many calls wait. `None` if it must go
-    /// over HTTP, because the connection is closed or has too much to send.
+    /// over HTTP, because the connection is closed or has too much to send. `trace` is the call's `traceparent` header.
     pub(super) fn begin(self: &Arc<Self>, call: &Call, trace: Option<&str>) -> Option<RpcResult<PendingReply<Self>>> {
         let mut guard = self.state();
         let state = &mut *guard;
@@ -90,6 +90,7 @@ impl Calls {
                  `CoalesceLimits::max_queued_calls`"
             ))));
         }
+        // The call joins the last queued message if that has room. `wave_calls` is how many calls a message may take.
         if state.queue.back().is_none_or(|last| last.is_full(self.wave_calls(state))) {
             state.queue.push_back(Message::default());
         }
@@ -117,8 +118,9 @@ impl Calls {
         state.queue.front().is_some_and(|next| !next.is_full(self.wave_calls(&state)))
     }
 
-    /// Takes the next thing to do: cancellations first, then queued messages. A message counts as sent from here on. If
-    /// the answer is to wait, `connection` is woken when there is something else.
+    /// Tells the connection what to do next: send the cancellations, or else a queued message, which counts as sent
+    /// from here on. With nothing to send, the connection ends if it takes no more calls and expects no replies.
+    /// Otherwise it waits until the next deadline of a call, or until new work wakes `connection`.
     pub(super) fn next_task(&self, connection: &Waker) -> Task {
         let mut state = self.state();
         if !state.cancelled.is_empty() {
@@ -237,7 +239,8 @@ impl Calls {
                 // The note of a call is the number of its message.
                 let is_sent = *state.table.note(id) < state.sent;
                 let error = error.clone();
-                // The error may speak of the message that was refused, and not of this call.
+                // If the server has refused one message, its error says "not executed". That need not hold for the
+                // calls in other messages, so only whether this call was sent decides.
                 state.table.answer(id, Err(if is_sent { error.maybe_executed() } else { error.not_executed() }));
             }
         }

@@ -140,7 +140,8 @@ impl Connection {
     /// Sends what is queued and ends expired calls, until a message arrives or the connection has nothing left to do.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Event>> {
         // While the next message has room, replies that have arrived are delivered first: their callers may make
-        // further calls, which then share that message.
+        // further calls, which then share that message. `read_ahead` counts such reads in a row. It is limited, so that
+        // a steady flow of replies cannot hold up sending and deadlines.
         if self.read_ahead < READ_AHEAD_MAX
             && self.calls.is_filling()
             && let Poll::Ready(event) = self.poll_message(context)

@@ -41,6 +41,9 @@ pub(super) enum Interrupted {
 
 impl Download {
     /// Asks a node for a backup, and waits for the description in its first chunk.
+    ///
+    /// If the node cannot stream the backup, it is fetched with one call for each piece. `in_pieces` then has the stub
+    /// and the id of the backup, with which `copy_to` tells the node that it has finished.
     pub(super) async fn begin(client: RpcClient) -> RpcResult<(BackupReply, Self)> {
         let stub = BackupStub::new(client);
         let (mut chunks, in_pieces) = match stub.with(CallOptions::new().timeout(BEGIN_TIME)).download().await {

@@ -328,7 +328,8 @@ fn schedule(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// Whether a field is a list of values and ranges, each with an optional step, such as `1,10-20/2`.
+/// Whether a field is a list of values and ranges, each with an optional step, such as `1,10-20/2`. A value is one of
+/// `numbers`, or one of the words in `names`, which are the names of months or weekdays with spaces between them.
 fn is_cron_field(field: &str, numbers: &RangeInclusive<u8>, names: &str) -> bool {
     let is_value = |value: &str| match value.parse() {
         Ok(number) => numbers.contains(&number),
