@@ -87,7 +87,8 @@ impl Routes {
     }
 }
 
-/// The routes of all methods in `packages`, each under all of its paths.
+/// The routes of all methods in `packages`, each under all of its paths. Health and reflection have a `handler` of
+/// their own; with `None`, calls go to the server's handler, through its layers.
 fn by_path(packages: &[Package], handler: Option<&Arc<Handler>>) -> HashMap<String, Route> {
     let mut routes = HashMap::new();
     for method in GrpcMethod::all(packages) {

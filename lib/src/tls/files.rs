@@ -194,7 +194,8 @@ impl Tls {
     }
 
     /// Reads and checks the files, and starts the thread that reloads them. That thread ends after the last clone of
-    /// the result is dropped.
+    /// the result is dropped. A peer both calls and serves others with the same CAs, so for `Purpose::Peer` the CAs
+    /// must accept its certificate in both roles.
     fn open_for(purpose: Purpose, files: TlsFiles) -> Result<Self, TlsError> {
         let seen = Contents::read(&files)?;
         let current = Certificates::new(&files, &seen)?;

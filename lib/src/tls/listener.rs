@@ -69,6 +69,8 @@ struct HandshakeThread {
 }
 
 impl HandshakeThread {
+    /// Starts a thread with a runtime for handshakes. It ends when the result is dropped, which closes the channel that
+    /// the thread waits on.
     fn start() -> io::Result<Self> {
         // This runtime needs no I/O driver: sockets stay registered with the runtime that accepted them.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;

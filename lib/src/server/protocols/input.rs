@@ -42,7 +42,8 @@ impl Input {
             // The socket then goes on reading for a moment before it closes, so that the answer is not lost.
             connection.set_unread_body();
         }
-        // A stream of replies finds out by itself whether its caller is still there.
+        // If the reply is a stream too, the caller may pause between items for any time: that stream finds out by
+        // itself whether the caller is still there.
         let silence_max = if method.is_stream() { Duration::MAX } else { state.limits().client_stream_timeout };
         let permit = state.client_stream_permit()?;
         Ok(Self { state: state.clone(), body, chunk: Bytes::new(), silence_max, _permit: permit })
@@ -69,6 +70,7 @@ impl Input {
     pub(super) fn into_lines(self) -> Items {
         self.into_items(async |mut input: Self| {
             while input.wait().await? {
+                // This takes the bytes up to and including the next line break; 0 says that their number is not known.
                 // The last line needs no line break, so it does not matter whether one was found.
                 let (line, _) = input.take(0, |chunk, _| memchr::memchr(b'\n', chunk).map(|at| at + 1)).await?;
                 if !line.trim_ascii().is_empty() {

@@ -91,7 +91,8 @@ async fn serve(
         return Ok(response);
     };
     let reply = Reply { id, server: is_stateless.then_some(&*state.documents().tool_server) };
-    // `to_tool` fills in the method.
+    // This call has no method yet. It carries the caller's headers and extensions, by which the layers judge each tool
+    // that is called or listed below.
     let call = Call {
         method: "".into(),
         descriptor: None,
@@ -169,7 +170,10 @@ fn describe(state: &ServerState, request: &Request<'_>, tools: &[&Tool], is_stat
     Ok(result)
 }
 
-/// Answers `tools/call`. An error of the method becomes a result with `isError`, which the model gets to read.
+/// Answers `tools/call`, by giving `call` the tool's method and arguments, and running it.
+///
+/// An error of that call becomes a result with `isError`, which the model gets to read. The exception is an untyped
+/// `unauthenticated`. Like an unknown tool or malformed `params`, it is a `Failure`, which goes to the MCP client.
 async fn call_tool(
     state: &ServerState,
     call: Call,

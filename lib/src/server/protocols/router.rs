@@ -167,13 +167,14 @@ struct Target {
 }
 
 impl Target {
+    /// Looks up the method at `path`, which may be its name, an alias, or its path in the Connect protocol.
     fn at(state: &ServerState, path: Cow<'_, str>) -> Self {
         let connect = state.documents().connect_method(&path).map(ConnectCall);
         // A call at a path of Connect gets the name of its method, by which everything else judges it.
         let name = connect.as_ref().map_or(path, |call| call.method().name.into());
         let descriptor = state.method(&name);
         let name = match descriptor {
-            // Borrowing the name saves an allocation.
+            // Borrowing the name saves an allocation. An alias differs from it, and is kept as the caller wrote it.
             Some(method) if method.name == name => Cow::Borrowed(method.name),
             Some(_) | None => Cow::Owned(name.into_owned()),
         };

@@ -209,10 +209,11 @@ enum Room {
 }
 
 impl StreamBody {
-    /// Waits for room among the unread replies, at most for the time that a caller has to read.
+    /// Says whether the stream may make its next chunk, given the budget for unread replies.
     ///
-    /// A stream that has had large items waits before it makes the next one, so that callers who never read cannot end
-    /// it. Any other needs room for its first large item, or ends.
+    /// A stream that has had large items waits while the budget is full (`Awaited`), until there is room (`Granted`).
+    /// So other callers, who fill the budget by not reading, do not end it. After `write_timeout` it stops waiting, and
+    /// a stream without large items never waits. Both get `Unchecked`: a large chunk that does not fit ends the stream.
     fn poll_room(&mut self, context: &mut Context<'_>) -> Room {
         while self.has_large_items && !self.state.has_room_for_reply() {
             let (since, pause) = self.lacks_room.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(ROOM_PAUSE))));
@@ -306,6 +307,8 @@ impl hyper::body::Body for StreamBody {
     type Data = Bytes;
     type Error = Infallible;
 
+    /// Yields the next chunk of items or a heartbeat, and after the end of the stream its trailers, if it has any.
+    /// After each `TURN_BYTES` it pauses, so that a stream that is always ready does not keep other tasks waiting.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

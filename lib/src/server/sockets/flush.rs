@@ -22,7 +22,8 @@ impl QueuedHeaders {
     pub(in crate::server) fn push(&self, headers: EarlyHeaders) {
         let mut queue = self.0.lock();
         queue.headers.push(headers);
-        // On another thread, the connection may have written them already, and would not run again.
+        // The connection's task may have written the headers already, on another thread. Without a wake-up it might not
+        // call `flush` again, and the handler would go on waiting.
         let connection = queue.connection.take();
         drop(queue);
         if let Some(connection) = connection {
@@ -38,6 +39,7 @@ impl QueuedHeaders {
             std::mem::take(&mut queue.headers)
         };
         let polled = poll(task);
+        // Dropping an entry wakes the handler that waits for its headers to leave.
         drop(queued);
         polled
     }

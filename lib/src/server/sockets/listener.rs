@@ -107,6 +107,7 @@ impl Listener for TcpListener {
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
+        // Without this limit, the system would buffer megabytes for each caller that has stopped reading.
         #[cfg(target_os = "linux")]
         if let Err(error) = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
             tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");

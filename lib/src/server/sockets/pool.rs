@@ -51,7 +51,8 @@ impl Pool {
         self.threads.len() * DESCRIPTORS_PER_THREAD
     }
 
-    /// A handle of the thread with the fewest connections, if there are threads.
+    /// A handle of the thread with the fewest connections, if there are threads. Each search begins one thread further
+    /// on, so that threads with equally few take turns.
     pub(in crate::server) fn pick_worker(&self) -> Option<WorkerHandle> {
         if self.threads.is_empty() {
             return None;

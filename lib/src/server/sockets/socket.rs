@@ -78,7 +78,10 @@ impl<S> Socket<S> {
         self.connection.unwritten_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Notes the result of a write, and fails if the caller has not read for too long.
+    /// Passes on the result of a write, or fails if the caller has not read for too long.
+    ///
+    /// A write that must wait begins a stall, which lasts until a flush completes. During a stall, the caller must read
+    /// `PROGRESS_BYTES` within each `write_timeout`.
     fn check_progress(
         &mut self,
         context: &mut Context<'_>,
@@ -184,7 +187,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         self.socket.is_write_vectored()
     }
 
-    /// Hyper calls this after everything has been written. TLS may still hold the end of it.
+    /// Flushes, and then ends a stall: hyper calls this only after it has written everything. TLS may still hold the
+    /// last bytes, so a flush that must wait counts like a write that must wait.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.socket).poll_flush(context);
         if flushed.is_pending() {
@@ -198,7 +202,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         flushed
     }
 
-    /// Closes the sending half. If the caller may still be sending a body, discards that for up to [`LINGER`].
+    /// Closes the sending half. If the caller may still be sending a body, reads and discards it for up to `LINGER`.
+    /// Otherwise that caller would see a broken connection instead of the answer.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let lingers = self.connection.has_unread_body();
         // With a timer, an earlier poll has closed the sending half already.

@@ -33,7 +33,10 @@ impl BusyCalls {
         (Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| Arc::clone(self))
     }
 
-    /// Polls a call. If that keeps the thread busy for long, the next calls of the server get tasks of their own.
+    /// Polls a call. If that keeps the thread busy for long, the next `CALLS_APART` calls get tasks of their own.
+    ///
+    /// A call that ends with a sizable reply is exempt. Such calls should run one after the other, so that their batch
+    /// can stop as soon as its replies reach their limit.
     pub(in crate::server) fn poll(&self, call: &mut ServerCall, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
         let began = Instant::now();
         let polled = call.poll_unpin(context);

@@ -30,9 +30,11 @@ pub(super) struct Quota {
 }
 
 impl Quota {
+    /// The quota of one address: `percent_per_address` of the server's limits on calls, streams, bodies and replies.
     fn new(limits: &Limits, unread_replies: &Arc<Budget>) -> Self {
         let part = |limit: usize| limit.saturating_mul(limits.percent_per_address.min(100)).div_ceil(100);
-        // The largest body and the largest reply must fit, and leave a quarter to small ones.
+        // A budget keeps its last quarter for small reservations. With twice the size of the largest body or reply,
+        // that one still fits into the rest.
         let bytes = |total: usize, largest: usize| part(total).max(largest.saturating_mul(2));
         Self {
             calls: Arc::new(Semaphore::new(part(limits.concurrent_calls))),

@@ -59,6 +59,7 @@ impl Future for ServerCall {
         if let Some(measured) = self.measured.take() {
             measured.end(&result);
         }
+        // This marks the call's connection, because a full server first closes those without a successful call.
         if let Some(has_succeeded) = &self.first_success
             && result.is_ok()
         {

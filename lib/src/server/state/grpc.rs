@@ -41,7 +41,8 @@ impl ServerState {
     /// also close the connection with the most requests that wait for their caller.
     pub(in crate::server) fn reserve_request(&self, bytes: usize) -> Option<Reservation> {
         let Shared { requests, searches, .. } = &self.shared.grpc;
-        // `is_full` already holds at three quarters of the budget, whose rest is kept for small reservations.
+        // `is_full` already holds at three quarters of the budget, whose rest is kept for small reservations. Finding
+        // the connection to close means looking at all, so `searches` allows that only once in each `SEARCH_INTERVAL`.
         if requests.is_full() && searches.permit().is_some() {
             self.connections().close_most_waiting();
         }

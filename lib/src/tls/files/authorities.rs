@@ -30,6 +30,8 @@ pub(super) struct Authorities<'a> {
 pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
     let path = file.path;
     let mut roots = RootCertStore::empty();
+    // `earliest_expiry` covers all CAs, even expired ones, and is for warnings. `trusted_until` covers only those that
+    // are kept, and says when the file must be loaded again.
     let mut earliest_expiry = None;
     let mut trusted_until = None;
     for authority in certificates(file)? {
@@ -60,8 +62,8 @@ struct RevocationList {
     revoked_count: usize,
 }
 
-/// The lists of revoked certificates, and how many those in force revoke. The newest comes first, because webpki
-/// consults only the first list of a CA.
+/// All revocation lists in `file`, the newest first, because webpki consults only the first list of each CA. Also
+/// returns the number of revoked certificates, for which only the newest list of each CA counts.
 fn newest_lists(file: File<'_>) -> Result<(Vec<CertificateRevocationListDer<'static>>, usize), TlsError> {
     let mut oldest_first = BTreeMap::new();
     for (place, der) in all::<CertificateRevocationListDer<'static>>(file)?.into_iter().enumerate() {

@@ -103,7 +103,8 @@ fn days_left(expires: Option<UnixTime>) -> Option<u64> {
 /// `contents` accept.
 fn load(shared: &Shared, contents: &Contents) -> Result<Certificates, TlsError> {
     let new = Certificates::new(&shared.files, contents)?;
-    // New CAs count even if they refuse the certificate in use: their lists may revoke others too.
+    // An unchanged certificate is not checked. A new revocation list that names it may name other certificates too,
+    // so that list must still take effect.
     if shared.purpose == Purpose::Peer && new.chain() != shared.current.read().chain() {
         new.check_own(&shared.files)?;
     }

@@ -46,6 +46,8 @@ impl<'de> Visitor<'de> for Split<'_> {
         f.write_str("an object")
     }
 
+    /// Splits the tool's arguments into the JSON of the method's message and the idempotency key, if there is one:
+    /// `{"a":1,"idempotency_key":"k"}` becomes `{"a":1}` and `k`. `message` is empty until a member has been copied.
     fn visit_map<M: MapAccess<'de>>(self, mut members: M) -> Result<Self::Value, M::Error> {
         let Self { tool, mut message } = self;
         let mut key: Option<String> = None;

@@ -36,7 +36,8 @@ impl Reply<'_> {
         out.into()
     }
 
-    /// The reply to a tool call whose method has returned the JSON `value`.
+    /// The reply to a tool call whose method has returned the JSON `value`. If it `is_replayed`, a second text tells
+    /// the model that this is the stored reply of an earlier call with the same idempotency key.
     pub(super) fn success(self, tool: &Tool, value: &[u8], is_replayed: bool) -> Bytes {
         let mut value = String::from_utf8_lossy(value);
         // `structuredContent` must be an object, so a tool may wrap its reply in the field `result` of one.
@@ -50,6 +51,7 @@ impl Reply<'_> {
         if is_replayed {
             append(&mut out, [r#"},{"type":"text","text":""#, REPLAYED, "\""]);
         }
+        // This closes the last text and `content`, and then the result and the reply, which `begin` has opened.
         append(&mut out, ["}]}}"]);
         out.into()
     }

@@ -117,8 +117,10 @@ impl<'a> Request<'a> {
         Err((id, invalid(INVALID_PARAMS, "`params`", error)))
     }
 
-    /// Checks that the revision is supported, and that the headers agree with the body. Returns whether the request
-    /// follows the stateless revision.
+    /// Checks that the revision of MCP is supported, and that the headers agree with the body.
+    ///
+    /// Returns whether the rules of the stateless revision, `REVISIONS[0]`, apply. They require `params._meta`, and
+    /// headers that repeat the method and the tool's name. A notification is exempt, so for it the result is `false`.
     pub(super) fn check_revision(&self, headers: &HeaderMap) -> Result<bool, Failure> {
         let Meta { revision: in_body, capabilities, .. } = &self.params.meta;
         if let Some(revision) = in_body {

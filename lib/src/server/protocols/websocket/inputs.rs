@@ -120,6 +120,7 @@ impl Inputs {
         let Params { call, item, cancel } =
             serde_json::from_str(request.params.unwrap_or_default()).map_err(|error| invalid(brief(error)))?;
         let is_item = request.method == ITEM;
+        // The handler gets `Ok(Some(_))` for an item, `Ok(None)` for the end, or an error that ends its stream.
         let sent = match item {
             Some(item) if is_item => match refusal {
                 Some(error) => Err(error),
@@ -140,6 +141,7 @@ impl Inputs {
             Err(TrySendError::Full(sent)) => {
                 let id = call.get().to_owned();
                 let timeout = state.limits().write_timeout;
+                // If the item cannot be passed on, this yields the id of its stream, which `unblock` then cuts off.
                 self.blocked = Some(Box::pin(async move {
                     match sender.send_timeout(sent, timeout).await {
                         Ok(()) => None,

@@ -26,7 +26,7 @@ pub(super) struct Socket {
 impl Socket {
     pub(super) fn new(socket: Incoming, state: ServerState, is_stub: bool) -> Self {
         let limit = state.limits().body_bytes;
-        // A stub does not know the limit, and sends small calls together.
+        // A stub joins small calls into one message without knowing the limit, so even a low limit must admit that.
         let limit = if is_stub { limit.max(SMALL_MESSAGE_BYTES) } else { limit };
         let limits = Limits::default().max_payload_len(Some(limit));
         let inner = ServerBuilder::new().limits(limits).serve(socket);
@@ -79,10 +79,11 @@ impl Socket {
         match &message {
             // `Incoming` counts the bytes of the unfinished message, and must be told where a message ends.
             Some(message) if message.is_text() || message.is_binary() => self.inner.get_mut().end_message(),
-            // These may arrive between the parts of others.
+            // A ping, a pong or a close may arrive between the frames of a text or binary message, and does not end it.
             Some(message) => {
                 self.inner.get_mut().end_control_message(message.as_payload().len());
-                // The library has prepared the answer, which must leave before more is read.
+                // The library has queued a pong, which must leave before more is read. Any count above 0 makes
+                // `poll_sent` flush it.
                 if message.is_ping() {
                     self.unsent_bytes += 1;
                 }

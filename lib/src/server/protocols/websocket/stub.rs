@@ -50,8 +50,9 @@ impl Session {
         if is_wave {
             self.send_replies_to_stub()?;
             if was_idle && !self.calls.is_empty() {
-                // The tasks that these calls wait for begin their work before the next wave is read. If they are
-                // at work already, one large round costs less than two small ones.
+                // Some calls of this wave wait for other tasks. Yielding lets those tasks begin before the next wave
+                // is read. If earlier calls were under way, the tasks are at work already, and reading on is better:
+                // they handle many calls at once more cheaply than in two smaller groups.
                 turns.release_permit();
                 tokio::task::yield_now().await;
             }

@@ -9,7 +9,8 @@ use super::{Connection, Connections};
 const WAITING_REQUESTS_MIN: usize = 16;
 
 impl Connections {
-    /// Closes the connection with the most requests that wait for their bodies, or for their caller to read.
+    /// Closes the connection with the most requests that wait for their bodies, or for their caller to read. Closes
+    /// none if even that connection has fewer than `WAITING_REQUESTS_MIN` of them.
     pub(in crate::server) fn close_most_waiting(&self) {
         let open = self.open();
         let Some(connection) = open.values().max_by_key(|connection| connection.waiting_requests()) else { return };
