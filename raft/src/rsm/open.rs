@@ -182,8 +182,10 @@ fn open_directory(
 }
 
 /// Checks that this binary can continue from a data directory, before the node serves or votes, and returns what the
-/// applier starts with. `state` is the initial state. If the log is replayed for the check, the node starts from the
-/// result.
+/// applier starts with. `state` is the initial state.
+///
+/// If the last run has left an applied marker, and the binary has changed or the data is small, the check replays the
+/// log, and the node starts from the result. Otherwise the node replays it later, while it already votes.
 ///
 /// # Errors
 /// If this binary does not fit the data. Other failures of the replay go into `Start::failure`: the node then opens,

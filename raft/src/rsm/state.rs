@@ -141,6 +141,7 @@ pub(super) struct PreparedEntry<'a> {
 }
 
 impl<'a> PreparedEntry<'a> {
+    /// Splits a command in the usual form into its parts, without a JSON parser. For any other entry, `run` is `None`.
     pub(super) fn new(entry: &'a raft::Entry) -> Self {
         let run = match &entry.payload {
             Payload::Command(command) => RunEntry::recognize(command),
@@ -322,8 +323,8 @@ impl AppliedState {
         self.digest_skipped(index);
     }
 
-    /// Marks the state as used, because it is about to change. A log without versions has version 1 of everything, so
-    /// this is the first moment at which this binary must have the rules of that.
+    /// Marks the state as used, because it is about to change. If the log has named no versions so far, the change
+    /// follows version 1 of everything. So this fails if the binary has dropped the rules of version 1 of a service.
     fn mark_as_used(&mut self, index: Index) -> Result<(), Halt> {
         self.position.is_used = true;
         if self.versions.is_empty() {

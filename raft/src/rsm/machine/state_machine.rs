@@ -181,8 +181,8 @@ pub trait RawStateMachine: Snapshot {
     ///
     /// # Errors
     /// If this binary does not understand the command. The node then exits: the other nodes may run a release that
-    /// does, and this one would no longer be in the same state. A state machine that has already refused the command
-    /// everywhere replies with an error of its own instead.
+    /// does, and this one would no longer be in the same state. To refuse a command that all nodes refuse alike, return
+    /// `Ok` with a reply that holds an error of your own.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput>;
 
     /// Announces the commands or queries that come next, which may be invalid and may never run. A large state can load

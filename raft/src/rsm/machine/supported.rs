@@ -43,7 +43,8 @@ impl SupportedVersions {
         // `MACHINERY` is `rsm`, the name of Traitwire's own version.
         let mut ranges = vec![(MACHINERY, RSM_VERSIONS)];
         for service in services {
-            // Services with one prefix share a version. A service may be named `rsm` while it has no versions.
+            // Services with the same prefix have the same name here, and are listed once. A user's service named `rsm`
+            // is left out while it has only version 1, so that it does not clash with Traitwire's own entry.
             if !ranges.contains(&service) && service != (MACHINERY, 1..=1) {
                 ranges.push(service);
             }

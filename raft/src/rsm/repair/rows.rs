@@ -80,6 +80,7 @@ async fn act_on_damage(rsm: &DynRsm) {
     if raft.is_leader() {
         rsm.hand_over().await;
     }
+    // The others need a moment to elect a leader and to apply the log.
     sleep(SETTLE_TIME).await;
     // This polls the members for how far they have applied the log.
     let reports = rsm.leader.reports().await;

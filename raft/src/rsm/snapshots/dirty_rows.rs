@@ -79,7 +79,9 @@ impl DirtyRows {
         self.flushed_dirty = self.flushed_dirty.max(frozen.dirty);
     }
 
-    /// Why a checkpoint is due. The causes add up, and the largest is named.
+    /// Why a checkpoint is due, or `None` if none is. Each of four causes counts in bytes since the last checkpoint; a
+    /// freeze, for example, as a fixed part of `checkpoint_bytes`. Once they reach `checkpoint_bytes` together, the
+    /// largest is the reason.
     pub(super) fn checkpoint_due(&self, checkpoint_bytes: u64) -> Option<SnapshotReason> {
         let Self { sums, checkpointed, .. } = self;
         let causes = [

@@ -88,6 +88,8 @@ pub(in crate::rsm) fn snapshot_due(inputs: &SnapshotInputs<'_>) -> Option<Snapsh
     if let Some(reason) = requested.find(|reason| is_enabled || reason.is_about_files()) {
         return Some(reason);
     }
+    // A follower has refused the newest snapshot, perhaps for a timer whose method it lacks. Some method has timers in
+    // that snapshot and none now, so a new one may pass.
     if is_enabled && inputs.is_refused_with_stale_timers {
         return Some(SnapshotReason::RefusedByFollower);
     }
@@ -107,6 +109,7 @@ pub(in crate::rsm) fn snapshot_due(inputs: &SnapshotInputs<'_>) -> Option<Snapsh
 }
 
 /// The next step of a snapshot that is due. A snapshot makes a state permanent, so it holds only confirmed replies.
+/// `needs_successor` is true for a leader whose freeze takes so long that it might lose its leadership meanwhile.
 pub(in crate::rsm) fn next_step(replies: CheckState, needs_successor: bool) -> Step {
     if needs_successor {
         return Step::HandOver;
@@ -137,6 +140,9 @@ pub(in crate::rsm) struct ShutdownInputs<'a> {
 }
 
 /// Whether a node that stops takes another snapshot first, only finishes the one that it is saving, or needs none.
+///
+/// A snapshot is useful if a task has requested one, if the next start would replay the log for long, or if the newest
+/// has *stale timers*: timers of a method that has none now, and that the next release may therefore lack.
 pub(in crate::rsm) fn last_snapshot(inputs: &ShutdownInputs<'_>) -> LastSnapshot {
     // A start replays its log before Raft has delivered it, and that repeats the requests of old entries. They count
     // only once Raft has caught up. Otherwise a node that is stopped right after its start would wait for them in vain.

@@ -166,7 +166,8 @@ impl Flush {
         let had_base = tables.store.has_files();
         self.rows.flush(index)?;
         if !had_base && tables.store.has_files() {
-            // A checkpoint without a base holds all rows, and now the base has them too.
+            // A checkpoint without a base holds all rows, and now the base has them too. They count toward the next
+            // checkpoint, which leaves them out and so frees that disk.
             let row_bytes = tables.row_bytes();
             tables.dirty_rows.lock().note_rows_stored_twice(row_bytes);
         }

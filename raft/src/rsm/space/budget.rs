@@ -140,6 +140,7 @@ impl Budget {
         let UnwrittenLimit { bytes_max, permits } = self.unwritten.get()?;
         // A larger command takes all permits, and so goes alone.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(*bytes_max);
+        // Large commands arrive faster than the log writes them, so the last measurement is soon out of date.
         if permits.available_permits() < bytes as usize {
             self.request_measurement();
         }

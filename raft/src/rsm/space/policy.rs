@@ -58,6 +58,8 @@ pub(super) struct StateSize {
 }
 
 impl StateSize {
+    /// Adds up the size of a state. If the plain size is that of the last snapshot, the total is a range, since
+    /// anything from none to all of the log after it may have become state. Replies and events count only for the disk.
     pub(super) fn new(plain: PlainSize, row_bytes: u64, reply_bytes: u64, event_bytes: u64) -> Self {
         let (plain, unmeasured) = match plain {
             PlainSize::Estimated(bytes) => (bytes, 0),
@@ -165,6 +167,7 @@ pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
     // A waiting command that fits into the budget gets through even if it exceeds the usual part.
     let granted = budget.min(waiting_bytes.max(left_in_quota / GRANTED_PART));
 
+    // While the state can still grow by a good part of its size, a refusal is blamed on the command and not the node.
     let is_nearly_full = budget < COMMAND_OVERHEAD_BYTES.max(size.total.most / NEARLY_FULL_PART);
     let obstacle = match quota {
         _ if !is_nearly_full => Obstacle::CommandTooLarge { budget },
@@ -172,9 +175,11 @@ pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
         Some(_) | None => Obstacle::Disk,
     };
     let refuses_demand = demand.is_some_and(|demand| demand.bytes > budget && demand.age < REFUSAL_LIFETIME);
+    // The node counts as full only if it also turns commands away: a recent one does not fit, or none would.
     let is_full = is_nearly_full && (refuses_demand || budget < COMMAND_OVERHEAD_BYTES);
 
-    // A snapshot frees the old log, and what the state has lost since the last one.
+    // A snapshot frees the old log, and what the state has lost since the last one. The disk counts as low if that
+    // would at least double the room.
     let freed_bytes = usage.old_log_bytes + usage.snapshot_bytes.saturating_sub(size.on_disk);
     let is_disk_low = own.room.is_some_and(|room| freed_bytes >= room);
     let mut snapshot_gain = 0;

@@ -106,10 +106,14 @@ impl Quota {
 }
 
 impl DefaultQuota {
-    /// With 1 GiB, the ceiling is (1,024 − 128) / 3 = 298.7 MiB, or half of that if serde saves the state.
+    /// Sets the ceiling, the highest quota, so that all copies of the state fit into the memory beside the node's
+    /// overhead. With 1 GiB, it is (1,024 − 128) / 3 = 298.7 MiB, or half of that if serde saves the state. A node so
+    /// small that the overhead would leave little or nothing gets a fixed part of its memory.
     fn new(memory: u64, saved_by: SavedBy) -> Self {
         let copies = match saved_by {
+            // A node that installs a snapshot has the state twice, and the allocator needs more.
             SavedBy::Itself => 3,
+            // The state is also encoded whole, for a snapshot and for two backups.
             SavedBy::Serde => 6,
         };
         let ceiling = (memory.saturating_sub(OVERHEAD_BYTES) / copies).max(memory / DEFAULT_PART_MIN);

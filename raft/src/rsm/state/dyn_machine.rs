@@ -79,6 +79,9 @@ impl MachineType {
 
     /// Checks that a snapshot is fit for a purpose, and changes nothing. Returns what its header says about tables, or
     /// `None` if it has none.
+    ///
+    /// Unless the snapshot is only inspected, this binary must be able to run its versions and timers. A snapshot that
+    /// is received or restored must hold all rows. Rows are decoded only if an operator restores or inspects it.
     pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<Option<TablesHeader>> {
         let mut snapshot = io::BufReader::new(snapshot);
         let header = SnapshotHeader::read(&mut snapshot)?;

@@ -100,6 +100,7 @@ impl SnapshotHeader {
         } else {
             None
         };
+        // A release that knows only format 1 would ignore the newer fields. A text in place of the CRC makes it fail.
         let digest = match format {
             Some(_) => FirstDigest::Gone(STOPS_FORMAT_1.to_owned()),
             None => FirstDigest::Checksum(first_format_crc),

@@ -29,6 +29,7 @@ impl<T> StateLock<T> {
         if !is_available() {
             return None;
         }
+        // This blocks while the node waits for the state, so that no further query gets ahead of it.
         let _passing = self.turnstile.read();
         if !is_available() {
             return None;

@@ -43,6 +43,7 @@ impl CommandOutcome {
     /// What the caller receives. This parses the reply, so only the node at which a caller waits does it.
     pub(in crate::rsm) fn for_caller(self) -> Outcome {
         match self {
+            // The command was aborted or refused because of a panic. A message follows the marker.
             Self::Reply(reply) if reply.starts_with(NOT_RUN) => {
                 Err(ReplyErr::Failed(RpcError::internal(&reply[NOT_RUN.len_utf8()..]).not_executed()))
             }

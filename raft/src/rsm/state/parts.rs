@@ -29,7 +29,8 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// The machine must be in its initial state.
+    /// Saves the initial state of each part, to which `restore` resets a part that a snapshot lacks. So the machine
+    /// must be in its initial state.
     pub(crate) fn new(machine: &dyn DynMachine) -> Self {
         let parts = machine.state_parts();
         let mut initial = Vec::new();
@@ -126,9 +127,11 @@ impl Parts {
         Ok(positions)
     }
 
-    /// Notes the first known commands of a log that does not name its parts. Services with other commands came later,
-    /// so every part that has commands counts as unused. Call [`Parts::note_used`] next, which brings back those whose
-    /// commands the log names.
+    /// Begins to work out which parts are in use, for a log that does not name its parts. `commands` are the first that
+    /// the log lists, and a service with none among them was added later.
+    ///
+    /// If any part has one of `commands`, this marks all parts as unused, except those whose methods only read. Call
+    /// `note_used` next, which brings back the parts that have one.
     pub(crate) fn note_first_commands(&mut self, commands: Option<&BTreeSet<String>>) {
         let Some(types) = &self.types else { return };
         let types = types.leaves();

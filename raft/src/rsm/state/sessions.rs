@@ -195,7 +195,10 @@ impl Sessions {
         }
     }
 
-    /// The least recently used of the exposed sessions, or else of the protected ones.
+    /// The least recently used of the exposed (unprotected) sessions, or else of the protected ones.
+    ///
+    /// Both sets are sorted by *rank*: the session's last use at the time when it was ranked. Later commands do not
+    /// update that, so this ranks the first session again until the first is up to date.
     fn next_to_evict(&mut self) -> Option<Index> {
         loop {
             let first = *self.exposed.first().or_else(|| self.protected.first())?;
@@ -242,7 +245,9 @@ impl Sessions {
         }
     }
 
-    /// Brings the rank of a session up to date, and puts it into `protected` or `exposed`.
+    /// Sorts a session into the order of eviction by its last use. It is `protected`, and so evicted last, if it has
+    /// had a command and its client has few sessions. Otherwise it is `exposed`. So a client that opens many sessions
+    /// loses its own first.
     fn rank(&mut self, id: Index) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         let old_rank = EvictionRank { used_at: session.ranked_at, id };

@@ -85,7 +85,8 @@ impl AppliedState {
 
     /// A context with these versions, and with the date at this log time. Its time is not held back at a timer yet.
     fn new_context(&self, versions: Versions, index: Index, log_time_ms: u64, seed: u64) -> ApplyContext {
-        // A state machine that is written by hand has one service, and never says which one it is running.
+        // `cx.version()` begins as that of the first service. Generated code sets it for each call, but a state machine
+        // that is written by hand has only one service, and keeps this value.
         let version = self.supported.services().next().map_or(1, |service| versions.get(service));
         ApplyContext::new(index, Duration::from_millis(log_time_ms), seed)
             .with_version(version)

@@ -225,7 +225,8 @@ impl<'a> Serializer for Walk<'a> {
         Ok(())
     }
 
-    /// std's collections call this method, which unlike `serialize_seq` shows their type.
+    /// Adds a collection as a list if its type has an order, like `Vec`, and otherwise as a set: a `HashSet` iterates
+    /// in another order on each node. std's collections call this method, which unlike `serialize_seq` shows the type.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, collection: I) -> Result<(), Error> {
         let is_ordered = ORDERED_TYPES.iter().any(|name| std::any::type_name::<I>().starts_with(name));
         let mut items = self.items(if is_ordered { Kind::List } else { Kind::Set });
@@ -296,7 +297,9 @@ pub(super) struct Items<'a> {
 }
 
 impl Items<'_> {
-    /// Adds the next item of a sequence.
+    /// Adds the next item of a sequence. Each item of a tuple has a field of its own, named by its number. Those of a
+    /// list share the field `[]`, and are hashed with their positions. Those of a set share the field `{}`, and are
+    /// hashed without, so their order does not matter.
     fn add_item<T: Serialize + ?Sized>(&mut self, value: &T) {
         let number = self.count;
         self.count += 1;
