@@ -45,8 +45,8 @@ pub trait Server: Send + Sync {
     /// server returns the JSON of the error.
     async fn dispatch(&self, name: &str, args: String) -> String;
 
-    /// Does the same, but tells errors from replies. HTTP and JSON-RPC call this method. By default, whatever
-    /// `dispatch` returns counts as a reply, and must be JSON.
+    /// Calls the method `name` with JSON arguments, and returns the JSON of its reply or its error. HTTP and JSON-RPC
+    /// call this method. By default, it calls `dispatch`, whose result counts as a reply and must be JSON.
     ///
     /// Behind HTTP, `args` counts towards [`Limits::total_body_bytes`](crate::Limits::total_body_bytes) for as long as
     /// any part of it lives. Copy what must outlast the call.

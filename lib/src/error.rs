@@ -251,6 +251,7 @@ impl RpcError {
         let typed = self.typed_error()?;
         // In this scope, an `RpcError` inside `E` promises no more about execution than this error does.
         embedded::decode(self, || {
+            // `exact` is the original text. It is kept only if `typed`, a `Value`, may have rounded a large integer.
             if let Some(exact) = &self.inner.exact
                 && let Ok(error) = serde_json::from_str(exact)
             {

@@ -58,6 +58,7 @@ impl Endpoint for ServerEndpoint {
         let method = call.descriptor;
         let deadline = call.deadline;
         if !call.is_read_only() {
+            // A layer may have made this call out of a read-only one. An error must then say whether it was executed.
             self.may_change_state.store(true, Ordering::Relaxed);
         }
         if is_past(deadline) {
@@ -118,6 +119,8 @@ impl Handler {
         let may_change_state = Arc::new(AtomicBool::new(false));
         let handler = self.dispatch_with_layers(call, guard, Arc::clone(&may_change_state));
         let mut running = RunningHandler::new(handler, method, deadline);
+        // A layer can call another method than the caller did. If that one may change state, an error must say whether
+        // it was executed, even if `method` only reads.
         running.errors = Errors::OfLayers(method, may_change_state);
         running
     }
@@ -132,7 +135,8 @@ impl Handler {
     ) -> BoxFuture<'static, RpcResult<Bytes>> {
         let context = CallContext::from(&call);
         let layers = Arc::clone(&self.layers);
-        // Some layers also see the calls that the handler unpacks from this one, so they travel with it.
+        // The arguments of this call may wrap another call, which the handler runs. The layers with
+        // `sees_wrapped_calls` must surround that one too, so they are passed on to the handler.
         let wrapped = if self.wrapped.is_empty() {
             None
         } else {
@@ -153,7 +157,8 @@ impl Handler {
 }
 
 /// The future that runs the handler of a call within its `CallContext`, and turns a panic into an error. `guard` is
-/// dropped when the handler has ended. `wrapped` are the layers for calls inside this one.
+/// dropped when the handler has ended. The handler runs the layers `wrapped` around any call that it finds wrapped in
+/// the arguments of this one.
 fn dispatch<G: Send + 'static>(
     server: Arc<dyn Server>,
     call: Call,
@@ -226,6 +231,8 @@ enum Errors {
 }
 
 impl RunningHandler {
+    /// Runs `handler` until `deadline`. If it is dropped midway, the handler continues on a task of its own, provided
+    /// that `method` has `detach` set or is unknown.
     fn new(
         handler: BoxFuture<'static, RpcResult<Bytes>>,
         method: Option<&'static MethodDescriptor>,

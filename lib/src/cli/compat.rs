@@ -371,7 +371,8 @@ impl Output {
     }
 }
 
-/// Prints the report for people. The texts of a contract are escaped first, because the colours are not.
+/// Prints the report for people. Control characters in the findings, which may come from a server, are escaped first.
+/// Escaping the finished report instead would also destroy the codes for its colours.
 fn print_findings(findings: &[Finding]) -> Result<(), Failure> {
     let mut findings = findings.to_vec();
     for Finding { service, path, message, old, new, .. } in &mut findings {

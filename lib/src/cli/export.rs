@@ -75,6 +75,7 @@ impl Export {
             ("tools.json", &self.tools),
             ("client.ts", &self.typescript),
         ];
+        // The `.proto` files use the field numbers that the lock file has recorded, if there is one.
         let catalogue = match self.lock.read()? {
             Some(lock) => catalogue.clone().with_field_numbers(lock.field_numbers),
             None => catalogue.clone(),

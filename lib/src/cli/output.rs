@@ -70,7 +70,8 @@ pub fn note(line: impl Display) {
     let _ = io::stderr().lock().write_all(escaped(&format!("{line}\n")).as_bytes());
 }
 
-/// Reports a failure, as a JSON object on standard output or as text on standard error, and returns the exit code.
+/// Reports a failure, as a JSON object on standard output or as text on standard error, and returns the exit code. A
+/// silent failure has only an exit code, so nothing is printed for it.
 pub fn report(failure: Failure, json: bool) -> ExitCode {
     let (code, report) = failure.into_parts();
     match report {

@@ -74,6 +74,7 @@ fn show(catalogue: &Catalogue, name: &str, url: &str) -> Result<String, Failure>
     let mut parts: Vec<String> = services.clone().filter(|service| service.name == name).map(show_service).collect();
     parts.extend(catalogue.show_type(name));
     if parts.is_empty() {
+        // A service is also found by its name in another case, or by the prefix of its methods.
         parts.extend(services.filter(|service| is_other_name_of(service, name)).map(show_service));
     }
     if parts.is_empty() {

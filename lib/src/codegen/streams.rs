@@ -175,6 +175,8 @@ struct Encoded<T, E> {
 impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
     type Item = RpcResult<StreamItem>;
 
+    /// Polls the handler's stream, with the `CallContext` of its call as the current one, and encodes the item. A panic
+    /// of that stream becomes an error. The stream is dropped after its end or its first error.
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<RpcResult<StreamItem>>> {
         let Self { method, items, encode, context: call_context } = &mut *self;
         let Some(stream) = items else { return Poll::Ready(None) };

@@ -37,7 +37,7 @@ enum Promise {
 }
 
 impl Scope {
-    /// Runs `work` within the scope. Returns its output and the error that was found.
+    /// Runs `work` with this as the thread's scope. Returns its output, and the first `RpcError` that it has encoded.
     fn run<T>(self, work: impl FnOnce() -> T) -> (T, Option<RpcError>) {
         // Scopes can be nested, and `work` runs code of the user, which may panic.
         struct RestoreOuter(Option<Scope>);
@@ -63,16 +63,20 @@ pub(crate) fn encode<T>(method: &MethodDescriptor, encode: impl FnOnce() -> T) -
 /// more about execution than the envelope does.
 pub(crate) fn decode<T>(envelope: &RpcError, decode: impl FnOnce() -> T) -> T {
     let promise = match envelope.inner.executed {
+        // The envelope says nothing, as for a read-only method, so the error inside says nothing either.
         None => Promise::Meaningless,
         Some(Executed::Unknown) => Promise::Unknown,
+        // The envelope makes the strongest promise, so the error inside can keep its own statement.
         Some(Executed::No) => Promise::Own,
     };
     let (decoded, _) = Scope { promise, found: None }.run(decode);
     decoded
 }
 
-/// What the JSON of `error` must say about execution; `None` for nothing. Inside a typed error, this also records the
-/// error in `Scope::found`.
+/// What the JSON of `error` must say about execution; `None` for nothing. That is the error's own statement, except
+/// inside a typed error of a read-only method, where it is left out.
+///
+/// The first error inside a typed error is also recorded in `Scope::found`, so that the envelope can adopt it.
 pub(super) fn on_serialize(error: &RpcError) -> Option<Executed> {
     SCOPE.with_borrow_mut(|scope| {
         let Some(scope) = scope else { return error.inner.executed };
@@ -91,7 +95,8 @@ pub(super) fn on_serialize(error: &RpcError) -> Option<Executed> {
     })
 }
 
-/// What a decoded error says about execution, given what its JSON says. An error that says nothing promises nothing.
+/// What a decoded error says about execution: the statement `given` in its JSON, or `Unknown` if there is none. Inside
+/// a typed error, the envelope overrides this if it says nothing, or says `Unknown`.
 pub(super) fn on_deserialize(given: Option<Executed>) -> Option<Executed> {
     let promise = SCOPE.with_borrow(|scope| scope.as_ref().map_or(Promise::Own, |scope| scope.promise));
     match promise {

@@ -68,7 +68,9 @@ struct Comments {
 }
 
 impl Comments {
-    /// Adds the comments of the service, message or enum at `index` in the file's `list`, and those of its members.
+    /// Adds the comments of a service, message or enum, and those of its methods, fields or values. A comment names its
+    /// subject by a path of numbers: `list` is `FILE_SERVICES`, `FILE_MESSAGES` or `FILE_ENUMS`, and `index` is the
+    /// position in that list of the file.
     fn add_with_members<'a>(
         &mut self,
         list: i32,

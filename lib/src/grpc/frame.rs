@@ -35,7 +35,8 @@ pub(crate) fn decompress(bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, Mist
     if bytes.is_empty() {
         return Ok(out);
     }
-    // Only one member is read. Each further one, however small, would cost the setup of a decoder.
+    // gzip allows several compressed streams in a row, but only one is accepted. Each further one, however small, would
+    // cost the setup of a decoder.
     let mut decoder = GzDecoder::new(bytes).take((max_bytes as u64).saturating_add(1));
     decoder.read_to_end(&mut out).map_err(|error| Mistake::damaged(format_args!("it is not valid gzip: {error}")))?;
     if out.len() > max_bytes {

@@ -147,8 +147,10 @@ pub(crate) fn logged<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, st
     }
 }
 
-/// Decodes arguments that may borrow from their text. `None` if they do not fit, or if only [`arguments`] can tell.
-/// Also returns whether they may have unknown fields.
+/// Decodes arguments that may borrow from their text, and also returns whether they may have unknown fields.
+///
+/// `None` if they are invalid, or need the slower checks of `arguments`: for an integer such as `1.0`, or for a list
+/// that serde has buffered, as it does for an untagged enum.
 #[inline]
 pub(crate) fn in_place<'de, A: Deserialize<'de>>(json: &'de str) -> Option<(A, bool)> {
     let seen = Seen::default();

@@ -121,7 +121,7 @@ impl<'a> Writer<'a> {
     /// type refuses them. Fails for a duplicate field in a request, and for a second variant of a `oneof`.
     fn members<'de, A: MapAccess<'de>>(&mut self, message_type: &'a Type, mut map: A) -> Result<(), A::Error> {
         let is_request = self.role == Role::Request;
-        // The key of a keyed enum names its variant, so it cannot be skipped even in a reply.
+        // In a keyed enum, such as `{"circle":{"radius":1}}`, the key is the variant. Not even a reply can skip it.
         let denies_unknown = message_type.form == Form::Keyed || (message_type.denies_unknown && is_request);
         // The names of the members are collected only if they must be checked for typos at the end.
         let mut known_keys = Vec::new();
@@ -132,6 +132,7 @@ impl<'a> Writer<'a> {
         }
         // The entries of `seen` before this index belong to the objects around this one.
         let own_start = self.seen.len();
+        // Keys usually come in the order of the fields, so the field after the previous one is tried first.
         let mut next = 0;
         let mut has_variant = false;
         loop {
@@ -180,7 +181,8 @@ impl<'a> Writer<'a> {
         lists.any(|field| matches!(field.element, Element::Message(type_index) if has_name(&self.types[type_index])))
     }
 
-    /// Reads the name of the next member, and notes it in `names`.
+    /// Reads the name of the next member. If the object is checked for typos, the name is noted in `names`, and
+    /// `self.compared` limits how many unknown ones a message can add.
     ///
     /// Returns `None` at the end of the object, `Some(None)` for an unknown field, and otherwise the field's index.
     fn next_field<'de, A: MapAccess<'de>>(
@@ -311,6 +313,8 @@ impl Visitor<'_> for KeySeed<'_> {
         write!(f, "a name in `{}`", self.owner.name)
     }
 
+    /// The index of the field that has `key` as its name or as an alias. The likeliest one, `next`, is tried first. An
+    /// unknown key gives `None`, or an error if `denies_unknown` is set.
     fn visit_str<E: Error>(self, key: &str) -> Result<Option<usize>, E> {
         let fields = &self.owner.fields;
         if fields.get(self.next).is_some_and(|field| field.key == key) {

@@ -57,7 +57,8 @@ pub(super) fn transcode(
 ) -> Result<Vec<u8>, Mistake> {
     let end = u32::try_from(input.len()).map_err(|_| Mistake::TooLarge)?;
     let mut entries = Vec::with_capacity(16);
-    // The whole input is the first entry, as if it were a field of another message.
+    // An entry says where one occurrence of a field is in the input. The first one covers the whole input, as if that
+    // were a field of another message.
     entries.push(Entry { field: 0, wire_type: WireType::LengthDelimited, start: 0, end });
     // A guess, since JSON adds names and punctuation.
     let out = Vec::with_capacity((input.len() + input.len() / 4 + 64).min(max_bytes));
@@ -159,6 +160,7 @@ impl<'a> Reader<'a> {
             Form::Object => (b"{", b"}"),
             Form::Tuple => (b"[", b"]"),
             Form::Unit => (b"null", b""),
+            // The JSON of a `Form::Value` is its only field, with nothing around it.
             _ => (b"", b""),
         };
         self.out.extend_from_slice(open);
@@ -208,6 +210,7 @@ impl<'a> Reader<'a> {
             |reader: &mut Self| reader.field(field, parts.clone()).map_err(|mistake| mistake.within(name(field)));
         let begin = self.out.len();
         match &message_type.form {
+            // A `google.protobuf.Value` holds any JSON. That is written as it is, without the name of the variant.
             Form::Untagged => write_content(self)?,
             Form::Keyed if field.is_bare => {
                 // A unit variant is only its name in JSON. Its content is read to check it, and then discarded.
@@ -277,7 +280,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Writes a list. Each entry is one element, or many packed numbers.
+    /// Writes a list. Each entry is one element, or many packed numbers. `separate` puts a comma after every element,
+    /// and `close` removes the last one.
     fn list(&mut self, element: Element, entries: Range<usize>) -> Written {
         let expected = wire_type(element);
         self.out.push(b'[');

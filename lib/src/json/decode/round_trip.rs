@@ -15,10 +15,11 @@ pub(super) fn misplaced_list<T: Serialize>(json: &str, value: &T) -> Option<Stri
     if find(&sent, &understood, &mut path) { Some(path) } else { None }
 }
 
-/// Whether a list in `sent` is an object in `understood`. If so, the steps to it have been appended to `path`.
+/// Whether the caller's JSON, `sent`, has a list where `understood`, the decoded value encoded again, has an object. If
+/// so, the steps to that list have been appended to `path`.
 fn find(sent: &Value, understood: &Value, path: &mut String) -> bool {
     match (sent, understood) {
-        // A type that accepts one value or a list of them writes a list of one as the value alone.
+        // This is a misplaced list, unless `[x]` has merely become `x`, as with a type that accepts one value or many.
         (Value::Array(list), Value::Object(_)) => !matches!(list.as_slice(), [one] if one == understood),
         (Value::Array(sent), Value::Array(understood)) if sent.len() == understood.len() => {
             for (index, (sent, understood)) in sent.iter().zip(understood).enumerate() {

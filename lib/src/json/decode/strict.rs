@@ -124,8 +124,8 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
 
     #[inline]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        // `Value` accepts anything, so there is nothing to check. This only saves time: all other types are decoded
-        // twice if they buffer a list.
+        // A type that asks for any value may buffer a list, and later read a struct from it. Finding that out takes a
+        // second pass over the message. A `serde_json::Value` accepts anything, so it is spared that pass.
         if type_name::<V::Value>() == type_name::<Value>() {
             return self.inner.deserialize_any(visitor);
         }

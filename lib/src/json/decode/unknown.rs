@@ -54,6 +54,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
         self.visitor.expecting(formatter)
     }
 
+    /// Decodes a struct, and then checks the names of its members. A reason to refuse them does not fail the decoding:
+    /// the first one in the message is recorded in `search.refusal`.
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
         let Self { visitor, known, search } = self;
         let mut object = FieldNames::new(known);
@@ -85,7 +87,9 @@ impl<'a> FieldNames<'a> {
         Self { known, left_out: known.to_vec(), unknown: Vec::new() }
     }
 
-    /// Notes the name of a member. `compared` counts the unknown ones of the whole message.
+    /// Notes the name of a member: a known one is no longer left out, and an unknown one is kept for the search for
+    /// typos. `compared` counts the unknown names of the whole message. Those beyond `COMPARED_MAX` are ignored, to
+    /// bound the work for one request.
     pub(crate) fn note(&mut self, name: &str, compared: &mut usize) {
         if self.known.contains(&name) {
             self.left_out.retain(|known| *known != name);
@@ -95,8 +99,10 @@ impl<'a> FieldNames<'a> {
         }
     }
 
-    /// Why the object is refused, if it is. `items_have(list, name)` says whether the field `list` is a list whose
-    /// items have a field `name`.
+    /// Why the object is refused, if it is. An unknown field is refused if it looks like a mistake, if the object has
+    /// none of its known fields, or if `policy` is `Deny`.
+    ///
+    /// `items_have(list, name)` says whether the field `list` is a list whose items have a field `name`.
     pub(crate) fn refusal(&self, policy: UnknownFields, items_have: impl Fn(&str, &str) -> bool) -> Option<String> {
         let first_unknown = self.unknown.first()?;
         for name in &self.unknown {

@@ -112,7 +112,8 @@ impl<'a> Walk<'a> {
         if self.tally.is_some() { Ok(()) } else { Err(Loss { what, steps: Vec::new() }) }
     }
 
-    /// Visits a value that is written as null. Directly inside `Some`, that is a loss.
+    /// Visits a value that is written as null. Directly inside `Some`, that is a loss. A walk that computes a `tally`
+    /// reports no loss, and adds `event`, the kind of null, to its hash.
     fn null(self, event: Event) -> Result<(), Loss> {
         self.count(event);
         match self.place {
@@ -123,7 +124,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Visits a float. One that is not finite is a loss.
+    /// Visits a float. One that is not finite is a loss. A walk that computes a `tally` reports no loss, and adds to
+    /// its hash which of the three such values it is.
     fn float(self, float: f64) -> Result<(), Loss> {
         if float.is_finite() {
             return Ok(());

@@ -132,6 +132,8 @@ impl<'a> Serializer for &'a mut Writer {
         self.by_serde(&float)
     }
 
+    /// Writes a string in quotes. Raw JSON, such as a `RawValue`, also arrives as a string: `is_verbatim` announces it,
+    /// and it is copied as it is.
     fn serialize_str(self, text: &str) -> Result<()> {
         if self.is_verbatim {
             self.is_verbatim = false;
@@ -175,6 +177,7 @@ impl<'a> Serializer for &'a mut Writer {
         variant: &'static str,
         value: &T,
     ) -> Result<()> {
+        // The JSON is `{"variant":value}`, and `self.variant` writes the part before the value.
         value.serialize(self.variant(variant)?)?;
         self.write("}")
     }

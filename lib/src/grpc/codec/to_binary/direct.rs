@@ -33,7 +33,8 @@ fn skip(json: &mut &str, expected: char) -> Option<()> {
     Some(())
 }
 
-/// Takes a message from the beginning of `json`, and writes its fields.
+/// Takes a message from the beginning of `json`, and writes its fields. Gives up at an unknown key, at the limit of
+/// nesting, and for a type that is not *plain*: an object or a single value, without a `oneof`.
 fn message<'a>(writer: &mut Writer<'a>, message_type: &'a Type, json: &mut &str) -> Option<()> {
     if writer.depth == DEPTH_MAX || !is_plain(message_type) {
         return None;
@@ -125,7 +126,8 @@ fn text(scalar: Scalar<'_>, json: &mut &str) -> Option<()> {
     Some(())
 }
 
-/// The number at the beginning of `json` and the text after it, if that number has nothing but digits.
+/// The number at the beginning of `json` and the text after it, if that number has nothing but digits. `None` also if
+/// it has more than `DIGITS_MAX` of them, since it might overflow.
 fn plain_integer(json: &str) -> Option<(u64, &str)> {
     let digit_count = json.bytes().take(DIGITS_MAX).take_while(u8::is_ascii_digit).count();
     let (digits, rest) = json.split_at(digit_count);

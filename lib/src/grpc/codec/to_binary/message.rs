@@ -44,7 +44,9 @@ impl<'de> DeserializeSeed<'de> for MessageSeed<'_, '_> {
 }
 
 impl<'w, 'a> MessageSeed<'w, 'a> {
-    /// The writer of a scalar variant of `google.protobuf.Value`. For any other message, a scalar is an error.
+    /// The writer for a JSON null, number, string or boolean in place of a message. Fails unless the message is
+    /// `google.protobuf.Value`, the only `Untagged` one. That holds any JSON, and its field at index `kind` is the one
+    /// for this kind of value.
     fn scalar_variant<E: Error>(self, kind: ValueKind) -> Result<Scalar<'w>, E> {
         if self.message_type.form != Form::Untagged {
             return Err(self.wrong_kind());
@@ -54,18 +56,19 @@ impl<'w, 'a> MessageSeed<'w, 'a> {
         Ok(Scalar { types: writer.types, out: writer.out, element, number: Some(number), skips_zero: false })
     }
 
-    /// Writes a list or an object as a variant of `google.protobuf.Value`. Such a variant is a message with one field,
-    /// which `write` fills.
+    /// Writes a JSON list or object into a `google.protobuf.Value`. Its field for this `kind` holds a wrapper message,
+    /// `ListValue` or `Struct`. `write` fills the wrapper's only field, which is a list or a map of further `Value`s.
     fn collection_variant<E: Error>(
         self,
         kind: ValueKind,
         write: impl FnOnce(&mut Writer<'a>, &Field) -> Result<(), E>,
     ) -> Result<(), E> {
         let Self { writer, message_type } = self;
+        // The fields for both kinds are messages, so this always matches.
         let Field { element: Element::Message(type_index), number, .. } = message_type.fields[kind as usize] else {
             return Ok(());
         };
-        // The message between two values counts as a level too.
+        // The wrapper is a level of nesting in Protobuf, although JSON does not show it.
         writer.depth += 1;
         if writer.depth >= DEPTH_MAX {
             return Err(too_deep());
@@ -94,6 +97,8 @@ impl<'de> Visitor<'de> for MessageSeed<'_, '_> {
             Form::Object | Form::Keyed => self.writer.members(self.message_type, map),
             // The member `tag` names the variant, and the other members are its content.
             Form::Tagged(tag) => self.writer.tagged(self.message_type, tag, map),
+            // The message is a `google.protobuf.Value`, which holds any JSON. It keeps an object in a nested `Struct`,
+            // whose only `field` is a map. Each member becomes one pair of that map.
             Form::Untagged => self.collection_variant(ValueKind::Object, |writer, field| writer.pairs(field, map)),
             _ => Err(self.wrong_kind()),
         }
@@ -110,6 +115,8 @@ impl<'de> Visitor<'de> for MessageSeed<'_, '_> {
                 }
                 Ok(())
             }
+            // The message is a `google.protobuf.Value`, which holds any JSON. It keeps a list in a nested `ListValue`,
+            // whose only `field` is repeated once for each item.
             Form::Untagged => self.collection_variant(ValueKind::List, |writer, field| writer.items(field, items)),
             _ => Err(self.wrong_kind()),
         }

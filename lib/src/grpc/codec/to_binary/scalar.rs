@@ -52,7 +52,8 @@ impl Scalar<'_> {
         }
     }
 
-    /// Writes a whole number as the element's type. Fails if that type cannot hold it.
+    /// Writes a whole number as an integer, an enum's value or a double. Fails if it is out of range, or if the element
+    /// has another type. A `float` never gets here, because `deserialize` parses it from its text.
     fn integer<E: Error>(self, value: i128) -> Result<(), E> {
         let bits = match self.element {
             Element::Integer(integer) | Element::Quoted(integer) => integer_bits(integer, value),
