@@ -370,8 +370,8 @@ impl Core {
         }
     }
 
-    /// Enters a later term as a follower, without restarting the election timer. Only a message of a leader or a vote
-    /// does that.
+    /// Becomes a follower, and enters `term` if that is later than the node's own. Only a former leader starts its
+    /// election timer here. Any other node restarts it when it hears from a leader or grants a vote.
     fn follow(&mut self, term: Term) {
         if term > self.node.term {
             self.node.enter_term(term);

@@ -12,7 +12,8 @@ const ABOUT_VARIABLES: &str = "Every option has an environment variable, which t
     its variable, and an empty variable is an error. Flags take true or false.\n\n--endpoints, --ca, --cert, --key and \
     --token-file may also stand before the command.";
 
-/// All commands, without their variables.
+/// The whole command line: the built-in commands and those of the application, with their help. The options do not
+/// have their environment variables yet; `variables::command` adds those.
 pub(super) fn command() -> Command {
     let application = application();
     let built_in = with_name(super::Command::augment_subcommands(Command::new(program_name())));

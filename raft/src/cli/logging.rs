@@ -164,6 +164,7 @@ pub(super) fn start(options: LogOptions) {
 struct Events<W>(W);
 
 impl<W: Write> Write for Events<W> {
+    /// Writes one event, with its control characters and inner line breaks escaped, so that it cannot forge lines.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
         let body = text.strip_suffix('\n').unwrap_or(&text);

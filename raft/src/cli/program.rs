@@ -81,7 +81,8 @@ impl<R: Replicated> Replica<R> {
         Self::program(first).run()
     }
 
-    /// The same program, to add something before it runs.
+    /// Returns the program that `main` runs, so that you can add commands, tasks or services before you call `run`.
+    /// `first` returns the state with which a new cluster begins.
     pub fn program(first: impl Fn() -> R::State + 'static) -> Program<R> {
         let services = R::services();
         let about = services.first().map(|service| first_paragraph(service.docs)).unwrap_or_default();
@@ -175,6 +176,8 @@ impl<R: Replicated> Program<R> {
         self
     }
 
+    /// Sets the hooks with which the key-value store adapts the built-in commands. If `extras` lists services, they
+    /// replace the application's list.
     #[doc(hidden)]
     pub fn extras(mut self, mut extras: Extras) -> Self {
         if let Some(services) = extras.services.take() {
@@ -237,7 +240,11 @@ impl<R: Replicated> Service for Parts<R> {
 }
 
 impl Additions {
-    /// Starts the node that `open` returns, or without a configuration the server that `local` returns.
+    /// Starts the service with the application's additions: changes to the configuration, ordinary services (`beside`),
+    /// tasks for the leader, and changes to the HTTP server.
+    ///
+    /// With a `config`, `open` opens a node with its data. Without one, as for `--memory`, `local` makes a server that
+    /// keeps its state in memory.
     fn start(
         self,
         mut config: Option<NodeConfig>,

@@ -37,13 +37,15 @@ pub(super) fn command() -> Command {
     help::command().mut_subcommands(|command| add_variables(command, &variable_prefix()))
 }
 
-/// Parses the arguments and the variables. Also returns whether failures are to be reported as JSON. If a help text or
-/// a usage error was printed instead, returns the exit code.
+/// Parses the arguments and the environment variables, and lets `read` turn the matches into a command. Returns that
+/// command, and whether failures are to be reported as JSON. For `--help`, `--version` or a usage error, such as an
+/// empty variable, it prints the text and returns the exit code as the error.
 pub(super) fn parse<T>(
     arguments: &[OsString],
     read: impl FnOnce(&ArgMatches) -> Result<T, clap::Error>,
 ) -> Result<(T, bool), ExitCode> {
     let mut command = ignore_disabled_flags(command());
+    // `jobs --ca FILE status` becomes `jobs status --ca FILE`.
     let arguments = &with_leading_options_moved(&command, arguments);
     // These options get their values from variables.
     let in_effect = in_effect(&command, arguments);
@@ -67,7 +69,8 @@ pub(super) fn parse<T>(
     }
 }
 
-/// Gives each option of a command and of its subcommands a variable. `parent` is the prefix of the command above.
+/// Gives each option of a command and of its subcommands a variable. `parent` is the prefix of the command above, to
+/// which each command but `serve` adds its name: `JOBS_STATUS_TIMEOUT`, but `JOBS_LISTEN`.
 fn add_variables(command: Command, parent: &str) -> Command {
     let prefix = match command.get_name() {
         "serve" => parent.to_owned(),
@@ -110,8 +113,8 @@ fn ignore_disabled_flags(command: Command) -> Command {
     })
 }
 
-/// Refuses an empty variable, which is usually a mistake in a script. As a prefix it would give a token all keys, and
-/// ignoring it would let a command go on without its fence or its peers.
+/// Refuses an empty variable, which is usually a mistake in a script. Using it is unsafe: `token add` with an empty
+/// `--read` allows all keys. So is ignoring it: `serve` would start without its `--peers`.
 fn refuse_empty(in_effect: &[FromEnvironment]) -> Result<(), Failure> {
     for FromEnvironment { option, variable } in in_effect {
         if value_of(variable).is_some_and(|value| value.is_empty()) {

@@ -118,7 +118,10 @@ impl Pause {
         }
         let pause = BACKOFF.delay(self.attempts);
         self.attempts += 1;
+        // After a refusal for lack of room, the next attempt needs time to finish. If the deadline cut it short, the
+        // clear refusal would become an unknown outcome.
         let attempt_time = if error.code() == Code::ResourceExhausted { REFUSAL_TIME } else { Duration::ZERO };
+        // `least` is zero unless a lower level retries too, and needs time for a pause of its own.
         let time_needed = pause.max(self.least) + attempt_time;
         // This gives up with `error` if less than `time_needed` is left.
         deadline.check(Instant::now() + time_needed, error).map_err(GivenUp::Missed)?;

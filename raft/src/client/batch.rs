@@ -105,14 +105,16 @@ enum Batched {
 }
 
 impl Attempt<'_> {
-    /// Sends a command. Sets `maybe_executed` if it sends a second copy after one that may have taken effect. An error
-    /// describes only the last copy.
+    /// Sends a command in a batch if possible. If there is no batch, or it gives no outcome, sends the command alone.
+    /// Sets `maybe_executed` if the copy in the batch may have taken effect before that. An error describes only the
+    /// last copy.
     pub(super) async fn submit(
         &self,
         ticket: Ticket,
         command: &RawValue,
         maybe_executed: &mut bool,
     ) -> Result<Box<RawValue>, ReplyErr> {
+        // The call counts as under way until this is dropped. Batches form only while enough calls are under way.
         let _counted = self.batcher.map(Batcher::count);
         let ticket = Some(ticket);
         if let Some(result) = self.in_batch(ticket, None, command, maybe_executed).await {
@@ -331,7 +333,8 @@ impl Batched {
             ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { submitted: true, .. } | ReplyErr::NoSession => {
                 Self::Answered(BatchOutcome::Error(Box::new(error.clone())))
             }
-            // Another item may have caused any other error, so this one is sent again alone.
+            // Any other error may be the fault of another item, so both arms below have this item sent again alone.
+            // `Omitted` says that it may have run already, and `Refused` that it has not.
             _ if error.may_be_submitted() => Self::Answered(BatchOutcome::Omitted),
             _ => Self::Refused,
         }

@@ -104,7 +104,8 @@ impl Discovery {
     fn new(given: impl IntoIterator<Item = Endpoint>, connect: Option<Connect>) -> Self {
         let endpoints = Endpoints::new(given);
         Self {
-            // Clusters are compared only among several URLs.
+            // Settled means that calls need not wait for a check that all URLs lead to one cluster. There is nothing to
+            // compare for a single URL, or without `connect`, where the caller has given clients instead of URLs.
             is_settled: AtomicBool::new(connect.is_none() || endpoints.all().len() == 1),
             endpoints: RwLock::new(endpoints),
             connect,
@@ -276,8 +277,9 @@ impl Discovery {
         with_id()
     }
 
-    /// Asks the endpoints whose nodes are unknown for their ids, until one has the id that is wanted. Those of the
-    /// wanted node are asked as well: they were lost, and may be back. Returns whether any server has answered.
+    /// Asks endpoints concurrently which node of which cluster they lead to, and records the answers. It asks only
+    /// those that `among` accepts and that have something to reveal, and gives each `time` to answer. It stops early
+    /// once node `wanted`, if any, has answered. Returns whether any server has answered.
     ///
     /// # Errors
     /// If the nodes belong to several clusters, and the client has used none of them yet.
@@ -315,7 +317,9 @@ impl Discovery {
         Ok(has_answer)
     }
 
-    /// The endpoints that [`Discovery::identify`] asks, of those that `among` accepts.
+    /// The endpoints that are worth asking for their identity, of those that `among` accepts: each whose node is
+    /// unknown, and each of node `wanted`, which was lost and may be back. Load balancers have no id of their own, and
+    /// are left out. If no node is wanted and the client has no cluster yet, all are worth asking.
     fn endpoints_to_identify(&self, wanted: Option<NodeId>, among: impl Fn(&Endpoint) -> bool) -> Vec<Arc<Endpoint>> {
         let known = self.read();
         // Until the client has a cluster, it compares the clusters of all endpoints.
@@ -331,6 +335,7 @@ impl Discovery {
     /// Probes lost endpoints and asks the node at `from` for the members, if that is due. Both run in the background,
     /// while the caller calls the same node.
     pub(super) fn keep_up(self: &Arc<Self>, from: &Arc<Endpoint>, now: Instant) {
+        // As in `now_ms`, a time is at least 1, because 0 stands for "never".
         let now_ms = millis(now.saturating_duration_since(self.created)).max(1);
         if !self.schedule.begin(now_ms) {
             return;

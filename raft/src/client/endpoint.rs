@@ -276,7 +276,8 @@ impl Endpoint {
     /// Notes that the node has not answered a call. Returns `true` only if a silence begins with this call.
     pub(super) fn note_silence(&self, now_ms: u64) -> bool {
         let since_ms = self.silent_since_ms.load(Ordering::Relaxed);
-        // An endpoint that has got another chance starts a new silence, so that it can be lost again.
+        // After `LOST_AFTER` of silence, calls avoid the endpoint for `LOST_FOR`, and then try it again. If it is still
+        // silent, a new silence must begin, or they would never avoid it again. 0 means that it was not silent.
         let begins = since_ms == 0 || now_ms.saturating_sub(since_ms) > millis(LOST_AFTER + LOST_FOR);
         if begins {
             self.silent_since_ms.store(now_ms, Ordering::Relaxed);

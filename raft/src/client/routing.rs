@@ -206,7 +206,9 @@ impl Router {
         Ok(self.discovery.cluster_id())
     }
 
-    /// The endpoint for the next attempt of a call, and how to call it.
+    /// The endpoint for the next attempt of a call, and how to call it. `Wrapped` puts the call inside an `rsm` method,
+    /// where a command has a request id. `ByName` calls the service's own method, which any node passes on to the
+    /// leader. Notes in `tries` whether a follower is asked to forward a wrapped command.
     pub fn route(&self, call: &Call, options: Option<&CallOptions>, tries: &mut Tries) -> (Arc<Endpoint>, Route) {
         let endpoint = self.discovery.current();
         // Without a descriptor, only the nodes know whether this is a command.
@@ -222,7 +224,8 @@ impl Router {
         if tries.has_moved_on && endpoint.may_be_balancer() {
             client = client.with(closing());
         }
-        // What a node forwards goes by name, except for a command with its request id. So forwarded queries do too.
+        // A call is wrapped if it goes straight to the leader, or is a command that is forwarded with its request id.
+        // All other forwarded calls go by name, and that includes every forwarded query.
         if forwarding.is_none() || tries.is_forwarded {
             (endpoint, Route::Wrapped(tries.with_timeout(RsmStub::new(client))))
         } else {
@@ -248,9 +251,8 @@ impl Router {
         let began = Instant::now();
         let attempt_end = began + tries.time();
         let until = end.map_or(attempt_end, |end| end.min(attempt_end));
-        // At the same time as the call: after it, the node may be gone, and with it the only way to learn where the
-        // others are.
-        // So if it is due, this refreshes the list of the members in the background.
+        // If it is due, this refreshes the list of the members in the background. It does not wait until after the
+        // call: by then the node may be gone, and with it the only way to learn where the others are.
         self.discovery.keep_up(endpoint, began);
         let result = within(Some(until), call).await;
         match &result {
@@ -263,9 +265,9 @@ impl Router {
         }
         match &result {
             Err(ReplyErr::WrongLeader { leader, submitted }) => {
-                // A node that has accepted the command may since have been elected again.
+                // A node that refuses a call and names `leader` is not that node, even if the endpoint was taken for
+                // it. That does not hold once it has accepted the command: it may since have been elected again.
                 if !submitted && let Some(leader) = leader {
-                    // Otherwise the node that has answered is not `leader`, even if the endpoint was taken for it.
                     endpoint.note_other_than(*leader);
                 }
                 tries.unanswered = 0;

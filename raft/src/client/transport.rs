@@ -105,8 +105,8 @@ impl ClusterTransport {
         RpcClient::builder(url).retry(Retry::only_declared()).coalesce(limits).websockets(1)
     }
 
-    /// Like [`ClusterTransport::new`], with clients that `connect` makes for these URLs and for those that the
-    /// transport learns.
+    /// A transport that starts with the nodes at these URLs, and learns of the other members from them. `connect` makes
+    /// the client for each URL, given or learned, so it can add settings such as a token.
     ///
     /// # Panics
     /// Panics if the list of URLs is empty.
@@ -217,6 +217,7 @@ impl ClusterTransport {
     /// at the deadline, or when another copy could take effect a second time.
     async fn submit(&self, call: &Call, options: Option<&CallOptions>, logged: &RawValue) -> RpcResult<Bytes> {
         let mut tries = Tries::with_more_time(time_for(logged.get().len()));
+        // Once an attempt has taken a request id, this holds it, and whether a copy may have taken effect.
         let mut sent: Option<SentCommand> = None;
         loop {
             // `settle` waits until the given URLs are known to lead to one cluster. Its error says "not executed",
@@ -224,7 +225,8 @@ impl ClusterTransport {
             if !may_be_executed(&sent) {
                 self.router.settle(call.deadline).await?;
             }
-            // A call without a request id takes no permit. It may have to wait for older commands, which need them.
+            // Permits limit how many retries are under way. A command without a request id takes none: to get an id, it
+            // may have to wait for older commands, and those need permits to finish.
             let permit = if sent.is_some() { self.retry_permit(call.deadline).await } else { None };
             let (endpoint, route) = self.router.route(call, options, &mut tries);
             // The inner result is that of the method. The outer error says that the node has given none.

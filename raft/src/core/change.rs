@@ -32,8 +32,9 @@ impl Step {
 }
 
 impl Membership {
-    /// The membership that the leader `own` appends first to make a change, or why the change is not possible. This
-    /// membership must not be joint.
+    /// The first step of a change: the membership that the leader, node `own`, appends to its log, or `Step::Nothing`
+    /// if the change is in effect already. Fails if it is not possible. `self` must not be joint, because only one
+    /// change may be under way; the result may be.
     pub(super) fn changed(&self, change: &MembershipChange, own: NodeId, rules: Rules) -> Result<Step, ChangeRefusal> {
         debug_assert!(!self.is_joint() || !rules.one_change_at_a_time(), "a change begins during another one");
         let step = match change {

@@ -41,9 +41,10 @@ pub(super) struct Calls {
 }
 
 impl Calls {
+    /// Prepares calls to the nodes of `--endpoints`. Each call may take `time`, with all its attempts.
     pub(super) fn new(endpoints: &Endpoints, time: Duration) -> Self {
-        // On a new connection, a load balancer may choose another node.
-        // `None` gives the clients no deadline, since `limit` bounds the calls.
+        // `None` gives the clients no deadline of their own. `closing` gives each request a new connection, on which a
+        // load balancer may choose another node.
         let given = endpoints.clients(None).map(|(_, client)| MembersStub::new(client.with(closing()))).collect();
         Self {
             endpoints: endpoints.clone(),
@@ -114,7 +115,9 @@ impl Calls {
         }
     }
 
-    /// Lists the members, if possible as a node that knows the leader sees them.
+    /// Lists the members. Keeps asking the nodes of `--endpoints` (given) and the members that lists have named
+    /// (learned), and returns the first list that names a leader. After `LEADER_TIME`, a list without a leader will do.
+    /// Fails if there is no list after `ANSWER_TIME`, or if a given node refuses for good. `limit` caps both times.
     ///
     /// The nodes are asked concurrently, each a little after the one before, because packets to any of them may vanish.
     pub(super) async fn list(&mut self) -> Result<MemberList, MemberErr> {

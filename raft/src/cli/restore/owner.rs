@@ -65,10 +65,11 @@ fn give(data: &Path, owner: &Metadata) -> io::Result<()> {
         Ok(())
     }
 
-    // The directory itself may be a link to one that the user already owns.
+    // `data` itself may be a symbolic link, but only to a directory that the user already owns.
     let mut directory = File::open(data)?;
     if directory.metadata()?.uid() != owner.uid() {
-        // Otherwise it must not be a link. `components` removes a trailing slash, with which one would be followed.
+        // The user does not own it, so it is opened again in a way that fails for a link. `components` removes a
+        // trailing slash, with which the system would follow the link despite `NOFOLLOW`.
         directory = openat(CWD, data.components().as_path(), FLAGS, Mode::empty())?.into();
     }
     give_tree(&directory, data, owner)

@@ -33,12 +33,12 @@ pub(super) fn title() -> &'static str {
     if program_name() == DEFAULT_NAME { "Traitwire" } else { program_name() }
 }
 
-/// Adds the page to a server.
+/// Fills the placeholders of the page with the application's own parts, or else with those for any service, and serves
+/// the result at `/`.
 pub(super) fn add(server: HttpServer) -> HttpServer {
     let Console { main, side, dialogs, script } = application().extras.console.unwrap_or(ANY_SERVICE);
     let script = [SCRIPT, script].concat();
-    // Names on the wire have no characters that HTML cares about.
-    // The page gets the names of the methods that stream events.
+    // These are the names of the methods that stream events. Method names need no escaping for HTML.
     let streams = event_streams_of(application().services.iter().copied()).collect::<Vec<_>>().join(" ");
     // `{` is escaped too, so that the title cannot contain a placeholder.
     let title = title().replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;");

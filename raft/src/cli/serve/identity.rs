@@ -31,7 +31,8 @@ struct CertifiedNode {
 }
 
 impl CertifiedNode {
-    /// `None` if the certificate names no node.
+    /// The first node that the certificate names, or `None` if it names no node. A certificate that names several nodes
+    /// is shared: it does not tell which of them this one is.
     fn read(tls: &Tls) -> Option<Self> {
         let uris = tls.uris();
         let mut nodes = uris.iter().filter_map(|uri| match Caller::from_uri(uri) {
@@ -70,7 +71,8 @@ impl Serve {
     /// certificate, or 1.
     fn identity_for_bootstrap(&self, certified: Option<CertifiedNode>) -> Result<Identity, Failure> {
         let Some(CertifiedNode { id, cluster, is_shared }) = certified else {
-            // Without a shared certificate, node 1 may have any host name, so one that fits no peer is not an error.
+            // The error is for a host such as `shop-3` beside the peers `shop-0` to `shop-2`. It is ignored here,
+            // because without a shared certificate node 1 may have any host name.
             let id = self.id_by_host_name().ok().flatten().unwrap_or(1);
             return Ok(self.identity_from_flags_or(id, program_name().to_owned()));
         };
@@ -81,7 +83,8 @@ impl Serve {
         Ok(self.identity_from_flags_or(id_by_host_name.unwrap_or(id), cluster))
     }
 
-    /// The id of this machine's entry in `--peers`: see [`own_id::among_peers`]. With `--id`, it is not looked for.
+    /// The id of the entry in `--peers` that has this machine's host name. `None` if no single entry fits, or if `--id`
+    /// makes the search needless. Fails for a host such as `shop-3` when the peers are `shop-0` to `shop-2`.
     fn id_by_host_name(&self) -> Result<Option<u64>, String> {
         if self.id.is_some() {
             return Ok(None);

@@ -149,7 +149,8 @@ impl NodeOptions {
     }
 }
 
-/// The number of threads for connections. By default, 8 cores give 7, and 1 GiB of memory limits them to 4.
+/// The number of threads for connections; with 0, the main thread serves them. It is `wanted`, the value of
+/// `--threads`, or by default the cores minus one, up to 16. Memory limits both: 1 GiB allows at most 4 threads.
 fn thread_count(wanted: Option<u16>, cores: u64, memory: Option<u64>) -> u64 {
     let fit_in_memory = memory.unwrap_or(u64::MAX) / MEMORY_PER_THREAD;
     if let Some(wanted) = wanted {

@@ -11,8 +11,9 @@ pub(super) fn host_name() -> Option<String> {
     Some(name.trim().to_ascii_lowercase())
 }
 
-/// The id of the only peer with this host name and with the port of `listen`. If no peer has that port, the ports are
-/// taken to be mapped, and the name alone decides. `None` if no peer fits, or several do.
+/// The id of the only peer with this host name and with the port of `listen`. Either name may lack the domain: `shop-1`
+/// fits `shop-1.example.com`. If no peer has that port, as when a container publishes it under another number, the name
+/// alone decides. `None` if no peer fits, or several do.
 ///
 /// Fails for a host that is numbered like the peers and is none of them, such as an extra pod `shop-3` beside `shop-0`
 /// to `shop-2`. By default it would claim to be node 1.

@@ -12,8 +12,10 @@ use crate::program_name::program_name;
 use crate::rsm::NodeConfig;
 
 impl Serve {
-    /// The URL that follows from --listen, with its host name as it was typed. `None` for an address such as `0.0.0.0`,
-    /// which does not say how to reach this machine.
+    /// The URL of this node according to `--listen`, which has resolved to `address`. If `--listen` has a host name, as
+    /// in `db1:7101`, the URL has that name and the port of `address`. Otherwise it has the IP address.
+    ///
+    /// `None` for an address such as `0.0.0.0`, which does not say how to reach this machine.
     pub(super) fn own_url(&self, address: SocketAddr, tls: Option<&Tls>) -> Option<String> {
         if address.ip().is_unspecified() {
             return None;
@@ -33,13 +35,17 @@ impl Serve {
         if ip_of(host).is_some() { None } else { Some(host) }
     }
 
-    /// The host at which the other nodes call this one, if the settings reveal it.
+    /// The host at which the other nodes call this one: that of its entry in `--peers`, or else the host name that was
+    /// typed in `--listen`, such as `db1` in `db1:7101`. `None` if the settings do not reveal it. `addresses` are what
+    /// `--listen` has resolved to.
     fn own_host(&self, config: &NodeConfig, addresses: &[SocketAddr], tls: Option<&Tls>) -> Option<String> {
         if let Some(url) = config.peers.get(&config.id) {
             return host_of(url);
         }
+        // `own_url` reads the host name from `--listen` itself. It falls back on the IP address if there is no name, or
+        // if the certificate is valid only for the address.
         let url = self.own_url(*addresses.first()?, tls)?;
-        // An IP address in --listen says little: the node may be called by any name for it.
+        // An IP address says little: the node may be called by any name for it.
         host_of(&url).filter(|host| ip_of(host).is_none())
     }
 

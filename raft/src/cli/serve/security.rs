@@ -131,7 +131,8 @@ pub(super) fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
 pub(super) struct RequireToken;
 
 impl RequireToken {
-    /// Passes a call that has an `Authorization` header, or a certificate that names no client and no admin.
+    /// Refuses a call without an `Authorization` header, unless it may come from another node, since nodes identify
+    /// themselves by certificates. The certificate of a client or an admin is no substitute for a token.
     fn check(call: &Call) -> RpcResult<()> {
         static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
         let is_node = |certificate: &ClientCertificate| {

@@ -60,6 +60,8 @@ struct Recognized {
 }
 
 impl Recognized {
+    /// Prepares an entry of the token file for checking calls. It gets no permissions for keys if the application has
+    /// no keys, or if the entry names only methods. Then the permissions for methods alone decide.
     fn new(entry: Entry) -> Self {
         let name = entry.name.clone();
         let caller = if entry.admin { Caller::Admin(name) } else { Caller::Client(name) };
@@ -83,8 +85,9 @@ impl Recognized {
         *admin || may_use_keys || allow.check(name, call, &application().services).is_ok()
     }
 
-    /// Returns the arguments with which the call of a client may go on. A permission for the method is enough. Without
-    /// one, the permissions for keys decide.
+    /// Refuses a call that this client may not make. A permission for the method is enough. Without one, the
+    /// permissions for keys decide. Returns the arguments with which the call goes on, because those permissions may
+    /// rewrite them, as the store does to confine a caller to its own leases.
     async fn check(&self, call: &Call) -> RpcResult<Bytes> {
         let Entry { name, allow, .. } = &self.entry;
         let check_method = || allow.check(name, call, &application().services);
@@ -119,6 +122,7 @@ impl TokenFile {
     /// Finds the caller by its token, and adds it to the extensions of the call. `None` if there is no token.
     /// Fails for a token that is not known.
     fn recognize(&self, call: &mut Call) -> RpcResult<Option<Arc<Recognized>>> {
+        // Calls that arrive together share their headers and extensions, so they reuse what was found for the last one.
         let mut last = self.last.lock();
         if let Some(last) = &*last
             && is_same(&last.headers, &call.headers)

@@ -40,6 +40,7 @@ pub(super) struct Traces(SdkTracerProvider);
 impl Traces {
     /// Begins to send spans. `None` if the environment names no collector, or disables tracing.
     pub(super) fn start(node: u64) -> Result<Option<Self>, Failure> {
+        // Either of `VARIABLES` gives the URL of the collector.
         if VARIABLES.iter().all(|name| std::env::var_os(name).is_none_or(|value| value.is_empty())) {
             return Ok(None);
         }
@@ -47,6 +48,7 @@ impl Traces {
         if setting("OTEL_SDK_DISABLED") == "true" || setting("OTEL_TRACES_EXPORTER") == "none" {
             return Ok(None);
         }
+        // `FIXED` has the variables for the protocol and the compression, each with the only value that is supported.
         for (name, used) in FIXED {
             let wanted = setting(name);
             if !wanted.is_empty() && wanted != used {

@@ -84,8 +84,9 @@ fn was_asked(answers: &[(String, RpcResult<Answer>)], id: NodeId, url: &str) -> 
 impl Status {
     /// Asks the given servers, lets one of them list the members, and then asks the members that are still missing.
     pub(super) async fn survey(&self) -> Survey {
-        // The clients get no deadline, since `best` limits the time. `closing` gives each request a new connection, on
-        // which a load balancer may pick another node.
+        // A single URL may be a load balancer, so `best` repeats the request there until a node knows the leader.
+        // `closing` gives each request a new connection, on which the balancer may pick another node. The clients get
+        // no deadline, since `best` limits the time.
         let given: Vec<_> = self.endpoints.clients(None).map(|(url, client)| (url, client.with(closing()))).collect();
         let asked = given.iter().map(|(url, client)| async move {
             let answer = self.best(|| self.ask(client), is_conclusive).await;
@@ -138,7 +139,8 @@ impl Status {
         match OverviewReply::fetch(&RsmStub::new(client.clone()), self.probe_ms()).await {
             Ok(node) => Ok(Answer::Node(Box::new(node))),
             Err(error) if error.code() == Code::Unimplemented => {
-                // Any server may lack the method, so a call of the application checks that this one is its own.
+                // An unrelated server lacks the method too. To rule that out, the application may name one of its own
+                // methods as a probe, which must succeed.
                 if let Some((method, arguments)) = application().extras.probe {
                     client.forward(Call::new(method, arguments)).await?;
                 }

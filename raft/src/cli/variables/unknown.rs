@@ -51,7 +51,8 @@ fn collect(command: &Command, known: &mut BTreeSet<String>) {
     }
 }
 
-/// Describes a variable, or returns `None` if it is known or Kubernetes has set it.
+/// Reports a variable as unknown, with the known name that was probably meant, if any. `None` if it is known or
+/// Kubernetes has set it. All names are without the prefix of the binary.
 fn judge(name: String, known: &BTreeSet<String>) -> Option<Unknown> {
     // A service such as `traitwire-peers` gives `TRAITWIRE_PEERS_PORT`.
     let is_of_kubernetes =
@@ -59,7 +60,8 @@ fn judge(name: String, known: &BTreeSet<String>) -> Option<Unknown> {
     if known.contains(&name) || is_of_kubernetes {
         return None;
     }
-    // `resembles` accepts more distant names than `nearest`, since missing one of these variables does most harm.
+    // A misspelt `PEERS`, `JOIN` or `DATA` does most harm. So for these `VITAL` names, `resembles` accepts a greater
+    // difference than `nearest` does.
     let vital = || VITAL.into_iter().find(|vital| resembles(&name, vital));
     let meant = nearest(&name.to_uppercase(), known.iter().map(String::as_str)).or_else(vital).map(str::to_owned);
     Some(Unknown { name, meant })
