@@ -650,7 +650,7 @@ export interface AppendEntriesReply {
   round: WideInteger;
   /** Whether the follower's log contained the entry before the sent ones. */
   outcome: AppendOutcome;
-  /** A digest of format 1. Only followers whose program lacks `raft.report` send one, and it is not judged. */
+  /** Sent only by nodes of the first release, which lack `raft.report`. Consistency checks do not use it. */
   digest?: StateDigest | null;
 }
 
