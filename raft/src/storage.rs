@@ -149,9 +149,11 @@ pub trait Snapshots: Send + Sync {
         self.save(meta, &mut &bytes[..])
     }
 
-    /// Reads a piece of a snapshot, of at most `bytes_max` bytes, and whether it is the last one. `None` if the
-    /// snapshot is gone. A snapshot that is being read stays readable after newer ones, as long as at least one piece
-    /// is read between two of them; at most [`OLDER_MAX`] stay.
+    /// Returns at most `bytes_max` bytes of a snapshot from `offset` on, and whether they are its last ones. `None` if
+    /// the snapshot is gone.
+    ///
+    /// Each time a new snapshot is published, an older one stays readable only if it was read since the previous time.
+    /// At most [`OLDER_MAX`] older ones stay.
     ///
     /// # Errors
     /// If the disk fails or the file is damaged.

@@ -320,6 +320,8 @@ impl ReplyErr {
 
 /// An [`RpcError`] keeps its code, its message and `executed` if it is converted back.
 impl From<RpcError> for ReplyErr {
+    /// Classifies the error of a call. A refusal gets the variant for its reason, or `Failed` if there is none. Any
+    /// other error becomes `NoAnswer`, which says whether the command may still take effect.
     fn from(error: RpcError) -> Self {
         match error.code() {
             // `Invalid`, `NotYetKnown` and `Exhausted` promise that the command has not taken effect, hence the guards.

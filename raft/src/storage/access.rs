@@ -45,8 +45,11 @@ impl SnapshotAccess {
         Self { snapshots: storage.snapshots(), sender: Arc::default(), is_immediate: storage.is_immediate() }
     }
 
-    /// Saves a state as the snapshot `meta`, and returns `meta` once it is on the disk. `log_growth` returns how many
-    /// bytes were added to the log since this call.
+    /// Saves a state as the snapshot `meta`, and returns `meta` once it is on the disk. With a `check`, the snapshot is
+    /// read back first, and counts only if the check accepts it.
+    ///
+    /// With `is_paced`, the saving thread pauses to leave the disk to the log, unless the log grows much faster than
+    /// the snapshot. To tell that, `log_growth` returns how many bytes were added to the log since this call.
     ///
     /// # Errors
     /// The outer error means that the saving thread has panicked, or that the runtime is shutting down. The inner one
@@ -61,7 +64,6 @@ impl SnapshotAccess {
         // An immediate storage saves on the runtime's thread, which must not sleep.
         let is_paced = is_paced && !self.is_immediate;
         self.run(move |snapshots| {
-            // `Paced` sleeps between reads, unless the log grows much faster than the snapshot.
             let state: &mut dyn io::Read = if is_paced { &mut Paced::new(state, &log_growth) } else { &mut state };
             let saved = match check {
                 None => snapshots.save(&meta, state),

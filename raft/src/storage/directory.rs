@@ -26,7 +26,8 @@ impl SnapshotScan {
         self.reader.meta.last_index
     }
 
-    /// Checks the next piece. `None` if it was the last one.
+    /// Reads the next piece of the snapshot, which verifies its checksums. Returns the scan of the rest, or `None`
+    /// after the last piece.
     pub(crate) fn step(self) -> Result<Option<Self>, StorageError> {
         let (piece, is_last) = self.reader.read(self.offset, PIECE_BYTES)?;
         if is_last {

@@ -166,8 +166,9 @@ impl RealDisk {
         Self { fence: Some(Fence::default()), ..self }
     }
 
-    /// Creates, renames or removes a file, unless the fence forbids it. Holding the fence's read guard keeps the
-    /// directory locked until the change is done.
+    /// Runs `change`, which creates, renames or removes a file. A disk with a fence refuses once its lock is released,
+    /// because the directory may belong to another node by then. The fence's read guard delays that release until the
+    /// change is done.
     fn change<T>(&self, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let is_released = self.fence.as_ref().map(|fence| fence.read());
         if is_released.as_deref() == Some(&true) {
@@ -254,7 +255,8 @@ impl Disk for RealDisk {
             return Err(taken.into());
         }
         if let Some(fence) = &self.fence {
-            // Allow changes again, in case an earlier lock was released. Dropping `locked` forbids them.
+            // The fence is true once a lock was released, and then forbids changes to the directory. This new lock
+            // allows them again, until `locked` is dropped.
             *fence.write() = false;
             locked.fence = Some(fence.clone());
         }

@@ -28,7 +28,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// `None` for a piece of a snapshot, which does not change the log.
+    /// What an operation does to the head of the log. `None` for a piece of a snapshot, which does not change the log.
     fn from_op(op: &Op) -> Option<Self> {
         Some(match op {
             Op::Vote { term, voted_for } => Self::Vote { term: *term, voted_for: *voted_for },
@@ -132,9 +132,8 @@ impl LogState {
         let count = self.entries.len();
         // How many of the entries in memory have this index or a lower one.
         let count_up_to = |index: Index| usize_of(index.saturating_sub(before_memory).min(count as u64));
-        // An append only adds. A truncation removes the end of the log, and a snapshot its beginning or all of it.
-        // Those arms shorten `evicted` at once, and give the offsets of what must leave `entries`. `head` is the new
-        // one now.
+        // The offsets in `entries` of what the operation removes: the end of the log for a truncation, and its
+        // beginning or all of it for a snapshot or a compaction. `head.base_index` is already the new base here.
         let removed = match op {
             Op::Truncate(first) => {
                 self.evicted.truncate(first);
@@ -178,10 +177,11 @@ impl LogState {
 
     /// Drops a log that a snapshot has overtaken: it ends before the last index of the snapshot, or has another entry
     /// there. This happens if a node crashes after it has saved a snapshot and before it has recorded that in the log.
-    /// A log with a gap is compacted up to the snapshot, which must contain the missing entries.
+    /// If the log continues the snapshot but lacks its own oldest entries (a gap), it is compacted up to the snapshot,
+    /// which must contain the missing entries.
     ///
-    /// Returns the operation that records it. The error is the index up to which entries are compacted and in no
-    /// snapshot.
+    /// Returns the operation that records the change, or `None` if the log fits the snapshot already. The error is the
+    /// index up to which entries are compacted and in no snapshot.
     pub(super) fn reconcile(&mut self, newest: Option<&SnapshotMeta>) -> Result<Option<Op>, Index> {
         let base = self.head.base_index;
         let snapshot = match newest {

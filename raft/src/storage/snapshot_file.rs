@@ -129,6 +129,9 @@ impl Writer {
     }
 
     /// Writes the buffered block with its checksum, and syncs the file if enough has been written since the last sync.
+    ///
+    /// A snapshot that this node takes in the background is synced in smaller steps, because a sync of the log may have
+    /// to wait for one. What is synced of it is also dropped from the system's cache.
     fn write_block(&mut self) -> Result<(), StorageError> {
         let crc = self.layout.crc(self.blocks, &self.block);
         self.block.extend(crc.to_le_bytes());

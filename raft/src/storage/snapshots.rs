@@ -91,7 +91,10 @@ impl SnapshotFiles {
     }
 
     /// Adds a piece, an [`Op::SnapshotPiece`]. The last piece makes the snapshot the newest one, unless
-    /// [`Snapshots::complete`] has done so before. A piece that does not continue the received part is ignored.
+    /// [`Snapshots::complete`] has done so before.
+    ///
+    /// A piece of a snapshot that is no newer than the newest one is ignored. Any other piece that does not continue
+    /// the received part discards that part. It then begins a new one if its offset is 0, and is dropped otherwise.
     pub(super) fn receive(&self, piece: &Op) -> Result<(), StorageError> {
         let Op::SnapshotPiece { snapshot, offset, data, last } = piece else { return Ok(()) };
         if self.covers(snapshot) {

@@ -25,6 +25,9 @@ pub(crate) struct Usage {
 
 impl Usage {
     /// Measures the directory now. A file that cannot be opened, such as one that was just removed, counts as empty.
+    ///
+    /// Unfinished snapshots count as free space, so the result does not shrink while one is written. The old log is
+    /// all segments except the active one and the next, which always stay.
     pub(crate) fn measure(disk: &dyn Disk) -> io::Result<Self> {
         let names = disk.list()?;
         let bytes = |name: &String| disk.open(name).and_then(|file| file.bytes()).unwrap_or(0);

@@ -209,7 +209,8 @@ impl Storage for Wal {
         self.segments.oldest_obsolete(self.head.base_index, self.spares_kept()).is_some()
     }
 
-    /// Reports a full disk at least once, and then checks it again with each call.
+    /// Whether the disk is full. After space has run out (`RanOut`), the first call reports a full disk without a
+    /// check, so that the node always learns of it. Each later call (`Full`) checks whether there is space again.
     fn space(&mut self) -> DiskSpace {
         match self.space {
             Space::Free => {}
@@ -310,6 +311,7 @@ impl Wal {
     /// Updates the state of the stream by records that are about to be written.
     fn advance_head(&mut self, mut records: &[u8]) {
         while let Some(record) = record::first(records) {
+            // These records move the base. The old one tells which segments were obsolete before, and can be deleted.
             if matches!(record.kind, Kind::Compact | Kind::Install) {
                 self.previous_base = self.head.base_index;
             }
@@ -335,6 +337,7 @@ impl Wal {
             self.active.restore_if_removed(&*self.disk)
         };
         write().map_err(StorageError::io(&*self.disk, &file_name(self.active.number)))?;
+        // Only a later frame proves that these records were synced. If none follows, an empty one must (rule 3).
         self.needs_sentinel = !records.is_empty();
         Ok(())
     }

@@ -35,7 +35,8 @@ impl Command {
         serde_json::value::to_raw_value(value).map(Self::from)
     }
 
-    /// Copies commands into one buffer. The parts of each must add up to valid JSON.
+    /// Copies commands into one shared buffer, and yields a `Command` for each, in order. Each is given as pieces of
+    /// text that are joined, such as `["[1,", "2]"]` for `[1,2]`. The joined text must be JSON, which is not checked.
     pub(crate) fn pack<'a, const PARTS: usize>(
         commands: impl Iterator<Item = [&'a str; PARTS]> + Clone,
     ) -> impl Iterator<Item = Self> {

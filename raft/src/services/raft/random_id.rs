@@ -105,6 +105,7 @@ pub(crate) fn draw_ids_from_seed(is_seeded: bool) {
 /// 128 random bits, from the keys of [`RandomState`], which the operating system seeds. `fastrand` would not do: it has
 /// 64 bits of state and seeds them from a clock, so nodes that are started together could draw the same ids.
 fn random_bits() -> u128 {
+    // Only a simulation draws its ids from a seed, so that it can be repeated.
     #[cfg(feature = "bugs")]
     if IS_SEEDED.get() {
         return fastrand::u128(..);

@@ -36,10 +36,10 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// What the headers of a call ask for.
+    /// Reads the header `x-traitwire-consistency` of a call. Without it, a query is linearizable.
     ///
     /// # Errors
-    /// If the header has another value.
+    /// If the header is neither `linearizable` nor `stale`.
     pub fn from_headers(headers: &HeaderMap) -> RpcResult<Self> {
         match headers.get(&CONSISTENCY).map(HeaderValue::as_bytes) {
             None | Some(b"linearizable") => Ok(Self::Linearizable),

@@ -88,7 +88,8 @@ fn is_required(schema: &Value, name: &str) -> bool {
     schema["required"].as_array().is_some_and(|names| names.iter().any(|required| required == name))
 }
 
-/// What an absent field stands for. A schema lacks a default that serde would not write.
+/// The value that an absent field stands for: the `default` in its schema, or else the empty value of its type. The
+/// schema has no `default` if serde would skip that value when writing, as is common for an empty list.
 fn default_value(field: &Value) -> Value {
     field.get("default").cloned().unwrap_or_else(|| match field["type"].as_str() {
         Some("array") => json!([]),

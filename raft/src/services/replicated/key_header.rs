@@ -45,6 +45,7 @@ impl KeyHeader {
         }
         let lifetime_s = match headers.get(&IDEMPOTENCY_LIFETIME) {
             Some(value) => parse_lifetime_s(value)?,
+            // The lifetime is later cut to the service's limit, so this asks for that limit.
             None => u64::MAX,
         };
         Ok(Some(Self { text, lifetime_s }))

@@ -73,7 +73,9 @@ pub struct UnreachablePeer {
 }
 
 impl OverviewReply {
-    /// Asks a node about itself. One without `rsm.overview` takes three calls, and probes nothing.
+    /// Asks a node about itself. With `probe_ms`, the node also calls its peers, and waits that long for their answers.
+    ///
+    /// A node without `rsm.overview` is asked for its status, versions and space instead, and calls no peers.
     pub(crate) async fn fetch(node: &RsmStub, probe_ms: Option<u32>) -> RpcResult<Self> {
         match node.overview(OverviewArgs { id: None, probe_ms }).await {
             // A node without this method may also answer `PermissionDenied`: it lets no token call an unknown method.

@@ -135,7 +135,8 @@ fn open_files(
     // `tail` is the segment with the last whole frame, and `unused` has the numbers of the segments after it.
     let End { tail, mut unused } = end;
     let disk = &*allocator.disk;
-    // There can be several only if a whole segment was lost before anything in it was proven.
+    // Keep only the first unused segment. There are more only if a whole segment was lost, and nothing later on the
+    // disk shows that it was ever synced.
     while let [_, .., last] = unused[..] {
         remove(disk, &file_name(last))?;
         unused.pop();
@@ -167,7 +168,10 @@ fn open_files(
     Ok((ActiveSegment::new(first, &header), None))
 }
 
-/// Repeats the last write, removes everything after it, and syncs both. Rules 4 and 5 of `wal` say why.
+/// Opens the last segment, repeats its last write, zeroes everything after that, and syncs the file.
+///
+/// The last write may have reached only the system's cache (rule 5 of `wal`). The zeros keep the remains of a torn
+/// write from mixing with those of a later one (rule 4).
 fn repaired(disk: &dyn Disk, tail: &Tail) -> io::Result<Box<dyn DiskFile>> {
     let file = disk.open(&file_name(tail.number))?;
     // `bytes` is the whole file, `last` the range of its last write, and `offset` the end of the stream.

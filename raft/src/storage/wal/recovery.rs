@@ -108,8 +108,9 @@ impl Recovery {
         let head = state.head.clone();
         let newest = newest_in(disk)?.map(|newest| newest.meta);
         let lacks = |name: &str, what| StorageError::Damaged { path: disk.path(name), offset: 0, what, advice: ADVICE };
-        // The gap is the entries that are neither compacted nor in the segments that were read. The snapshot must reach
-        // past it: the log must still have its last entry, or nothing shows that the next ones continue it.
+        // The gap is the entries that are neither compacted nor in the segments that were read. The snapshot must end
+        // after the gap. If it ended at `to`, the log would lack the snapshot's last entry, and nothing would show that
+        // the later entries continue the snapshot.
         if let Some((from, to)) = state.gap()
             && newest.as_ref().is_none_or(|snapshot| snapshot.last_index <= to)
         {

@@ -14,7 +14,8 @@ pub(crate) struct Remains {
     pub(crate) membership: Option<Membership>,
 }
 
-/// Reads every header and frame of a directory that is intact, wherever it is.
+/// Finds the owner and the newest membership of a damaged directory. Searches the newest snapshot's header and every
+/// intact header and frame of the log, also after damage. What cannot be read is skipped.
 pub(crate) fn remains(disk: &dyn Disk) -> Remains {
     let snapshot = snapshots::newest_in(disk).ok().flatten().map(|snapshot| snapshot.meta);
     // The term and the index of the newest membership so far. A higher term wins, and then a higher index.

@@ -81,7 +81,9 @@ impl SegmentIndex {
         (obsolete > kept).then(|| segments[0].number)
     }
 
-    /// The segments that may contain the entry at `index`: the last one that begins before it, and all later ones.
+    /// The numbers of the segments that may contain the entry at `index`: the last one that was begun while the log
+    /// ended before `index`, and all later ones, where a truncation may have replaced the entry. Empty if no segment
+    /// was begun that early.
     pub(super) fn candidates(&self, index: Index) -> Range<u64> {
         let segments = self.0.lock();
         let end = segments.back().map_or(0, |last| last.number + 1);
@@ -188,8 +190,8 @@ impl SegmentAllocator {
         Ok(NextSegment { number, file, prepared: 0 })
     }
 
-    /// Gives an obsolete segment or the reserve the next number. Its old frames stay. Recovery recognizes them by their
-    /// sequence numbers.
+    /// Renames the file `spare`, an obsolete segment or the reserve, so that it becomes segment `number`. Old frames
+    /// stay in the file. Recovery ignores them, because their sequence numbers are too low.
     pub(super) fn recycle(&self, spare: &str, number: u64) -> Result<NextSegment, StorageError> {
         let name = file_name(number);
         let recycle = || {
