@@ -93,9 +93,9 @@ impl ContractLock {
         lock
     }
 
-    /// The lock file of the package or workspace that contains the current directory: `rpc.lock.json` or
-    /// `rpc-schema/rpc.lock.json` there, or in the nearest directory above it that has one. If there is none, `schema
-    /// bless` creates it there.
+    /// The lock file of the package or workspace that contains the current directory. Looks for `rpc.lock.json` and
+    /// `rpc-schema/rpc.lock.json` in the current directory, and then in each one above it. If there is none, returns
+    /// `rpc.lock.json` in the current directory, for `schema bless` to create.
     pub fn default_path() -> PathBuf {
         const NAMES: [&str; 2] = ["rpc.lock.json", "rpc-schema/rpc.lock.json"];
         let current = std::env::current_dir().unwrap_or_default();

@@ -189,7 +189,8 @@ fn member(field: &Field) -> TokenStream {
     }
 }
 
-/// The conversion from an `RpcError` that a client needs for failed calls. `#[from]` of thiserror makes the same one.
+/// The `From<RpcError>` of a transparent case, which a client needs for failed calls. `None` for any other case, and if
+/// the field has `#[from]`, because thiserror then generates the same implementation.
 fn from_inner(runtime: &Path, item: &DeriveInput, case: &Case<'_>) -> Option<TokenStream> {
     let Shown::Inner(field) = &case.shown else { return None };
     if field.attrs.iter().any(|attribute| attribute.path().is_ident("from")) {

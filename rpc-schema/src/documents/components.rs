@@ -34,7 +34,8 @@ pub(super) fn component(schema: &Value, adapt: fn(&mut Map<String, Value>)) -> V
     schema
 }
 
-/// Applies the table above, and `adapt`, to a schema and all schemas in it.
+/// Rewrites a schema and all schemas in it, inner ones first, by the table above and by `adapt`, which has the rules of
+/// one kind of document. The caller has already changed the targets of references.
 fn convert(schema: &mut Value, adapt: fn(&mut Map<String, Value>)) {
     for subschema in subschemas_mut(schema) {
         convert(subschema, adapt);

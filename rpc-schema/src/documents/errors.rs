@@ -92,7 +92,8 @@ impl Catalogue {
     }
 }
 
-/// All codes, including those for bodies, grouped by status.
+/// All codes, grouped by HTTP status. Some appear again under the status with which a server rejects the body of a
+/// request, such as `resource_exhausted` under 413.
 pub(crate) fn by_status() -> Vec<(u16, Vec<ErrorCode>)> {
     let codes = Code::ALL.iter().map(|code| (*code, code.http_status(), code.description()));
     let mut groups = BTreeMap::<u16, Vec<ErrorCode>>::new();

@@ -35,7 +35,7 @@ pub(super) fn check_owned(ty: &Type, role: Role, diagnostics: &mut Diagnostics) 
     }
 }
 
-/// The owned form of `str` and `[T]`. Inside a `Box` they are fine.
+/// `String` for `str`, and `Vec<T>` for `[T]`. `None` for any other type, even `Box<str>`, which has a size already.
 pub(super) fn sized_form(ty: &Type) -> Option<Type> {
     match ty {
         Type::Slice(_) => Some(owned(ty)),
@@ -174,6 +174,8 @@ impl<'ast> Visit<'ast> for Check<'_> {
         self.use_instead(&owned(&reference.elem), reference);
     }
 
+    /// Reports a `Cow` that borrows, a stream, and a path that begins with `Self`. Where a stream is allowed, only the
+    /// type of its items is checked, so any stream that is found here is misplaced.
     fn visit_type_path(&mut self, path: &'ast TypePath) {
         match path.path.segments.last() {
             Some(segment) if segment.ident == "Cow" && borrows(&segment.arguments) => {

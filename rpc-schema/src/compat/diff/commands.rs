@@ -30,6 +30,7 @@ impl Upgrade<'_> {
     /// What a change of a command does to a cluster. `None` if the nodes are not affected.
     pub(super) fn command_impact(&self, part: Part, change: &Change) -> Option<ClusterImpact> {
         match part {
+            // The command has lost a name, is gone, or is no longer a command.
             Part::Name => Some(ClusterImpact::error(format!(
                 "{UNREADABLE_LOG}: keep it for as long as a log can hold them, and mark it `deprecated`"
             ))),
@@ -115,6 +116,7 @@ impl Upgrade<'_> {
             if new_code == old_code {
                 continue;
             }
+            // An error whose JSON names no variant, such as a struct of two fields, has its code under the empty name.
             let slash = if variant.is_empty() { "" } else { "/" };
             let path = format!("{}.error{slash}{variant}", old.name);
             let change = Change::new(Rule::ErrorChanged, Effect::Warns, &path, "the error has another code");

@@ -228,6 +228,7 @@ impl MessageDiff<'_> {
             old.shape.null = false;
             new.shape.null = false;
         }
+        // `Settled` keeps this apart from a use of the same schemas where null is still to be compared, as in a list.
         self.once_per_pair(&old.schema, &new.schema, Nulls::Settled, |diff| {
             diff.compare_shapes(path, &old.shape, &new.shape);
         });

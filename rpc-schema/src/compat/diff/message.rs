@@ -172,6 +172,9 @@ impl<'a> MessageDiff<'a> {
 
     /// Runs `compare` unless it has begun for this pair of schemas before, which ends the recursion through recursive
     /// types. At `DEPTH_MAX` or `STEPS_MAX` it sets `gave_up` instead, and nothing more is compared.
+    ///
+    /// `nulls` says whether `compare` covers null, and a pair is compared once in each way. Pairs are also added to
+    /// `order`, so that a failed trial can forget those that it has visited.
     pub(super) fn once_per_pair(&mut self, old: &Schema, new: &Schema, nulls: Nulls, compare: impl FnOnce(&mut Self)) {
         let pair = Rc::new((old.clone(), new.clone(), nulls));
         if self.gave_up || self.seen.contains(&pair) {
@@ -197,7 +200,7 @@ impl<'a> MessageDiff<'a> {
         compare(self);
         let found = std::mem::replace(&mut self.changes, earlier_changes);
         if !found.is_empty() {
-            // A comparison that failed proves nothing about the pairs in it.
+            // The changes are discarded. If their pairs stayed in `seen`, later comparisons would skip them as equal.
             for pair in self.order.drain(earlier_pairs..) {
                 self.seen.remove(&pair);
             }

@@ -77,7 +77,9 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Compares two messages or enums by their names, and reports changed numbers, changed types and reused numbers.
+    /// Looks up an old and a new message or enum, and reports changed numbers, changed types and reused numbers of
+    /// their fields. Each pair is compared only once, which ends the recursion through recursive types.
+    ///
     /// Returns whether both names are declared types, as opposed to scalars, and not whether they are equal.
     fn compare_if_declared(&mut self, path: &str, old_name: &'a str, new_name: &'a str) -> bool {
         let Some(old) = self.before.types.get(old_name) else { return false };
@@ -115,7 +117,9 @@ impl<'a> Comparison<'a> {
         are_declared || old == new || differ_in_width
     }
 
-    /// Compares two fields that have the same number.
+    /// Compares two fields that have the same number. Reports a change of the label (`repeated`, a map with its key
+    /// type, or none), or of the type to one that cannot read the same bytes. If both types are messages or enums, the
+    /// differences inside them are reported instead of a change of type.
     fn compare_field(&mut self, path: &str, before: &'a Numbered, after: &'a Numbered) {
         if before.label() != after.label() || !self.elements_match(path, before.element(), after.element()) {
             let what = "its type in Protobuf has changed: old and new do not understand each other's binary messages";

@@ -58,8 +58,8 @@ impl Upgrade<'_> {
         changes
     }
 
-    /// The changes that matter when the new binary reads an old snapshot. It compares what both binaries read. What the
-    /// old one writes is not enough: it may have found an older snapshot.
+    /// The changes that matter when the new binary reads an old snapshot. The new binary must accept all that the old
+    /// one reads, not only what the old one writes, because a node may still have a snapshot of an earlier release.
     fn changes_for_old_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, ClusterImpact)> {
         let mut changes = Vec::new();
         // An old snapshot is like a request from an old client: the new binary must accept it.

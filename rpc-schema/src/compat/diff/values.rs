@@ -110,10 +110,11 @@ impl MessageDiff<'_> {
         self.tag_changes_with(detail, |diff| diff.compare_number_ranges(path, old, new));
     }
 
-    /// Reports other bounds if the number type is the same. For another type, it reports that fewer or more numbers are
-    /// allowed, or else that only the format differs. Also compares `multipleOf`.
+    /// Reports how the allowed numbers have changed. If the type stays the same, its bounds are tighter or looser. If
+    /// it changes, as from `u32` to `u64`, the type is narrowed or widened, or only its format differs if it allows the
+    /// same numbers. Also compares `multipleOf`.
     fn compare_number_ranges(&mut self, path: &str, old: &Number, new: &Number) {
-        // Whether `new` allows fewer numbers, more, or both. The default means the same numbers.
+        // Whether `new` allows fewer numbers, more, or both. `Moved::default()` means neither.
         let moved = old.moved_to(new);
         if !old.is_other_type(new) {
             let what = ["the bounds of its value are tighter", "the bounds of its value are looser"];

@@ -120,7 +120,8 @@ impl MessageDiff<'_> {
         self.report(Change::new(Rule::TaggingChanged, breaks, path, what).was(old).became(new));
     }
 
-    /// The old and the new place of the variants' fields, if they have moved into a field of their own, or out of it.
+    /// Detects a switch between internal tagging, `{"type": "A", "x": 1}`, and adjacent tagging,
+    /// `{"type": "A", "content": {"x": 1}}`, in any variant. Returns the old and the new place of the fields, in words.
     fn moved_content(&self, old: &Tagging, new: &Tagging) -> Option<(&'static str, &'static str)> {
         const BESIDE: &str = "fields beside the tag";
         const INSIDE: &str = "fields in a field of their own";

@@ -196,7 +196,8 @@ impl Builder<'_> {
         };
         let outer = self.depth;
         if let Some(key) = key {
-            // The type is known before its fields are, so that recursion through it ends.
+            // The type is known before its fields are, so that recursion through it ends. Only types without names can
+            // nest endlessly, so `depth` counts just those since the last named one.
             self.known.insert(key, at);
             self.depth = 0;
         } else {
@@ -291,7 +292,8 @@ impl Builder<'_> {
     /// that is not empty becomes an optional message around the list.
     fn field(&mut self, owner: &str, key: &str, mut mapped: Mapped, default: Option<&Value>, required: bool) -> Field {
         let wish = format!("{owner}{}", type_name(key, ""));
-        // Protobuf takes an absent list for an empty one, and has no other way to say null.
+        // What an absent Protobuf field can stand for: the empty value of its type (such as `0`, `""` or `[]`), or null
+        // if the type allows that. Neither is possible if the field has another default.
         let absent_is_empty = !mapped.is_nullable && default.is_none_or(is_empty);
         let absent_is_null = mapped.is_nullable && default.is_none_or(Value::is_null);
         let (label, element) = match mapped.kind {
@@ -307,7 +309,8 @@ impl Builder<'_> {
                 (label, mapped)
             }
         };
-        // A default other than empty or null is known only to the Rust type, so such a field stays absent in the JSON.
+        // `is_required` means that the JSON gets the empty value or null if the binary message lacks the field. Other
+        // fields stay absent in the JSON, so that the Rust type fills in its default.
         let is_required = required && (absent_is_empty || absent_is_null);
         Field { label, is_nullable: absent_is_null, is_required, ..Field::new(key, self.element(element, &wish)) }
     }

@@ -185,7 +185,8 @@ fn tag<'a>(variant: &'a Schema, key: &str) -> Option<&'a str> {
 fn tagged(key: &str, declared: &Schema, flat: &Schema) -> Option<Variant> {
     let mut content = flat.clone();
     content.object.properties.retain(|(other, _)| other != key);
-    // The content of a newtype variant has a message already.
+    // A newtype variant, `A(Inner)`, is written as a reference to `Inner` with only the tag beside it. Its content is
+    // that reference, so that it uses the message of `Inner` instead of a copy.
     if declared.reference.is_some() && matches!(&declared.object.properties[..], [(only, _)] if only == key) {
         content = Schema { reference: declared.reference.clone(), ..Schema::default() };
     }

@@ -38,8 +38,9 @@ impl Table {
         Ok(())
     }
 
-    /// The index of each type, with the name of each recorded type that was used where it is used now. This lets a
-    /// renamed type keep its numbers. The search walks both sets of types side by side, beginning at the methods.
+    /// Pairs the indexes of the current types with the names that were recorded for the same places, so that a renamed
+    /// type keeps its numbers. If a method took `Order` and now takes `Purchase`, the index of `Purchase` is paired
+    /// with `Order`. The search walks both sets of types side by side, from the methods through the fields.
     fn former_names<'a>(&self, recorded: &'a ServiceNumbers) -> BTreeSet<(usize, &'a str)> {
         let mut pending = Vec::new();
         for method in &self.methods {

@@ -45,8 +45,9 @@ struct ValueNames {
 }
 
 impl ValueNames {
-    /// Claims the names for `declared`. A value with an explicit number and a name in capitals keeps that name, so that
-    /// it can match a foreign file. The others begin with the name of the enum.
+    /// Chooses names that are free in `names` for the values of the enum `declared`: `Color::Red` becomes `COLOR_RED`.
+    /// A value with an explicit number and a name in capitals gets no prefix, so that it can match a foreign file.
+    /// Protobuf requires a value with the number 0, so an enum without one also gets a name like `COLOR_UNSPECIFIED`.
     fn claim(declared: &Type, names: &mut Names) -> Self {
         let prefix = snake(&declared.name).to_ascii_uppercase();
         let has_zero = declared.fields.first().is_some_and(|value| value.number == 0);

@@ -16,8 +16,9 @@ const EXECUTION: &str = "rpc.Execution";
 const CODE: &str = "rpc.Code";
 
 impl Catalogue {
-    /// The responses of failed calls, by status. Methods with an error of their own have responses of their own, in
-    /// which every status has the schema with that error: it can come with any code.
+    /// The responses of failed calls, by HTTP status. A method without an error type of its own refers to the shared
+    /// responses. For a method with one, every status has a schema with that type, since such an error can have any
+    /// code.
     pub(super) fn error_responses(&self, method: &MethodDescriptor) -> impl Iterator<Item = (String, Value)> {
         // Examples of the method's own error. There are none if it has no such error.
         let own = self.own_errors(method);
