@@ -147,7 +147,8 @@ impl Etcd<'_> {
         get_reply(&self.call("kv/range", &request).await?)
     }
 
-    /// Runs `write` if `key` has this version and the lock is still held. A lost lock is an error.
+    /// Runs `write` if `key` has this version and the lock of `fence`, if any, is still held. A lost lock is an error.
+    /// A different version is not: the result then has it in `other_version`.
     async fn write_if(
         &self,
         write: Request,

@@ -101,7 +101,8 @@ impl Rights {
         look(node, |_, state| !state.is_lease_of(lease, name) || state.keys_of(lease).all(may_change))
     }
 
-    /// Whether the prefixes permit this access to all keys of a range.
+    /// Whether one of the caller's prefixes permits this access to all keys of a range. A prefix for writing permits
+    /// reading too. For a lease the range does not matter: any prefix for writing suffices.
     fn allow(&self, access: Access, range: &KeyRange) -> bool {
         let is_covered_by = |prefixes: &[String]| prefixes.iter().any(|prefix| is_within(range, prefix));
         match access {

@@ -188,7 +188,8 @@ impl<S: ReadState> Watching<S> {
         let mut closing_error = None;
         loop {
             let looked_at = Instant::now();
-            // This is read before the page, so that the page has all changes up to this revision.
+            // An idle report names the node's revision, which may be past the last change of any key. It is read before
+            // the page, so that an empty page proves that nothing up to it was missed. The 0 is never used.
             let current = if is_progress_due { self.node.revision() } else { 0 };
             let Page { changes, revision, is_full, watchers } = watcher.next_page()?;
             let is_idle = changes.is_empty();
@@ -234,7 +235,8 @@ fn gather_time(watchers: usize) -> Duration {
     GATHER_TIME_EACH.saturating_mul(watchers).clamp(GATHER_TIME, GATHER_TIME_MAX)
 }
 
-/// Waits until a watcher that has had no changes since `reported` should learn the revision.
+/// Waits until an idle watcher should learn the revision again: `PROGRESS_TIME` after its last report at `reported`, or
+/// as early as `PROGRESS_TIME_MIN` after it if `progress` signals that other keys have changed much.
 async fn progress_is_due(progress: &mut watch::Receiver<()>, reported: Instant) {
     let much_has_changed = async {
         // This cannot fail, because the events outlive their watchers.

@@ -125,7 +125,8 @@ impl LockCommand {
         self.hold(guard, running, &mut signals).await
     }
 
-    /// Checks that the store answers. Waiting for the lock may take long, and would hide that it does not.
+    /// Checks that the store answers within `REACH_TIME`, or within the `--timeout` of a `--break` if that is shorter.
+    /// Without this check, an unreachable store would look like a long wait for the lock.
     async fn reach(&self, client: &ClusterKvClient) -> Result<(), Failure> {
         let time = self.break_time().map_or(REACH_TIME, |time| time.min(REACH_TIME));
         match client.try_get(self.name(), time).await {
@@ -190,7 +191,8 @@ impl LockCommand {
         let mut signalled = None;
         let ended = supervise(&guard, &mut running, signals, &mut signalled).await;
         let name = Excerpt(self.name());
-        // After a signal or a loss, `lock` should exit soon, so it waits only briefly for the release.
+        // After a signal or a loss, `lock` should exit soon, so it waits only briefly for the release. Otherwise it
+        // waits as long as it would for a confirmation of the lock.
         let (code, release_time) = match ended {
             Ok(code) if signalled.is_some() => (code, HASTY_RELEASE_TIME),
             Ok(code) => (code, UNCONFIRMED_MAX),
@@ -199,7 +201,8 @@ impl LockCommand {
                 from_background(|| note(format_args!("traitwire: {}: stopping the command", loss.text(&name))));
                 running.stop(signals, &mut signalled).await;
                 if matches!(loss, Loss::Taken) {
-                    // The loss is already reported, so this only cleans up, and its result does not matter.
+                    // The store has confirmed the loss, so this only cleans up, and its result does not matter. A lock
+                    // that is merely unconfirmed may still be held, and gets the usual release below.
                     let _ = timeout(HASTY_RELEASE_TIME, guard.release()).await;
                     return Ok(signalled.map_or(LOST, signals::exit_code));
                 }

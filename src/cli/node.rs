@@ -41,8 +41,8 @@ pub(super) fn extras() -> Extras {
     }
 }
 
-/// Starts a node, or a server in memory if there is no `config`. Also sets `STATE`, and starts the task that returns
-/// free memory to the system.
+/// Starts a node, or a server in memory if there is no `config`. Also sets `STATE`, where permission checks look up
+/// leases, and starts the task that returns free memory to the system.
 fn start(config: Option<&NodeConfig>) -> Result<Started, OpenError> {
     tokio::spawn(crate::allocator::keep_purging());
     let Some(config) = config else {

@@ -154,6 +154,7 @@ impl Gateway {
         for tries in 0_u32.. {
             let backoff_factor = 1 << tries.min(DOUBLED_MAX);
             let member = self.choose_member().await;
+            // If this guard is dropped before the member has answered, the member is no longer the preferred one.
             let mut attempt = Attempt { gateway: self, member, has_answered: false };
             let sent = self.post(member, path, body.clone());
             // Giving up on a slow member helps only if the request may be sent to another one.
@@ -180,7 +181,7 @@ impl Gateway {
             if attempt.has_answered || !has_time || !is_safe_to_repeat {
                 return Err(error);
             }
-            // The drop ends the preference for this member, so that other calls need not try it during the pause.
+            // This comes before the pause, so that other calls need not try this member meanwhile.
             drop(attempt);
             sleep(pause).await;
         }

@@ -49,7 +49,8 @@ struct Lineage {
 }
 
 impl Lineage {
-    /// Takes note of the cluster and the revision of a reply.
+    /// Takes note of the cluster and the revision of a reply. If the cluster is a different one, as after a restore,
+    /// all revisions so far become doubtful: they may stand for other changes there, so no watch may resume from them.
     fn note(&mut self, header: Header) {
         let names_cluster = header.cluster_id != Int(0);
         if names_cluster && header.cluster_id != self.cluster {
@@ -78,6 +79,7 @@ impl KvWatch for Watching {
             ranges,
             previous,
         };
+        // A watch begins in one of three ways: with the current keys (this branch), after a revision, or from now on.
         if initial && after.is_none() {
             let limit = Int(RANGE_KEYS_MAX.into());
             let mut request = RangeRequest { span: watch.span.clone(), limit, ..RangeRequest::default() };
@@ -96,7 +98,8 @@ impl KvWatch for Watching {
         if let Some(after) = after
             && after > current
         {
-            // The member may only be behind. A linearizable read has the revision of the cluster.
+            // Either `after` is in the future, or this member is merely behind. A linearizable read of any key tells
+            // which, because it has the revision of the cluster.
             let first_key = Span { key: watch.span.key.clone(), ..Span::default() };
             let request = RangeRequest { span: first_key, keys_only: true, ..RangeRequest::default() };
             let latest: RangeReply = watch.gateway.call("kv/range", &request, TERMS).await?;

@@ -21,9 +21,11 @@ const UNRECORDED_DIVISOR: u32 = 8;
 /// The shortest interval of those entries, which would otherwise shrink toward zero as the lease runs out.
 const UNRECORDED_MIN: Duration = Duration::from_millis(250);
 
-/// Submits `lease.expire` whenever this node leads and a lease has expired. It also does so in between, because each
-/// entry records the log time, from which a new leader continues. Returns once the cluster's timers expire the leases,
-/// or the node is dropped.
+/// Submits `lease.expire` whenever this node leads and a lease has expired. Returns once the cluster's timers expire
+/// the leases, or the node is dropped.
+///
+/// While there are leases, it also submits the command if the last entry is too old, only to record the log time. A new
+/// leader continues from the time of the last entry, so any time that is not recorded would prolong every lease.
 pub(super) async fn expire_leases_until_upgraded(rsm: Weak<RsmHandle<Machine<KvCalls<KvState>>>>) {
     let expire = RawValue::from_string(r#"{"lease.expire":{}}"#.to_owned()).expect("a constant is valid JSON");
     loop {

@@ -58,8 +58,8 @@ impl Attempt {
         &self.value
     }
 
-    /// Reads the key of the lock, and tries once to take the lock if it is free. The put is noted in `pending` before
-    /// it is sent, so that `settle` can undo it if this future is dropped.
+    /// Reads the key of the lock, and tries once to take the lock if it is free. The version that the put expects is
+    /// noted in `pending` before it is sent, so that `settle` can undo the put if this future is dropped.
     pub(super) async fn step(&mut self) -> Step {
         let (value, version) = match self.kv.get(&self.name).await {
             Ok(found) => found,
@@ -73,8 +73,8 @@ impl Attempt {
             // An earlier put of unknown outcome was applied.
             return self.won(version);
         }
-        // Puts for an earlier version can only be refused. If the version has gone back, the server has restarted
-        // without its keys, and the messages to the old server are lost too.
+        // An unanswered put is harmless once the key has another version than it expects. If the version has risen, the
+        // put can only be refused. If it has fallen, the server has restarted without its keys, and the put is lost.
         if self.pending != Some(version) {
             self.pending = None;
         }
@@ -149,7 +149,8 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        // An unanswered put could take the lock for nobody. `drop` cannot wait, so a background task settles it.
+        // An unanswered put could take the lock for nobody. `drop` cannot wait, so a background task settles it with a
+        // copy of this attempt. The copy has `is_abandoned`, so that its own drop starts no further task.
         if self.pending.is_none() || self.is_abandoned {
             return;
         }

@@ -40,7 +40,8 @@ pub(super) struct Seen {
 }
 
 impl Held {
-    /// Reads the key of the lock.
+    /// Reads the key of the lock. In the result, `at` is the revision of the store, and `revision` that of the key's
+    /// last change. A missing key has an empty value, and 0 as its revision and version.
     pub(super) async fn read(&self) -> RpcResult<Seen> {
         let mut page = self.kv.range(Range::new(KeyRange::only(&self.name))).await?;
         let at = page.revision;

@@ -51,7 +51,8 @@ impl Waiter<'_> {
         // The key of the lock, if a wait has already shown it. That saves a read.
         let mut known = match self.wait_in_line(&line, &place).await {
             Err(LockError::Busy) => {
-                // The others may be in line for a key that is not a lock. That is the more useful error.
+                // The others may be in line for a key that is not a lock. `is_held` then fails, and its error is more
+                // useful than `Busy`.
                 let seen = self.held.read().await.map_err(lock_error)?;
                 self.is_held(&seen)?;
                 return Err(LockError::Busy);
@@ -83,8 +84,10 @@ impl Waiter<'_> {
         }
     }
 
-    /// Waits until nobody is ahead of this waiter, by watching the key of the one directly ahead. Returns the state of
-    /// the lock's key if it has read one that the caller can use.
+    /// Waits until nobody is ahead of this waiter, by watching the key of the one directly ahead until it is removed.
+    ///
+    /// After each such departure it reads the key of the lock. It returns the last state that it has read if the lock
+    /// was free, or taken by the departing waiter. With `None`, the caller must read the key itself.
     async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, LockError> {
         let mut free = None;
         while let Some((ahead, revision)) = self.last_before(line, place).await? {
@@ -175,8 +178,8 @@ impl Waiter<'_> {
         Ok(claimed.succeeded.then_some(claimed.revision))
     }
 
-    /// Polls a key until it is gone or was written after `revision`, which may be never. This backs up a watch: at a
-    /// node of an earlier release, that stays silent if the node is cut off.
+    /// Polls a key until it is gone or was written after `revision`, which may be never. This backs up a watch, because
+    /// a node of an earlier release that is cut off from its cluster keeps the watch open and reports nothing.
     async fn read_change_of(&self, key: &str, revision: u64) {
         loop {
             tokio::time::sleep(READ_AGAIN_AFTER).await;

@@ -54,7 +54,8 @@ impl Needs {
 const WITHOUT_KEYS: [&str; 5] = ["member.list", "member.watch", "rsm.versions", "rsm.space", "rsm.overview"];
 
 /// Finds out which keys a call of the caller `owner` would read or change, without touching the store. Calls of leases
-/// get new arguments that name `owner`. Fails if the arguments are invalid.
+/// get new arguments that name `owner`. Fails if the arguments are invalid. An unknown method is no error: the result
+/// then has `is_known: false`.
 pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
     let method = call.descriptor.map_or(&*call.method, |method| method.name);
     let arguments = call.arguments.clone();

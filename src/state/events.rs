@@ -100,7 +100,10 @@ pub struct Page {
 
 impl Events {
     /// Moves all changes of one revision out of `changes` into the log, and wakes their watchers. It does so under one
-    /// lock, so that nobody sees a part of them. The oldest changes make room. The caller adds revisions in order.
+    /// lock, so that nobody sees a part of them. The caller adds revisions in order.
+    ///
+    /// The oldest changes are dropped to make room. To displace fewer of them, a very large revision keeps only the
+    /// previous values that a watcher has asked for.
     pub(super) fn add(&self, changes: &mut Vec<Event>) {
         if changes.is_empty() {
             return;

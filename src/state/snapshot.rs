@@ -168,7 +168,8 @@ impl<'a> Lines<'a> {
         Self { snapshot: BufReader::new(snapshot), line: Vec::new() }
     }
 
-    /// The next line, or `None` at the end of the snapshot.
+    /// The next line, or `None` at the end of the snapshot. A key is a JSON array, such as `["colour","blue",1,7]`, and
+    /// any other line is an object, such as `{"revision":7}`.
     fn read(&mut self) -> io::Result<Option<Line<'_>>> {
         let Self { snapshot, line } = self;
         line.clear();

@@ -82,7 +82,8 @@ impl Watchers {
                 Kind::Key(key) => self.keys.entry(key.into()).or_default().push(inbox.clone()),
                 Kind::Prefix(prefix) => {
                     let watchers = self.prefixes.entry(prefix.into()).or_default();
-                    // An empty list is new, because `leave` removes a list with its last watcher.
+                    // `lengths` counts the watched prefixes of each length. An empty list means that this one is new,
+                    // because a list is removed with its last watcher.
                     if watchers.is_empty() {
                         *self.lengths.entry(prefix.len()).or_default() += 1;
                     }
@@ -102,6 +103,7 @@ impl Watchers {
                 }
                 Kind::Prefix(prefix) => {
                     let was_last = leave(&mut self.prefixes, prefix, inbox);
+                    // `lengths` counts the watched prefixes of each length, and this one is no longer watched.
                     if was_last && let Some(count) = self.lengths.get_mut(&prefix.len()) {
                         *count -= 1;
                         if *count == 0 {
@@ -124,6 +126,7 @@ impl Watchers {
         if let Some(inboxes) = self.keys.get(key) {
             notify_all(inboxes);
         }
+        // The key is cut to each length that a watched prefix has, shortest first, and each cut is looked up.
         for &length in self.lengths.keys() {
             if length > key.len() {
                 break;

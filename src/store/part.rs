@@ -36,8 +36,10 @@ impl Part {
         self.overlay.as_deref().into_iter().chain([&*self.base])
     }
 
-    /// Sets a key, or removes it if the version is 0. While the part is shared, the write goes to the overlay. If that
-    /// is full, the base is copied after all.
+    /// Sets a key, or removes it if the version is 0.
+    ///
+    /// While a snapshot or another clone shares the base, the write goes to the overlay, which may grow to half the
+    /// size of the base. Otherwise the overlay and the write go into the base, which is copied first if it is shared.
     pub(super) fn write(&mut self, hasher: &RandomState, hash: u64, record: Record<'_>) {
         let overlay_bytes = self.overlay.as_ref().map_or(0, |overlay| overlay.bytes());
         let fits_overlay = overlay_bytes + record.bytes() <= self.base.bytes() / 2;

@@ -77,8 +77,10 @@ impl Records {
         positions.into_iter().map(|at| read(&self.bytes, at))
     }
 
-    /// Adds a record, or replaces the one with its key. A record stays in place if its room is neither too small nor
-    /// far too large.
+    /// Adds a record, or replaces the one with its key.
+    ///
+    /// The room of a record is the number of bytes reserved for its value. The new value is written in place if that
+    /// room is neither too small nor far too large. Otherwise the record is appended, and its old place becomes a hole.
     pub(super) fn set(&mut self, hasher: &RandomState, hash: u64, record: Record<'_>) {
         let Some(at) = self.table.find_mut(hash, |at| read(&self.bytes, *at).key == record.key) else {
             return self.add(hasher, hash, record);

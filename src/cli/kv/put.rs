@@ -84,7 +84,8 @@ impl Put {
                 _ => Err(Failure::new("the reply has no result for the put")),
             };
         }
-        // `try_put` takes the time limit as an argument, whereas `put_if_revision` uses that of the client.
+        // Only `options.kv()` gives the client the limit of `--timeout`. `put_if_revision` needs that, whereas
+        // `try_put` takes the limit as an argument.
         let mut kv = if self.revision.is_some() { options.kv() } else { options.endpoints.kv() };
         if let Some(lease) = lease {
             kv = kv.with_lease(lease);

@@ -129,8 +129,11 @@ impl Running {
         }
     }
 
-    /// Handles a signal that has stopped a process of the command, and returns whether it suspends the whole job. If
-    /// the process only needs the terminal, it gets that and continues.
+    /// Handles a signal that has stopped a process of the command, and returns whether the whole job must be suspended.
+    ///
+    /// A process that only needs the terminal gets it and continues, if `lock` can lend it. Otherwise the job is
+    /// suspended if the signal is one of the terminal's, such as Ctrl-Z, or if the command has the terminal. Without a
+    /// terminal, the job is never suspended.
     fn handle_stop(&mut self, signal: i32) -> bool {
         let needs_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
         if needs_terminal && let Some(terminal) = &mut self.terminal {
@@ -147,9 +150,10 @@ impl Running {
         self.terminal.as_ref().is_some_and(|terminal| is_from_terminal || terminal.is_with(self.group))
     }
 
-    /// Suspends the command and this process, and returns when this process has been continued. Without a shell that
-    /// could do that, only the command is suspended. The command stays suspended until `resume`, because the lock may
-    /// have been lost while nobody renewed it.
+    /// Suspends the command, and then this process or its whole group, as `suspension` says. Returns when the shell has
+    /// continued this process, as with `fg`. Without job control nobody would, so only the command is suspended.
+    ///
+    /// The command stays suspended until `resume`, because the lock may have been lost while nobody renewed it.
     pub(super) fn suspend(&mut self, suspension: Suspension) {
         // Some processes ignore TSTP, but none can ignore STOP.
         self.send(Number::STOP);

@@ -61,7 +61,7 @@ impl Signals {
         }
     }
 
-    /// Waits for the next termination signal, and returns its number.
+    /// Waits for the next termination signal, and returns its number. Other signals that come before it are discarded.
     pub(super) async fn termination(&mut self) -> i32 {
         loop {
             let signal = self.next().await;

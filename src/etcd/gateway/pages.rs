@@ -39,8 +39,11 @@ impl Default for Pages {
 }
 
 impl Gateway {
-    /// Reads a page of keys. It has fewer than the request allows if their values are large. In a long range, this
-    /// remembers where the next page begins, so that the request for that page can be given an earlier end.
+    /// Reads a page of keys. It has fewer than the request allows if their values are large.
+    ///
+    /// A request that continues a long range is first tried with an earlier end, so that etcd counts fewer keys. After
+    /// a page from `user/1200` to `user/1299`, it tries only the keys that begin with `user/1`, then with `user/`, then
+    /// with `use`, and at last the whole range.
     pub(in crate::etcd) async fn page(&self, request: &RangeRequest, terms: Terms) -> RpcResult<RangeReply> {
         let expected = self.pages.next.lock().take_if(|next| next.first_key == request.span.key);
         // The next keys probably share a prefix almost as long as the last ones did. Shorter and shorter prefixes are
@@ -89,7 +92,8 @@ impl Gateway {
 }
 
 impl Pages {
-    /// Remembers where a long range continues after this page, if it does.
+    /// Remembers where a long range continues after this page, if it does, and the length of the prefix that the keys
+    /// of this page share. `Gateway::page` guesses from that length where the next page ends.
     fn expect_after(&self, page: &RangeReply) {
         if let Some(first) = page.kvs.first()
             && let Some(last) = page.kvs.last()

@@ -44,6 +44,7 @@ struct Delete {
 
 impl<'de> Deserialize<'de> for messages::Txn {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // This is the private `Txn` above, whose puts and deletes keep their unknown fields. `all` collects them.
         let Txn { conditions, then, otherwise, fence, unknown: mut all } = Txn::deserialize(deserializer)?;
         let mut convert = |operation| match operation {
             Operation::Get { key } => messages::Operation::Get { key },
