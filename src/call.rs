@@ -143,7 +143,8 @@ impl Calls {
         Self { lease: lease.or(self.lease), fence: fence.or_else(|| self.fence.clone()), ..self.clone() }
     }
 
-    /// The stub for a call that may take until `end`.
+    /// The stub for a call that may take until `end`. A transport that repeats calls itself must know when to stop, so
+    /// it gets the time left as its timeout. With any other transport, the caller cancels the attempt at `end`.
     fn stub(&self, end: Option<Instant>) -> Cow<'_, KvStub> {
         match end {
             Some(end) if self.transport_retries => {

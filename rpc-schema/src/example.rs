@@ -37,8 +37,10 @@ pub(crate) fn example_of(name: &str, definitions: &Definitions, heights: &Height
     Examples { definitions, heights, path: vec![name] }.value(&definitions[name])
 }
 
-/// A small value for each alternative of the definition `name`, such as the variants of an enum, and all values that it
-/// lists. A definition that is more than a choice counts as one alternative. Those without a finite value are left out.
+/// Examples of the definition `name`: a small value for each alternative, such as each variant of an enum. An
+/// alternative that lists its values gives all of them, and one that has no finite value gives none.
+///
+/// The definition counts as a single alternative unless it is just one `anyOf` or `oneOf`, with no rules beside it.
 pub(crate) fn examples_of(name: &str, definitions: &Definitions, heights: &Heights) -> Vec<Value> {
     let schema = definitions[name].resolved(definitions);
     let branches = match &schema.alternatives[..] {
@@ -53,8 +55,8 @@ pub(crate) fn examples_of(name: &str, definitions: &Definitions, heights: &Heigh
     examples.collect()
 }
 
-/// The field of a message in which it says why a request was refused, though the call succeeded; `Err` for a `Result`
-/// that is sent as it is.
+/// The name of the field in which a reply says why the request was refused, although the call itself succeeded. That is
+/// a nullable field with a name such as `err`, or else `Err` if the reply is a serialized `Result`.
 pub(crate) fn error_field<'a>(schema: &'a Schema, definitions: &'a Definitions) -> Option<&'a str> {
     let whole = schema.resolved(definitions);
     let own = whole.object.properties.iter().find(|(name, schema)| is_error_field(name, schema));
@@ -73,7 +75,8 @@ fn is_error_field(name: &str, schema: &Schema) -> bool {
 /// For each definition, how many references deep its smallest values are. One that is missing has no finite value.
 pub(crate) type Heights = BTreeMap<String, usize>;
 
-/// The heights of all `definitions`.
+/// The height of each definition: how many references deep its smallest value is, counting the reference to the
+/// definition itself. A definition without a finite value, such as a struct that requires itself, is left out.
 pub(crate) fn heights(definitions: &Definitions) -> Heights {
     let mut heights = Heights::new();
     // A height is known once those below it are, so each round but the last finds one more.
@@ -203,7 +206,8 @@ impl<'a> Examples<'a> {
         self.definitions.get(name)
     }
 
-    /// The alternative to show: the first that is not just null; the smallest if the example must be minimal.
+    /// The alternative to show, among those that have a finite value: the first that is not just null. If there is no
+    /// such one, or the example must be minimal, it is the one that is the fewest references deep.
     fn choose<'s>(&self, alternatives: &'s Alternatives) -> Option<&'s Schema> {
         let possible =
             || alternatives.schemas.iter().filter_map(|schema| Some((height(schema, self.heights)?, schema)));
@@ -292,7 +296,8 @@ fn map_entry(schema: &Schema) -> Option<(&'static str, &Schema)> {
     integers.map(|(_, values)| ("0", values))
 }
 
-/// A string in the encoding or the format of the schema. The latter is repeated or cut to an allowed length.
+/// An example of a string: zero bytes if the schema names base64 or base16, or else a sample of its format, such as a
+/// date. The sample is repeated or cut to an allowed length.
 fn text(schema: &Schema) -> String {
     let length = schema.string.length;
     let min = saturating_usize(length.min);
@@ -345,14 +350,13 @@ fn integer(schema: &Schema) -> Value {
     value(if is_forbidden { start + step } else { start })
 }
 
-/// The number nearest to zero that is allowed.
+/// A simple number that the schema allows: zero if possible, or else one at or near an end of its range.
 fn number(schema: &Schema) -> Value {
     // With `false`, the ends of the range are not rounded to integers.
     let range = schema.range(false);
     let low = range.low.map(|edge| edge.value.real());
     let high = range.high.map(|edge| edge.value.real());
-    // An excluded end is not allowed itself. A step of 1 inwards is, unless the range is so narrow that it takes the
-    // middle.
+    // The ends may be excluded. Then a step of 1 inwards is tried, and for a range too narrow for that, its middle.
     let above_low = low.map(|low| low + 1.0);
     let below_high = high.map(|high| high - 1.0);
     let middle = low.zip(high).map(|(low, high)| (low + high) / 2.0);

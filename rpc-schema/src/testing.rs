@@ -39,8 +39,9 @@ pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Displ
     assert_documents_are_fresh_except(services, directory, &[]);
 }
 
-/// Like [`assert_documents_are_fresh`], but the `ignored` files may be missing, out of date, or written by hand. For
-/// this project's own tests.
+/// Panics unless `directory` has the files that `schema export` would write now, and no obsolete ones. Protobuf field
+/// numbers come from the default lock file, if there is one. The `ignored` paths, relative to `directory`, are not
+/// checked. For this project's own tests.
 #[doc(hidden)]
 #[track_caller]
 pub fn assert_documents_are_fresh_except(

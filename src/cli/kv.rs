@@ -129,7 +129,7 @@ impl Kv {
 async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Failure> {
     // The reply to a get has no revision, so that takes another call.
     let (value, version, revision) = if with_revision {
-        // `failed` and `failure` both give an error the exit code of `kv`: that of a call, and that of the store.
+        // `failed` converts the error of the call, and `failure` the missing key. Each picks the exit code.
         let entry = options.kv().entry(key).await.map_err(failed)?.ok_or_else(|| failure(KVError::NoKey.into()))?;
         (entry.value.unwrap_or_default(), entry.version, Some(entry.revision))
     } else {

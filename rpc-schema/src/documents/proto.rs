@@ -132,7 +132,7 @@ impl<'a> Package<'a> {
     /// Names the service and its methods, and collects all messages that they need. `name` is that of the package.
     fn new(name: String, service: &'a ServiceContract, definitions: &Definitions) -> Self {
         let mut names = Names::default();
-        // `claim` returns the name, with a number appended if it is taken. The `""` stands between the two.
+        // `claim` appends a number to a name that is taken, as in `Kv2`. The `""` is the separator before that number.
         let service_name = names.claim(&names::service(service), "");
         let methods = names::methods(service);
         // Inside a service, the name of a method hides a message of that name.
@@ -151,7 +151,8 @@ impl<'a> Package<'a> {
         let mut messages = Messages::new(&name, definitions, names);
         let mut declared = Vec::new();
         for ((name, contract), [request, response]) in methods.into_iter().zip(&message_names) {
-            // The result is the type to declare: the claimed name for an object, or else one of Protobuf's own.
+            // `add_exchanged` returns the type for the `rpc` line: the claimed name if the schema becomes a message, or
+            // else a built-in type such as `google.protobuf.StringValue`.
             let request = messages.add_exchanged(request, &forms::parsed(&contract.arguments));
             let response = messages.add_exchanged(response, &forms::parsed(&contract.reply));
             declared.push(Method { name, contract, request, response });

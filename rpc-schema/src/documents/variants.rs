@@ -103,8 +103,8 @@ impl Variants {
     }
 }
 
-/// The name of a variant according to its schema: the value of its tag, or else its only field. All variants without
-/// fields are one schema, a list of strings.
+/// The name of a variant in Pascal case, from the `keywords` of its schema: the value of its tag (a field with a
+/// constant string), or else the name of its only field. An `enum` of strings is named `Unit`. Otherwise `None`.
 fn variant_name(keywords: &Map<String, Value>) -> Option<String> {
     // The one schema for all variants without fields, which Rust calls unit variants.
     if keywords.get("type").and_then(Value::as_str) == Some("string") && keywords.contains_key("enum") {

@@ -103,7 +103,9 @@ impl ObjectValidation {
                 self.required.push(name);
             }
         }
-        // A closed part of an open whole is what schemars makes of a flattened closed struct: the whole is closed.
+        // If either side refuses unknown fields, the result refuses those that neither side names. Strictly, that side
+        // would refuse the other's fields too, but this is how schemars writes a flattened `deny_unknown_fields`
+        // struct.
         merge_schemas(&mut self.additional_properties, other.additional_properties);
         merge_schemas(&mut self.unevaluated_properties, other.unevaluated_properties);
         self.count.merge(other.count);

@@ -139,7 +139,8 @@ impl<'a> Keywords<'a> {
         alternatives.into_iter().filter(|alternatives| !alternatives.schemas.is_empty()).collect()
     }
 
-    /// The keywords that decide what is valid but that not all readers understand, and `$ref`.
+    /// The keywords of this schema that decide what is valid, but that not all code which uses a `Schema` interprets.
+    /// `$ref` and `not` are always included; the caller removes them where it understands their values.
     #[rustfmt::skip]
     fn unsupported(&self) -> BTreeMap<String, Value> {
         let keywords = self.keywords.into_iter().flatten().filter(|(keyword, _)| matches!(

@@ -101,8 +101,8 @@ impl Shape {
         Self::from_flat(flatten(schema, definitions), definitions)
     }
 
-    /// What a schema allows that `flatten` has returned, so that it has no `$ref` or `allOf` at its top. `definitions`
-    /// resolves those inside its alternatives. If there are too many alternatives, the shape allows any value.
+    /// The values that `flat` allows. It must come from `flatten`, and so have no `$ref` or `allOf` at its top.
+    /// `definitions` resolves references inside its alternatives. With too many alternatives, any value is allowed.
     pub(crate) fn from_flat(flat: Schema, definitions: &Definitions) -> Self {
         let mut shape = Self::default();
         let mut budget = ALTERNATIVES_MAX;

@@ -75,8 +75,8 @@ struct Period {
     end: Instant,
 }
 
-/// Lets the workers call for a short warm-up and then for `time`, and returns the figures of that time. `on_success`
-/// gets each successful call that ends within it. `cpu_time` reads the CPU time that has been used so far.
+/// Lets the workers call for a short warm-up, which is not measured, and then measures them for `time`. `on_success`
+/// gets each successful call that ends during the measurement. `cpu_time` reads the CPU time used so far.
 ///
 /// # Errors
 /// If `cpu_time` fails.
@@ -89,8 +89,8 @@ pub async fn run<W: Worker, E>(
     run_after(WARM_UP, workers, time, cpu_time, on_success).await
 }
 
-/// Lets the workers call for `warm_up` and then for `time`, and returns the figures of that time. `on_success` gets
-/// each successful call that ends within it. `cpu_time` reads the CPU time that has been used so far.
+/// Lets the workers call for `warm_up`, which is not measured, and then measures them for `time`. `on_success` gets
+/// each successful call that ends during the measurement. `cpu_time` reads the CPU time used so far.
 ///
 /// # Errors
 /// If `cpu_time` fails.

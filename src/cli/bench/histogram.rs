@@ -57,7 +57,8 @@ fn bucket_of(ns: u64) -> usize {
     ((doublings as usize) << BUCKETS_LOG2) + (ns >> doublings) as usize
 }
 
-/// The lowest latency of a bucket in nanoseconds: the inverse of [`bucket_of`].
+/// The lowest latency of a bucket in nanoseconds. The first 256 buckets are 1 ns wide, and then the width doubles every
+/// 128 buckets: bucket 257 begins at 258 ns, and bucket 385 at 516 ns.
 fn lowest_of(bucket: usize) -> f64 {
     let buckets = 1 << BUCKETS_LOG2;
     if bucket < 2 * buckets {

@@ -95,7 +95,8 @@ impl Export {
 }
 
 impl Leased {
-    /// Finds the keys of a range that have a lease.
+    /// Finds the keys of a range that have a lease. It also records the store's revision from before the search as
+    /// `known_until`, because the result may be wrong for keys that are written later.
     async fn list(kv: &ClusterKvClient, keys: &KeyRange) -> RpcResult<Self> {
         // With values, because etcd 3.7 leaves out the leases otherwise.
         let mut range = Range { limit: 1, ..Range::new(keys.clone()) };
@@ -138,7 +139,8 @@ fn interrupted(error: RpcError) -> Failure {
     failed(RpcError::new(Code::OutOfRange, format!("the keys have changed faster than they were read: {ADVICE}")))
 }
 
-/// Counts the keys on a terminal, unless they go there too.
+/// A spinner on standard error that counts the exported keys. It is hidden if standard output is a terminal, where it
+/// would mix with the printed keys.
 fn progress() -> ProgressBar {
     if io::stdout().is_terminal() {
         return ProgressBar::hidden();

@@ -78,8 +78,9 @@ fn both(mut read: Schema, mut written: Schema) -> Schema {
     read
 }
 
-/// Takes the alternatives of both and unites them one by one, if there are as many in both. Otherwise it returns none
-/// and leaves them in place, so that the caller finds the schemas unequal.
+/// Empties `read` and `written`, and returns their alternatives united in pairs: the first with the first, and so on.
+/// If the numbers of alternatives differ, it returns an empty list and changes nothing, so that the caller finds the
+/// two schemas unequal.
 fn both_alternatives(read: &mut Vec<Alternatives>, written: &mut Vec<Alternatives>) -> Vec<Alternatives> {
     let counts = |groups: &[Alternatives]| groups.iter().map(|group| group.schemas.len()).collect::<Vec<_>>();
     if counts(read) != counts(written) {

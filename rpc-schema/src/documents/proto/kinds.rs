@@ -162,8 +162,11 @@ fn optional_content(alternatives: &[Schema]) -> Option<&Schema> {
     if is_optional { Some(content) } else { None }
 }
 
-/// Whether a schema says more of the type of a value than that to which it refers. Bounds do not count: they also stand
-/// beside references to recursive types, which would have a message for each level otherwise.
+/// Whether `schema` itself has fields, items, listed values, `allOf`, `not` or an unsupported keyword, or allows
+/// nothing. Such a schema cannot be replaced by the type that it refers to.
+///
+/// Bounds such as `minProperties` do not count. A `$ref` with a bound beside it thus still uses the message of the
+/// named type. Otherwise a recursive type would get a new message at each level of nesting.
 fn has_structure(schema: &Schema) -> bool {
     let Schema { object, array, .. } = schema;
     let has_fields = !object.properties.is_empty() || object.is_open();

@@ -55,7 +55,10 @@ pub(super) struct Messages<'a> {
 }
 
 impl<'a> Messages<'a> {
-    /// `names` are those that are taken already. Types take theirs before messages without a type of their own.
+    /// Begins without messages. `names` has the names that are already taken in the package.
+    ///
+    /// Each type in `definitions` claims its message name now, so that an unnamed object cannot take that name later. A
+    /// name that does not begin with a letter gets `Type` in front, and one that is taken gets a number appended.
     pub(super) fn new(package: &'a str, definitions: &'a Definitions, mut names: Names) -> Self {
         let types = definitions.keys().map(|name| (name.as_str(), names.claim(&type_name(name, "Type"), "")));
         Self {

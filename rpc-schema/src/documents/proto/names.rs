@@ -16,7 +16,7 @@ pub(in crate::documents) struct Names {
 
 impl Names {
     /// Marks a name as used and returns it: `wish`, or if that is taken, `wish` with `separator` and a number from 2
-    /// on.
+    /// on. Names that differ only in case or underscores, such as `a_b` and `Ab`, count as the same.
     pub(in crate::documents) fn claim(&mut self, wish: &str, separator: &str) -> String {
         let mut name = wish.to_owned();
         let mut number = 1;
@@ -35,9 +35,11 @@ fn folded(name: &str) -> String {
     name.replace('_', "").to_ascii_lowercase()
 }
 
-/// The packages of `services`. Each has one of its own, which depends on the service alone: a client calls a method at
-/// the same path whatever else a server has. For the same reason, a version of a trait, with a prefix like `v2`, is a
-/// version of the package.
+/// The package of each service, in the order of `services`: `traitwire.kv` for `Kv`, or `traitwire.kv.v2` if its prefix
+/// is a version such as `v2`. So the path of a method normally does not depend on the other services of a server.
+///
+/// No two services share a package. If an earlier service has taken it, the name with the prefix is tried
+/// (`traitwire.kv.admin`), and then the name with a number (`traitwire.kv_2`).
 pub(super) fn packages(services: &[ServiceContract]) -> Vec<String> {
     let mut used = BTreeSet::new();
     let mut packages = Vec::new();
@@ -87,7 +89,9 @@ pub(super) fn service(service: &ServiceContract) -> String {
     type_name(&service.name, "Service")
 }
 
-/// The methods of a service with their names: `lease.grant` is `LeaseGrant`.
+/// The methods of a service, each with a unique Protobuf name. The service's prefix is left out: `lease.grant` is
+/// `Grant` if the prefix is `lease`, and otherwise `LeaseGrant`. A name that does not begin with a letter gets `Method`
+/// in front.
 pub(super) fn methods(service: &ServiceContract) -> Vec<(String, &MethodContract)> {
     let prefix = format!("{}.", service.prefix);
     let mut names = Names::default();

@@ -52,7 +52,8 @@ impl Names {
     }
 }
 
-/// The types of all type documents. Named types come first, so that they keep their names.
+/// Maps the name of each type document to a TypeScript name that it claims in `names`: `get.reply` to `GetReply`.
+/// Documents without a dot claim first, so that a Rust type `GetReply` keeps its name in such a clash.
 pub(super) fn document_names<'a>(documents: &BTreeSet<&'a str>, names: &mut Names) -> BTreeMap<&'a str, String> {
     let mut types = BTreeMap::new();
     for &document in documents.iter().filter(|document| !document.contains('.')) {

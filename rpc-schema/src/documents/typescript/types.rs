@@ -85,9 +85,11 @@ impl Types<'_> {
         intersection(own.into_iter().chain(parts).collect())
     }
 
-    /// The type for the schema's own keywords, apart from the schemas that it refers to and combines. `None` if they
-    /// add nothing. `is_alone` says that there are no such other schemas: only then does an object without fields
-    /// count.
+    /// The TypeScript type for `type` and the keywords of objects and arrays in `schema`. The caller intersects it with
+    /// the types for `$ref`, `allOf`, `anyOf` and `oneOf`; `is_alone` says that `schema` has none of these four.
+    ///
+    /// Returns `None` if `schema` has neither a `type` nor fields. Unless `is_alone`, a bare `"type": "object"` gives
+    /// `None` too: it would become `Record<string, never>`, and so forbid the fields that a `$ref` beside it brings.
     fn own(&self, schema: &Schema, indent: &str, is_alone: bool) -> Option<Text> {
         let has_fields = !schema.object.properties.is_empty() || schema.object.is_open();
         let one = |name: &Type| match name {
@@ -266,7 +268,8 @@ fn intersection(mut parts: Vec<Text>) -> Text {
     Text { text: parts.join(" & "), is_atomic: false }
 }
 
-/// Fields in braces, each with its comment. They are on one line if they fit and have no comments.
+/// Fields in braces, each with its comment. They are on one line if they fit and have no comments. Without fields, the
+/// type is `Record<string, never>`, because in TypeScript `{}` allows every value but `null` and `undefined`.
 fn block(fields: &[Member], indent: &str) -> String {
     if fields.is_empty() {
         return "Record<string, never>".to_owned();
