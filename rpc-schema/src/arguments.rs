@@ -37,7 +37,9 @@ impl ArgumentRules {
         Self(definitions.chain([(ROOT.to_owned(), schema)]).collect())
     }
 
-    /// The first rule that the arguments break, as a message. An unknown field counts only if the schema forbids it.
+    /// A message about the first rule that the arguments break, or `None` if they are valid. A field that the schema
+    /// neither names nor forbids (`ViolationKind::UnknownField`) breaks no rule. Arguments that are too large or too
+    /// deep to be checked get a message too.
     pub fn violation(&self, arguments: &Value) -> Option<String> {
         match check_definition(ROOT, &self.0, arguments) {
             Ok(violations) => {
@@ -69,7 +71,8 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// The fields of `schema`, if it is an object that has named fields or none at all.
+    /// The named fields of the object that `schema` describes. An empty struct gives an empty list. `None` if it is not
+    /// an object, or if all its keys depend on the value, as in a map or an enum.
     pub(crate) fn new(schema: &'a Schema, definitions: &'a Definitions) -> Option<Self> {
         let schema = schema.resolved(definitions);
         if schema.types != [Type::Object] {

@@ -143,11 +143,13 @@ impl Outcome<'_> {
 }
 
 impl<'a> Checker<'a> {
-    /// All that is wrong with `value`, unknown fields included.
+    /// All that is wrong with `value`, including the fields that neither `schema` nor a schema that it combines names.
+    /// Such a field is `Invalid` if a schema forbids other fields (`is_closed`), and otherwise only an `UnknownField`.
+    /// It is not reported here if a schema accepts any name (`is_open`), as that of a map does.
     fn whole(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Vec<SchemaViolation> {
         let outcome = self.part(schema, value, path);
         let mut violations = outcome.violations;
-        // A field can only be unknown if no schema allows every name, and some schema names fields or forbids others.
+        // If the schemas neither name nor forbid any field, they say nothing about fields, and none is unknown.
         let has_known_fields = !outcome.is_open && (outcome.is_closed || !outcome.names.is_empty());
         if has_known_fields && let Some(object) = value.as_object() {
             let kind = if outcome.is_closed { ViolationKind::Invalid } else { ViolationKind::UnknownField };

@@ -97,8 +97,9 @@ pub(super) struct Occurrence {
     pub(super) forms: [Option<Value>; 2],
 }
 
-/// Derives the schemas of `roots`. Every message is derived under both contracts, although it is used in one. Otherwise
-/// two types of the same name would pass for one if one is only read and the other only written.
+/// Derives two schemas for each of the messages `roots`: as serde reads it, and as serde writes it. A message needs
+/// only one of them. But without both, a type that is only read could not be compared with a type of the same name that
+/// is only written, and the two would pass for one.
 pub(super) fn derive(roots: &[Root]) -> Derived {
     let mut derived = Derived::default();
     for (index, root) in roots.iter().enumerate() {
@@ -112,8 +113,11 @@ pub(super) fn derive(roots: &[Root]) -> Derived {
 }
 
 impl Derived {
-    /// Derives the message `root` under one contract (`READ` or `WRITE`), records its named types in `occurrences`, and
-    /// returns its schema. `index` is that of the message, and `first` that of its first occurrence.
+    /// Returns the schema of the message `root` as it is read or as it is written: `contract` is `READ` or `WRITE`.
+    /// `index` is the position of the message among all messages.
+    ///
+    /// Each named type in the message is stored as an entry of `self.occurrences`, and references then lead to the
+    /// index of that entry. The entries of this message begin at `first`, and both contracts share them.
     fn add(&mut self, index: usize, root: &Root, contract: usize, first: usize) -> Value {
         // `run` calls schemars, and `real_names` undoes the numbers that it adds to duplicate names.
         let (schema, definitions) = run(root, &CONTRACTS[contract], &[]);
@@ -122,7 +126,8 @@ impl Derived {
         let mut occurrences: BTreeMap<String, usize> = BTreeMap::new();
         for local in definitions.keys() {
             let name = real_names.get(local).unwrap_or(local);
-            // The other contract may have added the type already. Types that share a name come in the same order.
+            // The other contract may have added the type already. Types that share a name come in the same order under
+            // both, so each takes the first entry of that name that this loop has not used yet.
             let is_same =
                 |at: &usize| self.occurrences[*at].name == *name && !occurrences.values().any(|taken| taken == at);
             let known = (first..self.occurrences.len()).find(is_same);
@@ -151,8 +156,10 @@ impl Derived {
     }
 }
 
-/// Runs schemars on a message with a new generator, and returns its schema and its definitions. The names in `reserved`
-/// count as taken, so a type with such a name gets a number.
+/// Runs schemars on a message with a new generator, and returns its schema and its definitions.
+///
+/// The names in `reserved` count as taken, so a type with such a name gets a number. That reveals whether a name such
+/// as `Reply2` is a type's own, or one that schemars has made from `Reply`.
 fn run(root: &Root, contract: &Contract, reserved: &[&String]) -> (Value, Map<String, Value>) {
     let mut settings = SchemaSettings::draft2020_12();
     settings.contract = contract.clone();

@@ -33,6 +33,7 @@ impl Catalogue {
                 aliases.sort_unstable();
                 // Calls by position depend on the order of the fields.
                 let fields = self.fields(&messages.arguments).map(|fields| fields.names());
+                // The free function `canonical` removes the documentation of one schema and sorts it.
                 let facts = json!({
                     "aliases": aliases,
                     "arguments": canonical(&messages.arguments.schema),
@@ -47,6 +48,7 @@ impl Catalogue {
         }
         let types = self.types().iter().map(|(name, schema)| (name.clone(), canonical(schema)));
         let extensions = self.recorded_extensions().into_iter().map(|(key, extensions)| (key, sorted(extensions)));
+        // As in a contract, the extensions are stored among the types, under keys such as `Kv.service`.
         let types: Map<_, _> = types.chain(extensions).collect();
         json!({ "methods": Value::Object(methods.into_iter().collect()), "types": types })
     }
@@ -64,7 +66,9 @@ pub(crate) fn ordered(schema: &Value) -> Value {
     schema
 }
 
-/// Removes explanations, and sorts keywords and sets. Fields that have a name like `title` are left as they are.
+/// In `schema` and all its subschemas, removes the keywords that only explain, such as `title`, and sorts the others.
+/// Also sorts the lists whose order has no meaning, such as `required`. A struct's field that is called `title` is not
+/// a keyword, and stays.
 fn simplify(schema: &mut Value) {
     for subschema in subschemas_mut(schema) {
         simplify(subschema);

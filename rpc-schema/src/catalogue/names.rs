@@ -92,7 +92,9 @@ impl Namer<'_> {
         }
     }
 
-    /// `name` with `qualifier` for each of the types `numbers`, if that applies to them.
+    /// A longer name for each of the types `numbers`, which are all called `name`: `Reply` becomes `KvReply` with
+    /// `Qualifier::Service`. `None` if the qualifier does not apply. `Service` and `Prefix` do not if several services
+    /// use one of the types, and `TypeArguments` does not unless all are instances of one generic type.
     fn qualified(&self, qualifier: Qualifier, numbers: &[usize], name: &str) -> Option<Vec<String>> {
         let each_has_one_service = || numbers.iter().all(|number| self.is_in_one_service(*number));
         // Takes the word that goes before `name` from the first message that uses a type.

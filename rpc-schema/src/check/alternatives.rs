@@ -8,7 +8,8 @@ use crate::nearest;
 use crate::schema::{Alternatives, Schema, Type, type_text};
 
 impl<'a> Checker<'a> {
-    /// What the schemas of `anyOf` or `oneOf` say of `value`.
+    /// Checks `value` against the schemas of an `anyOf`, of which at least one must match, or of a `oneOf`, of which
+    /// exactly one must.
     pub(super) fn alternatives(&mut self, alternatives: &'a Alternatives, value: &Value, path: &str) -> Outcome<'a> {
         let schemas = &alternatives.schemas;
         let outcomes: Vec<Outcome<'a>> = schemas.iter().map(|schema| self.part(schema, value, path)).collect();
@@ -16,7 +17,8 @@ impl<'a> Checker<'a> {
         if matching == 0 {
             return self.refused(schemas, outcomes, value, path);
         }
-        // A field that any matching schema names is known. Of their warnings, the shortest list counts.
+        // Merges the matching outcomes, so that a field is known if any of them names it. Their only violations are
+        // unknown fields further down. `add` would join those lists, so the longer one is cleared first.
         let mut valid = outcomes.into_iter().filter(Outcome::is_valid);
         let mut merged = valid.next().unwrap_or_default();
         for mut outcome in valid {
@@ -52,8 +54,13 @@ impl<'a> Checker<'a> {
         outcome
     }
 
-    /// Which schema was meant: the one whose tag the value has, the one whose only field it has, the only one of its
-    /// type that does not list its values, or the only one that allows more than null.
+    /// Guesses which of `schemas` the writer of `value` meant, and returns its index. The first of these tests that
+    /// exactly one schema passes decides:
+    ///
+    /// 1. The value has the schema's tag, as in `{"type": "circle", ..}`.
+    /// 2. The value has the schema's only field, as in `{"Circle": ..}`.
+    /// 3. The schema has the JSON type of the value, and no `enum` or `const`.
+    /// 4. Neither the value nor the schema's type is null, as for the `T` of an `Option<T>`.
     fn meant(&self, schemas: &'a [Schema], value: &Value) -> Option<usize> {
         // The index of the schema that passes a test, unless none or several do.
         let only = |is_meant: &dyn Fn(&'a Schema) -> bool| {

@@ -48,7 +48,8 @@ pub(super) fn matches(pattern: &str, key: &str) -> bool {
     }
 }
 
-/// `value` as JSON, shortened.
+/// `value` as an error message shows it: just "an object" or "a list" for one that is not empty, and otherwise its
+/// JSON, cut after `SHOWN_MAX` characters.
 pub(super) fn short(value: &Value) -> String {
     match value {
         Value::Object(object) if !object.is_empty() => "an object".to_owned(),

@@ -213,7 +213,8 @@ impl Setting {
         Some(self.name)
     }
 
-    /// An option without a value (`false`) or with the value `word` (`true`), as in `tool` and `tool = "opt-in"`.
+    /// Whether the option has the value `word`: returns `false` for a bare `tool`, and `true` for `tool = "opt-in"`.
+    /// Any other value is reported, and gives `None`.
     fn flag_or(&self, word: &str, diagnostics: &mut Diagnostics) -> Option<bool> {
         match self.literal() {
             None if self.form == Form::Flag => Some(false),

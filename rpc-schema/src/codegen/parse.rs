@@ -222,14 +222,16 @@ fn check_callable(item: &ItemTrait, extensions: &Extensions, has_upgrade: bool, 
     }
 }
 
-/// What the options of replicated services say. They are errors in any other service.
+/// The values of the options `version`, `oldest`, `state`, `events` and `keep_keys`. Reports one of these options if a
+/// service that is not replicated has any.
 fn extensions_of(options: VersionAttributes, style: Style, diagnostics: &mut Diagnostics) -> Extensions {
     if style == Style::Async
         && let Some(option) = options.any()
     {
         let message = format_args!("`{option}` is for replicated services: add `replicated`, or remove it");
         diagnostics.report(option, message);
-        // One error is enough, so those of the values are dropped.
+        // One error is enough, so errors in the values are dropped. So is `events`, which would add a stream that only
+        // a replicated service can have.
         return Extensions { events: None, ..options.into_extensions(&mut Diagnostics::default()) };
     }
     options.into_extensions(diagnostics)

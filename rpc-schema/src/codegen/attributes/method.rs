@@ -183,7 +183,8 @@ impl MethodAttributes {
 /// If the method has the option `upgrade`, returns the token `upgrade` and the names of the other options, for errors
 /// to point at.
 pub(crate) fn upgrade_options(attributes: &[Attribute], diagnostics: &mut Diagnostics) -> Option<(Ident, Vec<Ident>)> {
-    // The errors are held back: those of any other method are reported by `MethodAttributes::parse`.
+    // Errors are held back until `upgrade` is found. A method without it goes on to `MethodAttributes::parse`, which
+    // would report them a second time.
     let mut errors = Diagnostics::default();
     let mut seen = BTreeSet::new();
     let mut all = Vec::new();

@@ -152,7 +152,8 @@ pub(super) fn path(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<Path>
     path.ok()
 }
 
-/// Whole wire names. Invalid ones are reported and left out.
+/// The wire names in `aliases(..)` or `reserved(..)`. They are taken as they are written: the prefix of the service is
+/// not added. Invalid ones are reported and left out.
 pub(super) fn wire_names(texts: Vec<LitStr>, diagnostics: &mut Diagnostics) -> Vec<WireName> {
     let mut names = Vec::new();
     for text in texts {

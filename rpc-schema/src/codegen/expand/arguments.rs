@@ -35,7 +35,8 @@ pub(super) fn all(service: &Service) -> TokenStream {
 fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let cfgs = &method.cfgs;
-    // A field without a default gets a type parameter (`T0`, `T1`, ..) that defaults to its real type.
+    // A field gets a type parameter that stands for its real type, as in `T0 = String`. One with `#[rpc(default)]` is
+    // declared with its real type instead, because its default value must have that type.
     let generic: Vec<_> = generic_fields(method).collect();
     let types = generic.iter().map(|field| &field.ty);
     let parameters: Vec<Ident> = (0..generic.len()).map(type_parameter).collect();
@@ -135,7 +136,11 @@ fn default_function(method: &Method, parameter: &Parameter) -> Ident {
     format_ident!("default_{}_{}", method.index.to_string(), parameter.ident.unraw())
 }
 
-/// The type of a method's arguments: the message, an item of its stream, or the struct with the types of its fields.
+/// The type of a method's arguments:
+///
+/// - If the only parameter is the whole message, its type.
+/// - If the caller sends an `RpcStream<T>`, the `T`.
+/// - Otherwise the generated struct, with the types of its generic fields as type arguments.
 pub(super) fn ty(method: &Method) -> TokenStream {
     let Some(arguments) = &method.parameters.arguments else {
         // Without a struct, the list has exactly one parameter. `input_item` is the `T` of an `RpcStream<T>`.

@@ -133,9 +133,11 @@ fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, Toke
     Some((needs_feature.unwrap_or_default(), options))
 }
 
-/// The expression for the descriptor's field `arguments`: a function that returns their schema. If the service has
-/// extensions (options that the descriptor has no fields for), it also hands those to a generator that asks for them.
-/// See `extensions.rs`.
+/// The expression for the descriptor's field `arguments`: a function that returns the schema of the arguments.
+///
+/// That function also carries the extensions of the service, if it has any, because descriptors cannot get more fields.
+/// `ServiceDescriptor::extensions` calls it with a special generator, in which `offer` stores them. With any other
+/// generator, `offer` does nothing.
 fn arguments(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let types = turbofish(service, method);
@@ -219,8 +221,11 @@ fn resume(service: &Service, method: &Method, fields: &ResumeFields) -> TokenStr
     quote! { #runtime::codegen::Resume { argument: #argument, item: #item } }
 }
 
-/// The `ErrorDescriptor` of the method's own error. The probe lets the compiler choose between each pair of traits,
-/// `Has..` and `No..`, by what the error type implements.
+/// The `ErrorDescriptor` of the method's own error.
+///
+/// A macro cannot see whether the error type is a `ServiceError`, so the compiler decides. `probe` is a value that is
+/// generic over that type. Its method `codes` resolves to the trait `HasCodes` for a `ServiceError`, and else to
+/// the fallback `NoCodes`. `status` works the same way.
 fn error(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let probe = error_probe(service, method);

@@ -169,8 +169,11 @@ fn no_timer(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
-/// Explains `cx: &JobsContext` in a service without effects. A type of that name in the user's module hides the
-/// deprecated one, so the warning appears only beside the error that there is no such type.
+/// Generates a warning for a method that takes `cx: &JobsContext`, although the service has neither events nor timers
+/// and so gets no such type. `None` if no method does.
+///
+/// The code declares a deprecated `JobsContext` and uses it, so that the compiler prints the note. If the user has a
+/// type of that name, `use self::*` makes it hide the deprecated one, and there is no warning.
 fn missing_context(service: &Service) -> Option<TokenStream> {
     let context = names::context(&service.ident);
     let method = service.methods.iter().find(|method| takes_typed_context(&method.item.sig, &context))?;

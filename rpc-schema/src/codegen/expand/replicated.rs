@@ -212,8 +212,9 @@ fn check(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
-/// The calls of the functions that refuse values. They run before a command gets into the log, and not when it is read
-/// from there: a later version may refuse what an earlier one has accepted.
+/// For each parameter with `#[rpc(check = function)]`, a statement that calls the function and returns its error, if
+/// any. The statements run before a command gets into the log, and not when it is read from there: a later version may
+/// refuse what an earlier one has accepted.
 fn checks(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let checks = method.parameters.list.iter().filter_map(|parameter| {
@@ -228,7 +229,8 @@ fn checks(service: &Service, method: &Method) -> TokenStream {
     checks.collect()
 }
 
-/// A parameter as a part of the arguments.
+/// The expression that reads `parameter` from the decoded arguments: `arguments.key`, or just `arguments` if the
+/// parameter is the whole message.
 fn value(method: &Method, parameter: &Parameter) -> TokenStream {
     let field = &parameter.ident;
     match method.parameters.arguments {

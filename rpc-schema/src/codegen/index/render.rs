@@ -8,7 +8,8 @@ use crate::codegen::fingerprint;
 /// The source of the index: the list `SERVICES`, and for each service an assertion that the macro has read the same
 /// trait. `others` are the paths of the indexes of other crates, whose services the list includes.
 pub(super) fn render(services: &[IndexedService], others: &[String]) -> String {
-    // Either text ends with the name of an item, whose type and value follow: the list of this crate's services.
+    // Both branches stop in the middle of a declaration: `pub static SERVICES`, or `const OWN` if `SERVICES` also has
+    // the services of other crates. The code below completes it with the list of this crate's services.
     let mut source = if others.is_empty() {
         "/// All annotated services of this crate, in the order of the source.\npub static SERVICES".to_owned()
     } else {

@@ -87,6 +87,9 @@ impl Scan {
     }
 
     /// Scans an inline module, or finds the file of `mod name;` by the compiler's rules and scans that.
+    ///
+    /// A module has two directories for finding its own modules. For the file `a/b.rs`, a plain `mod c;` is looked up
+    /// in `a/b/` (`directory`), but a `#[path]` is relative to `a/` (`path_base`). In an inline module they are equal.
     fn module(&mut self, file: &Path, item: &ItemMod, parent_module: &Module) {
         let line = item.ident.span().start().line;
         if let Some(place) = item.attrs.iter().find_map(|attribute| conditional(attribute, "path")) {

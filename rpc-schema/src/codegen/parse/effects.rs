@@ -19,7 +19,11 @@ pub(in crate::codegen) fn takes_typed_context(signature: &Signature, typed: &Ide
     matches!(signature.inputs.iter().nth(1), Some(FnArg::Typed(input)) if is_typed(&input.ty))
 }
 
-/// Reports a method that cannot have its option `timer` or `live`, or its context.
+/// Reports at most one violation of these rules:
+///
+/// - A `timer` is a command of a replicated service, without a reply and without options for clients.
+/// - A `live` method is a query of a replicated service.
+/// - A query does not take the typed context, such as `&JobsContext`, which emits events and sets timers.
 pub(super) fn check(
     signature: &Signature,
     attributes: &MethodAttributes,

@@ -112,7 +112,10 @@ pub(super) fn parse(
     Some((method, flags))
 }
 
-/// The remaining options of `method`. Unless it `is_valid`, `live` and `tool` are ignored and cause no further errors.
+/// The options that `Method` has no fields for. Reports a `tool` that the method cannot be.
+///
+/// `is_valid` is false if an error in the method's `timer`, `live` or context has been reported. Then `live` and `tool`
+/// are ignored, so that they cause no further errors.
 fn flags(
     method: &Method,
     attributes: MethodAttributes,
@@ -209,10 +212,10 @@ fn deprecation(
     }
 }
 
-/// The text of `#[deprecated]`, `#[deprecated = ".."]` or `#[deprecated(note = "..")]`.
+/// The text in `#[deprecated = ".."]` or `#[deprecated(note = "..")]`. Without a text, it is the word "deprecated".
 fn deprecation_note(attribute: &Attribute) -> String {
     let mut note = text_value(attribute, "deprecated");
-    // The other two forms fail here, and the compiler reports syntax errors in its own attributes.
+    // Errors are ignored: a form without parentheses always fails here, and the compiler reports real syntax errors.
     let _ = attribute.parse_nested_meta(|meta| {
         let text: LitStr = meta.value()?.parse()?;
         if meta.path.is_ident("note") {
@@ -223,7 +226,9 @@ fn deprecation_note(attribute: &Attribute) -> String {
     note.unwrap_or_else(|| "deprecated".to_owned())
 }
 
-/// Checks everything around the parameters. `const` and `...` are removed, or the compiler would report them again.
+/// Reports a signature with `const`, `unsafe`, `extern`, `...`, generics or a `where` clause. A method must be `async`,
+/// except in a replicated service, where it must not be. `const`, `...` and a forbidden `async` are also removed, so
+/// that they cause no further errors.
 fn check_qualifiers(signature: &mut Signature, style: Style, diagnostics: &mut Diagnostics) {
     let name = signature.ident.clone();
     if let Some(constness) = signature.constness.take() {
