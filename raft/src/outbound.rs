@@ -159,8 +159,9 @@ impl RpcTransport {
     }
 }
 
-/// The settings of the clients with which the node `from` calls others. They retry only methods that declare it, since
-/// their callers decide which calls to repeat. `http` presents the node's certificate, if it has one.
+/// The settings of a client with which the node `from` calls the node at `url`. The client retries only methods that
+/// declare retries: the node itself decides which other calls to repeat. `http` presents the node's certificate, if
+/// there is one.
 pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> RpcClientBuilder {
     let client_id = usize::try_from(from).unwrap_or(usize::MAX);
     let client = platform::client(from, url).client_id(client_id).retry(Retry::only_declared());
@@ -238,7 +239,8 @@ impl PeerTransport for RpcTransport {
         // `note` passes the outcome on. After an error it chooses the protocol version of the next message.
         let reply = peer.spoken.note(peer.call(self.sender(to, &peer), request).await)?;
         let term = term_of(&reply);
-        // Only the upper bound applies, because a node may still be in term 0.
+        // This node would adopt the term of the reply, and no term could follow the largest one. Only the upper bound
+        // of `TERMS` applies, because a node may still be in term 0.
         if term > *TERMS.end() {
             return Err(RpcError::internal(format!("node {to} is in term {term}, which no cluster can reach")));
         }
@@ -256,7 +258,7 @@ impl PeerTransport for RpcTransport {
         // `leaving` are the members that the last change has removed. They still need the entries that say so.
         let members = known.membership.members.iter().chain(&known.leaving);
         let incarnation = |member: &Member| Some((member.id, member.incarnation?));
-        // The members come last, and so replace those that are leaving.
+        // If an id is in both lists, the incarnation of the current member comes last, and so stays in the map.
         let leaving_first = known.leaving.iter().chain(&known.membership.members);
         let ids = Ids {
             cluster_id: known.membership.cluster_id,
@@ -265,7 +267,7 @@ impl PeerTransport for RpcTransport {
         };
         *self.ids.write() = Arc::new(ids);
         let mut own_urls = self.own_urls.lock();
-        // This forgets the URLs of the command line that the membership makes outdated. `url` prefers the others.
+        // URLs of the command line take precedence in `own_urls.url`, so this first forgets the outdated ones.
         own_urls.follow(&known.membership);
         let mut peers = self.peers.write();
         for member in members.filter(|member| member.id != self.from) {
@@ -288,7 +290,8 @@ impl PeerTransport for RpcTransport {
 fn is_large(request: &Request) -> bool {
     match request {
         Request::Append(args) => {
-            // A leader names the delay of its links only if that is long.
+            // On a slow link, large entries delay the heartbeats behind them for longer, so the threshold is lower.
+            // A leader sets `delay` only if its links are slow.
             let is_fast_link = args.delay.is_none();
             let large = if is_fast_link { FAST_LINK_LARGE_BYTES } else { LARGE_BYTES };
             args.entries.iter().map(Entry::command_bytes).sum::<usize>() >= large

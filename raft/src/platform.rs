@@ -100,7 +100,7 @@ pub fn simulate_date(date: impl Fn() -> SystemTime + 'static) {
     DATE.set(Some(Box::new(date)));
 }
 
-/// The system time for entries.
+/// The system time that a leader writes into entries. A test can replace it for its thread with `simulate_date`.
 pub(crate) fn date() -> SystemTime {
     #[cfg(feature = "bugs")]
     if let Some(date) = DATE.with_borrow(|date| date.as_ref().map(|date| date())) {

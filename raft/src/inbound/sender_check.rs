@@ -84,7 +84,8 @@ impl SenderCheck {
         self.claim.lock().clone()
     }
 
-    /// Accepts a message of this sender. If it adopts this node for a cluster, that is on the disk when this returns.
+    /// Checks whether a message of this sender may reach the core. A node that has no cluster id yet may take that of
+    /// the sender, which *adopts* it. The id is then on the disk when this returns.
     ///
     /// # Errors
     /// Why the message must not reach the core.
@@ -153,8 +154,8 @@ impl SenderCheck {
         Ok(())
     }
 
-    /// Records that this node has made a promise, before the reply is sent. If the log is later found empty, this
-    /// record shows that it was lost.
+    /// Marks this node as a member in its identity file, before it sends its first *promise*: a reply that grants a
+    /// vote or confirms entries. If the log is later found empty, the mark shows that the log was lost.
     ///
     /// # Errors
     /// If that fails. The reply must not be sent then.
@@ -190,7 +191,8 @@ impl SenderCheck {
     }
 
     /// Returns the error for a refused sender, and logs it the first time. Remembers a [`Claim`] if this node has no
-    /// cluster id yet, or the sender's cluster has the same name and another id.
+    /// cluster id yet, or the sender's cluster has the same name and another id. The claim lets the node tell its
+    /// operator that another cluster takes it for a member.
     fn refuse(&self, sender: &Sender, refusal: &SenderRefusal) -> RpcError {
         let from = sender.from;
         let kind = refusal.kind();
@@ -234,7 +236,8 @@ pub enum SenderRejection {
 }
 
 impl SenderRejection {
-    /// The reason in an error from a peer. `None` if it is not a refusal.
+    /// The reason in an error from a peer. `None` for any other error, including a refusal for another reason, such as
+    /// the version of the protocol.
     pub fn from_error(error: &RpcError) -> Option<Self> {
         let kind = error.details().iter().find_map(|detail| detail.get(REFUSED_SENDER))?;
         match kind.as_str()? {

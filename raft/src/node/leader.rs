@@ -196,6 +196,7 @@ impl DynLeaderClient {
         self.submit(Request { command, method: None, ticket: None, key: None, announce: None }).await
     }
 
+    /// Lets the leader answer a query. The query and its answer are JSON.
     pub(crate) async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
         let ask = |route: Route<RsmStub>| async move {
             match route {
@@ -203,6 +204,7 @@ impl DynLeaderClient {
                 Route::Remote(stub) => Ok(stub.query(QueryArgs { question: query.to_owned() }).await?.answer),
             }
         };
+        // The 0 is the size of the command, by which the time limit grows. A read has none.
         self.call(0, ask).await
     }
 
@@ -214,9 +216,11 @@ impl DynLeaderClient {
                 Route::Remote(stub) => Ok(stub.read_index().await?.index),
             }
         };
+        // The 0 is the size of the command, by which the time limit grows. A read has none.
         self.call(0, ask).await
     }
 
+    /// Waits until the state of this node contains every command acknowledged before this call.
     pub(crate) async fn catch_up(&self) -> Result<(), ReplyErr> {
         let index = self.read_index().await?;
         // This waits briefly for this node to apply the index.

@@ -43,7 +43,8 @@ pub(super) struct MemberService {
 
 impl MemberService {
     /// Calls `local` if this node leads, and otherwise `remote` with a stub of the leader. Repeats the call for a while
-    /// if it had no effect and may soon succeed. All of this takes at most `time`.
+    /// if it had no effect and may soon succeed. All of this takes at most `time`. Fails at once if this node knows
+    /// that it will not soon reach a leader, for example because it is no longer a member.
     async fn at_leader<T, F, G>(
         &self,
         time: Duration,

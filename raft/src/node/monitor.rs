@@ -142,7 +142,8 @@ impl Monitor {
         }
     }
 
-    /// Records the time in the log, if this node leads and the log has had no entry for a while.
+    /// Records the time in the log, if this node leads and the log has had no entry for a while. A new leader continues
+    /// from the last recorded time, and would otherwise lose the whole idle period.
     fn note_time_if_due(&mut self, now: Instant) {
         // Only a leader has a time since the last entry.
         let is_idle = self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTE_TIME_EVERY);

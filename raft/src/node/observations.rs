@@ -45,8 +45,9 @@ impl Lag {
         Self(Mutex::new(Target { index: 0, at: Instant::now(), start_end: None }))
     }
 
-    /// Notes what the leader has committed and this node has applied. The target stays until the node has reached it.
-    /// A target that moved with each call would be out of reach under load, even for a node that keeps up.
+    /// Makes the leader's commit index the new *target*, if this node has applied the previous one. The age of a target
+    /// that is not applied yet says how far the node is behind. A target that moved with each call would be out of
+    /// reach under load, even for a node that keeps up.
     pub(super) fn note(&self, now: Instant, committed: Index, applied: Index) {
         let mut target = self.0.lock();
         if applied >= target.index {
@@ -142,6 +143,7 @@ impl PeerContact {
     }
 
     /// Notes a failed call. Returns a change once the calls have failed for a while, and again for each new reason.
+    /// The wait is longer for a peer that was down recently, so that an unstable link does not fill the log.
     fn on_failure(&mut self, now: Instant, error: RpcError) -> Option<ContactChange> {
         self.contacted = now;
         let failing_since = *self.failing.get_or_insert(now);

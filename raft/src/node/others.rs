@@ -45,7 +45,8 @@ impl Other {
         Self { url: url.map(str::to_owned), client, bound: OnceLock::new() }
     }
 
-    /// A client whose calls name this cluster. The one for the first id is cached.
+    /// A client whose calls name the cluster `id` in a header. The first such client is kept, and is returned again
+    /// whenever `id` is the same.
     fn in_cluster(&self, id: ClusterId) -> RpcClient {
         let bind = || self.client.with(cluster_header::options(id));
         match self.bound.get_or_init(|| (id, bind())) {
@@ -93,11 +94,11 @@ impl Others {
         Self { identity, ..self }
     }
 
-    /// Follows a change of the membership. Forgets the nodes that have left, unless the membership is that of an
-    /// earlier version, which contains no URLs.
+    /// Creates clients for members that are new or have moved, and drops those of nodes that have left. A membership of
+    /// an earlier version drops none: it contains no URLs, so a client could not be created again.
     pub(super) fn follow(&self, membership: &Membership) {
         let mut own_urls = self.own_urls();
-        // This forgets the URLs of the command line that the membership makes outdated. `url` prefers the others.
+        // URLs of the command line take precedence in `own_urls.url`, so this first forgets the outdated ones.
         own_urls.follow(membership);
         let mut nodes = self.nodes.write();
         nodes.retain(|node, _| membership.has(*node) || membership.members.is_empty());

@@ -22,7 +22,8 @@ impl OwnUrls {
     }
 
     /// Forgets the URLs of the command line that a new membership makes outdated: those of members that were added
-    /// later, have moved away from that URL, or were replaced by a node at another one.
+    /// after the first membership that this node saw, have moved away from the URL of the command line, or were
+    /// replaced by a node at another URL.
     pub(crate) fn follow(&mut self, membership: &Membership) {
         let is_first = self.seen.is_empty();
         for member in &membership.members {
@@ -32,8 +33,8 @@ impl OwnUrls {
                     // time.
                     let has_new_url = seen.incarnation.is_some() && seen.url != member.url;
                     let is_replaced = seen.incarnation != member.incarnation;
-                    // If the command line has a different URL than the old record, it is an address of its own for the
-                    // node, such as a proxy, and may still be right.
+                    // A move outdates the command line only if that names the member's old URL. Any other URL, such as
+                    // that of a proxy, may still be right.
                     let has_left_own_url = self.urls.get(&member.id) == Some(&seen.url);
                     has_new_url && (is_replaced || has_left_own_url)
                 }

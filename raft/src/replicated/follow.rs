@@ -210,13 +210,14 @@ async fn send_answers(
             last_sent = Some(json.clone());
             items.send((None, json)).await?;
         }
+        // All changes during this pause lead to a single answer.
         sleep(LIVE_PAUSE).await;
         let state_changes = async {
             // This cannot fail, because the effects of `state` hold the sender.
             let _ = changes.wait_for(|count| *count != change_count).await;
         };
         if let Some(expires_at) = expires_at {
-            // The query runs again after a change and after the expiry alike.
+            // An answer that depends on the time expires, so the query then runs again even without a change.
             let _ = timeout_at(expires_at, state_changes).await;
         } else {
             state_changes.await;
@@ -278,7 +279,8 @@ impl LiveQueries {
 
 impl Subscription {
     /// The answer of a state that has changed at least `change_count` times: from the cache, or else from the state.
-    /// `None` if the state cannot be read at the moment.
+    /// `None` if the state cannot be read at the moment. If the query has read the time, its answer expires soon,
+    /// because it may change while the state does not.
     fn answer(&self, state: &dyn StreamSource, change_count: u64) -> Option<LiveAnswer> {
         let mut cache = self.cache.lock();
         if let Some(cached) = &*cache

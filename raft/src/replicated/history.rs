@@ -370,8 +370,11 @@ fn restore(
     Ok((machine, positions))
 }
 
-/// Upgrades the state of `file` step by step, and compares it with what the later ones among `files` have recorded of
-/// that upgrade. Returns the digest of the state in the end, or `None` if it needs no upgrade.
+/// Upgrades the state of `file`, which `runner` holds, step by step to today's versions. Returns the digest of the
+/// final state, or `None` if it needs no upgrade.
+///
+/// Each step is compared with the headers of `files`. For example, the header of `seats-2.jsonl` has the digest that
+/// the state of `seats-1.jsonl` must have after its upgrade to version 2.
 fn upgrade(
     mut runner: HistoryRunner,
     supported: &SupportedVersions,

@@ -57,7 +57,8 @@ impl<S: Rsm> Layered<S> {
         if self.is_from_node() { None } else { Some(layers) }
     }
 
-    /// Runs the layers, if there are any, around `submit`. It takes a command, and returns its outcome as JSON.
+    /// Passes `command` through the layers, if there are any, to the function `submit`, which runs it. Returns the
+    /// outcome as the layers have left it.
     async fn submit_through_layers<F: Future<Output = Result<Box<RawValue>, ReplyErr>> + Send>(
         &self,
         command: Box<RawValue>,
@@ -180,7 +181,8 @@ enum Forwarder {
 }
 
 impl Forwarder {
-    /// Prepares a forwarded command for the log. The caller that `origin` names counts only if a node has sent it.
+    /// Prepares a forwarded command for the log. The command runs as the caller that `origin` names only if a node has
+    /// forwarded it. Otherwise it runs as the sender, if this node has recognized one.
     fn submission<'a>(
         &'a self,
         command: &'a RawValue,
@@ -192,7 +194,8 @@ impl Forwarder {
             Self::Node => named,
             Self::Other(recognized) => recognized.as_deref(),
         };
-        // A key must be the same at every node, even if only the follower can recognize its caller.
+        // An idempotency key is stored with its caller, and must match whichever node a retry reaches. So if only the
+        // follower has recognized the caller, the name in `origin` is used for the key, though not for the command.
         let key = origin.and_then(|origin| origin.key.as_ref()).map(|key| LoggedKey::new(caller.or(named), key));
         Submission { command, checked: None, ticket, caller, key }
     }
@@ -294,6 +297,7 @@ impl<S: Rsm> Rsm for Layered<S> {
     }
 
     async fn forward(&self, ForwardArgs { commands }: ForwardArgs) -> Result<BatchReply, ReplyErr> {
+        // An idempotency key belongs to a single command, so a batch must have none in its headers.
         refuse_shared_key()?;
         self.rsm.raft().metrics().forwarded_commands.inc_by(commands.len() as u64);
         // Layers must see each command alone, and a single one gains nothing from a batch.
@@ -316,6 +320,7 @@ impl<S: Rsm> Rsm for Layered<S> {
     }
 
     async fn submit_batch(&self, args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
+        // An idempotency key belongs to a single command, so a batch must have none in its headers.
         refuse_shared_key()?;
         if self.layers().is_none() {
             return self.inner.submit_batch(args).await;

@@ -224,6 +224,7 @@ impl DynLocalServer {
         let began_at = Instant::now();
         let began_date = SystemTime::now();
         let since_1970 = began_date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        // Revisions begin at the current time in microseconds, so that they exceed those of an earlier process.
         let revision = u64::try_from(since_1970.as_micros()).unwrap_or_default();
         let locked = Mutex::new(LockedState {
             state,
@@ -344,6 +345,7 @@ impl LocalNode {
     }
 
     /// Runs a command or a timer as the next revision, and carries out its effects. One that panics has none.
+    /// `cluster` serves to recognize the caller of a command. A timer has no caller, and passes `None`.
     fn run(
         &self,
         locked: &mut LockedState,

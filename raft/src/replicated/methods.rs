@@ -57,8 +57,8 @@ impl Methods {
     }
 
     /// Checks a call in the form of the log, such as `{"counter.add":{"by":2}}`, and refuses a query. Returns the name
-    /// of its method, even if the call uses an alias. It is an `Option` because `RawStateMachine::check_command` has
-    /// one.
+    /// of its method, even if the call uses an alias. An unknown method is an error: the `Option` only matches
+    /// `RawStateMachine::check_command`, where commands may have no names.
     pub(super) fn check_command(&self, command: &str) -> Result<Option<&'static str>, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
             let method = (self.method)(name);

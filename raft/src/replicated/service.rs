@@ -151,6 +151,7 @@ impl ReplicaService {
         });
         // A retry is safe with an idempotency key, with a request id (`ticket`), or for an idempotent method.
         let may_be_retried = key.is_some() || ticket.is_some() || method.idempotency != Idempotency::None;
+        // gRPC clients mark their own retries. An unsafe one is refused if an earlier attempt may have taken effect.
         if !may_be_retried && retries::is_retry(&context) {
             Box::pin(self.check_retry(&command)).await?;
         }

@@ -72,6 +72,7 @@ impl Undo {
         if !state.as_snapshot().needs_undo() {
             return state.run(cx, method, arguments);
         }
+        // `room` is the number of bytes by which the log may still grow. A new snapshot empties the log.
         if self.room == 0 {
             self.take_snapshot(state);
         }

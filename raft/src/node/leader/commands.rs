@@ -89,7 +89,8 @@ impl DynLeaderClient {
         let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(route) = self.route() {
-                // A gRPC client no longer retries a call whose response headers it has. They are sent only once.
+                // `announce` is a call that its gRPC client must not retry. Such a client stops retrying once it has
+                // the response headers, so those leave before the first copy of the command.
                 if let Some(context) = announce.take() {
                     context.send_reply_headers().await;
                 }
@@ -191,7 +192,8 @@ impl DynLeaderClient {
         Ok(Some(OwnRequestId { session, ticket }))
     }
 
-    /// Sends the command of a replicated service in `rsm.forward`, and any other in `rsm.submit`.
+    /// Sends a command to the leader. That of a replicated service, which has a `method`, goes in `rsm.forward`. Any
+    /// other goes in `rsm.submit`, which is also the fallback if the leader does not accept `rsm.forward`.
     async fn send(&self, stub: RsmStub, pending: &mut Pending<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let Pending { command, method, ref origin, ticket, ref own, ref mut is_uncertain } = *pending;
         if method.is_some() {

@@ -41,7 +41,8 @@ impl DynLeaderClient {
     }
 
     /// Waits, together with other queries, until the state of this node contains every command acknowledged before this
-    /// call. Returns `false` if that has failed or would not pay. The caller then asks the leader itself.
+    /// call. Returns `false` if that has failed, if too few queries are under way to gain from sharing, or if too many
+    /// wait already. The caller then asks the leader itself.
     pub(crate) async fn catch_up_by_shared_read(&self) -> bool {
         if self.reads.queries.load(Ordering::Relaxed) < CONCURRENT_QUERIES_MIN {
             return false;

@@ -98,7 +98,9 @@ pub(super) fn is_at(member: &Member, url: &ServerUrl) -> bool {
     member.url.parse::<ServerUrl>().is_ok_and(|own| own == *url)
 }
 
-/// Admits a node unless its id or its URL belongs to another member.
+/// Admits a node unless its id or its URL belongs to a member. There are two exceptions. A node with both the id and
+/// the URL of a member that was never reached is that member. And a replacement may have the URL of the member that it
+/// replaces.
 fn check_id_and_url(membership: &Membership, url: &ServerUrl, member: Member) -> Result<Admission, MemberErr> {
     let exists = |id: NodeId, reason: String| MemberErr::Exists { id, reason };
     let members = &membership.members;

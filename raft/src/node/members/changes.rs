@@ -154,7 +154,7 @@ impl MemberService {
         let new_url = url.parse::<ServerUrl>();
         let is_new = |member: &Member| member.id != id && new_url.as_ref().is_ok_and(|url| is_at(member, url));
         // The same call may have succeeded before, and its answer was lost. Then the old node has left, or leaves with
-        // the joint configuration.
+        // the joint configuration. The new node is a member already, so `add_as_leader` only confirms that.
         let leaves = !membership.voters.contains(&id) && !membership.learners.contains(&id);
         if leaves && membership.members.iter().any(is_new) {
             return self.add_as_leader(url, Goal::Vote).await;
@@ -238,8 +238,8 @@ impl MemberService {
         }
     }
 
-    /// Identifies a member at the URL that this node uses for it. The command line may name another one than the member
-    /// announces. `None` if it does not, or if the member does not answer there.
+    /// Identifies a member at the URL that this node uses for it, which may come from the command line. `None` if that
+    /// URL is unknown or equals `announced`, which the caller has tried already, or if the member does not answer.
     async fn identify_where_it_is_reached(&self, id: NodeId, announced: &ServerUrl) -> Option<IdentifyReply> {
         let url: ServerUrl = self.others.urls().get(&id)?.parse().ok()?;
         if url == *announced {

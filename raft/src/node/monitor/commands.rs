@@ -14,9 +14,11 @@ use crate::services::rsm::Rsm as _;
 /// How long a voter may take to say which commands it understands.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
-/// Asks all members for their commands, and records in the log those that all of them understand. Adds none if one does
-/// not answer, or *holds the version*, which keeps the cluster from raising its versions: the previous release could
-/// not replay a new command. In a new cluster there is nobody to ask: its nodes run the same version.
+/// Asks all members for their commands, and records in the log those that all of them understand.
+///
+/// Adds none if a member does not answer, or *holds the version*: it keeps the cluster able to return to the previous
+/// release, which could not replay a new command. The first list in a log is written without asking, because the nodes
+/// of a new cluster run the same version.
 pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
     // If the log names no commands yet, it gets those of this binary.
     if let Err(error) = rsm.name_first_commands().await {

@@ -71,11 +71,12 @@ impl HistoryRunner {
         Ok(reply)
     }
 
-    /// Lets time pass after the last call: runs the pending timers, each at its time, and adds their lines.
+    /// Lets time pass after the last call: runs the pending timers, each at its time, and adds their lines. Timers may
+    /// keep setting others, so the runs are limited, both for each key and in all.
     fn record_pending_timers(&mut self, lines: &mut Vec<HistoryLine>) -> RpcResult<()> {
         let mut runs_by_key = BTreeMap::new();
         for _ in 0..LATER_RUNS_MAX {
-            // The last millisecond stands for never.
+            // This takes the next timer however late it is due, except at `u64::MAX`, which stands for never.
             let Some(timer) = self.effects.take_due(u64::MAX - 1) else { break };
             let count = runs_by_key.entry(timer.key().to_owned()).or_insert(0);
             *count += 1;
@@ -165,8 +166,8 @@ impl Server for Recorder {
             return write(String::new()).map(Bytes::from);
         }
         let call = LoggedCall::write(method.name, &args)?.get().to_owned();
-        // The timers that are due by the time of this command run before it. That time is fixed first, so that a timer
-        // which sets itself again cannot keep this going.
+        // In a history, the command with index n happens at second n. The timers that are due by then run before it.
+        // That time is fixed first, so that a timer which sets itself again cannot keep this going.
         let now_ms = (runner.index + 1) * 1_000;
         while let Some(timer) = runner.effects.take_due(now_ms) {
             runner.record(lines, timer.call().to_owned(), None)?;
