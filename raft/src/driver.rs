@@ -188,15 +188,16 @@ impl Driver {
             let disk_has_room = self.disk.has_room();
             let awaits_followers = self.core.awaits_followers();
             // A leader that waits for its followers cannot commit by its own sync, so the report need not wake it. It
-            // takes the report when it wakes for another reason.
+            // takes the report when it wakes for another reason: `has_changed` says that one is waiting already.
             let wakes_for_disk = self.disk.has_changed() || !disk_has_room || !awaits_followers;
-            // Remote calls gather only while a reply is expected that will begin the next round.
+            // Proposals and reads of other threads may gather, which means that they do not wake the driver. That is
+            // allowed only while a reply is expected that will wake it.
             let expects_reply = awaits_followers || !self.reads.is_empty();
             if !disk_has_room || !expects_reply {
                 self.remote_calls.stop_gathering();
             }
-            // Wait for the state machine only if its queue lacks slots. If it has them although entries are left, a
-            // snapshot must reach the disk first, and this loop would spin.
+            // Wait for slots in the state machine's queue only if too few are free. Entries may also be held back until
+            // a snapshot is on the disk. A wait for slots would then end at once, and this loop would spin.
             let awaited_slots = self.slots_needed().filter(|slots| *slots > apply_stream.capacity());
             // The wait ends after one heartbeat interval at the latest, and sooner while remote calls gather.
             let deadline = self.clock.begin_wait(self.core.next_deadline());

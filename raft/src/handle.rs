@@ -93,7 +93,7 @@ impl ApplyStream {
 
 impl RaftHandle {
     /// Starts a node from what was found on its disk. Must be called within a tokio runtime. If `config` names the
-    /// members, the name of the cluster is enough as a profile.
+    /// members, `profile` can be just the name of the cluster, such as `"orders"`.
     ///
     /// # Errors
     /// If the system cannot start a thread for the disk.

@@ -83,8 +83,8 @@ pub(super) struct ServiceParts {
 struct SchemaMismatches(Mutex<BTreeMap<NodeId, HeaderValue>>);
 
 impl SchemaMismatches {
-    /// Compares the fingerprint of a peer with that of this binary. Returns the number of peers that differ, if it has
-    /// changed.
+    /// Records whether the schema fingerprint of a peer differs from that of this binary. If that is news about this
+    /// peer, or it differs in a new way, returns how many peers differ now. Otherwise returns `None`.
     fn compare(&self, from: NodeId, own: &HeaderValue, theirs: &HeaderValue) -> Option<usize> {
         let mut mismatches = self.0.lock();
         let has_changed = if theirs == own {
@@ -180,10 +180,13 @@ impl RaftService {
     }
 
     /// Writes the last piece of a snapshot to the disk and checks the state. This happens before the core hears that
-    /// the snapshot is complete, because it then replaces everything before it. Returns `None` once the snapshot is
-    /// complete, or the reply for the leader if the core does not expect this piece or the disk is full. If the
-    /// snapshot cannot be checked or kept, the core learns that the received part is gone, and the error says why.
-    /// While another snapshot is being checked, it only fails.
+    /// the snapshot is complete, because the core then drops the entries that the snapshot covers.
+    ///
+    /// Returns `None` if the snapshot is now complete. If the core does not expect this piece or the disk is full, it
+    /// writes nothing and returns the reply for the leader.
+    ///
+    /// Fails if the snapshot cannot be checked or kept, and tells the core that the received pieces are gone. It also
+    /// fails while another check is running, but then the pieces stay.
     async fn complete_snapshot(
         &self,
         sender: &Sender,

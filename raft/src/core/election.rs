@@ -33,7 +33,8 @@ pub(super) struct Campaign {
 
 /// Campaigning.
 impl Core {
-    /// If the election timer has expired, restarts it, forgets the leader and tries to get elected.
+    /// If the election timer has expired, restarts it and forgets the leader. Then tries to get elected, unless this
+    /// node's last vote is still being written.
     pub(super) fn on_election_timeout(&mut self) {
         if self.node.now < self.next_deadline() {
             return;
@@ -42,8 +43,8 @@ impl Core {
         // The timer runs even at a node that may not campaign. It may become a voter at any time, and its
         // timeout ends its belief in a leader that is gone.
         self.node.forget_leader();
-        // Nothing that this node asks for now would leave before its last vote is on the disk. On a slow one, another
-        // term would only take more time.
+        // No request would leave before the last vote is on the disk. If the disk is that slow, a new term would only
+        // add another write to wait for.
         if self.node.vote_is_durable() {
             self.seek_leadership();
         }
@@ -203,6 +204,7 @@ impl Core {
     /// Another node asks whether it would get this node's vote (Raft dissertation, 9.6). The answer binds
     /// this node to nothing.
     pub(super) fn on_pre_vote(&mut self, token: Token, args: &VoteArgs) {
+        // Does nothing, except with a seeded bug.
         self.note_vote_request();
         // A pre-vote promises nothing: it changes neither term nor vote, and a node may grant it to several
         // candidates.
@@ -223,6 +225,7 @@ impl Core {
         // Only the first campaign after a leader's failure is hastened. Later ones need all their randomness, and a
         // node that has voted must give its candidate time to win.
         if self.node.leader.is_some() && self.leader_heard_at.is_some() {
+            // Gives up on the leader, so that further pre-votes do not shorten the wait again.
             self.leader_heard_at = None;
             let left_us = self.election_at.0.saturating_sub(self.node.now.0);
             self.election_at = self.election_at.min(self.node.now.after_us(left_us / HASTE));
@@ -231,17 +234,18 @@ impl Core {
 
     /// A candidate asks for this node's vote (Raft, figure 2, `RequestVote`).
     pub(super) fn on_vote(&mut self, from: NodeId, token: Token, args: &VoteArgs) {
+        // Does nothing, except with a seeded bug.
         self.note_vote_request();
-        // A node that is protected from the candidate does not even enter its term, since that would depose
-        // the leader. `transfer` means that the leader itself has asked for this election.
+        // A node that still hears from its leader does not even enter the candidate's term, since that would depose the
+        // leader. The exception is a `transfer`, in which the leader itself has asked for this election.
         let disturbs = self.has_live_leader() && !args.transfer;
         if args.term > self.node.term && !disturbs {
             // The term comes first. The log decides only about the vote in it.
             self.follow(args.term);
         }
         let is_free = self.node.rules().may_vote_for(self.node.voted_for, from);
-        // The checks of figure 2, and one more: a leader of this term has voted for itself, so it is never
-        // free.
+        // The checks of figure 2: the term is current, no other candidate has the vote, and the log is up to date. In
+        // addition a leader always refuses, because it has voted for itself in this term.
         let granted = args.term == self.node.term && is_free && !self.leads() && self.is_up_to_date(args);
         if granted {
             if self.node.voted_for != Some(from) {

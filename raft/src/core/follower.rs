@@ -66,6 +66,7 @@ impl Core {
         self.node.links.on_delay(delay, self.node.now);
         self.on_leader_heard();
         self.take_append(from, token, args);
+        // Messages that had overtaken this one may fit the log now.
         self.take_early();
     }
 
@@ -115,7 +116,9 @@ impl Core {
         }
     }
 
-    /// Whether a message has arrived before entries that are still in flight.
+    /// Whether to keep a message that has overtaken earlier ones, instead of replying with a conflict. Its entries must
+    /// lie beyond the end of the log, an earlier message of this term must have matched the log, and the queue of such
+    /// messages must have room.
     fn is_early(&self, args: &AppendEntriesArgs, conflict: &Conflict) -> bool {
         // A leader's log only grows in its term, and so does the part of it that this node has. So what is missing
         // before the message is on its way. A conflict with term 0 means that this log ends before `prev_index`.

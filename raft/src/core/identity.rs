@@ -232,8 +232,8 @@ impl Receiver<'_> {
         let id = self.id;
         match sender.to_incarnation {
             Some(meant) if self.incarnation != Some(meant) => Some(SenderRefusal::OtherIncarnation { id, meant }),
-            // Earlier versions do not name incarnations and mean any node with this id. A node that may have been wiped
-            // must not answer them on behalf of the node that it was.
+            // A sender with a cluster id must name the incarnation. Earlier versions name neither, and mean any node
+            // with this id. A new node refuses those too: it may have been wiped, and must not answer for its old self.
             None if sender.cluster_id.is_some() || self.is_new() => Some(SenderRefusal::NoIncarnation { id }),
             Some(_) | None => None,
         }
@@ -250,7 +250,8 @@ impl Receiver<'_> {
     }
 
     /// Whether the sender is not a member, or no longer. A removed node that does not know it would otherwise
-    /// disturb the cluster with its campaigns (Raft, 6, third issue).
+    /// disturb the cluster with its campaigns (Raft, 6, third issue). This node cannot judge that, and refuses nobody,
+    /// if it has no membership yet, or the sender's membership is at least as new as its own.
     fn wrong_sender(&self, sender: &Sender) -> Option<SenderRefusal> {
         let from = sender.from;
         // This node may not have the change yet that added its leader. And a leader that the newest membership removes

@@ -98,6 +98,8 @@ impl Link {
             // A longer one counts for an eighth: after 10 ms, a sample of 90 ms gives 20 ms.
             _ => before + (us - before) / 8,
         };
+        // The estimate for time limits errs on the long side instead: it rises at once, and falls by an eighth of the
+        // difference.
         if us >= self.slowest_us {
             self.slowest_us = us;
         } else {
@@ -131,6 +133,7 @@ impl Link {
         let fills_window = 2 * bytes >= self.window_bytes;
         // The round trip does not depend on the bytes, so only the rest of the time shows the speed of the link.
         let measured = window_at(took_us.saturating_sub(self.round_trip_us));
+        // Buffers absorb very few bytes, so those do not count, unless they fill half of a small window.
         if bytes >= MEASURABLE_BYTES.min(self.window_bytes / 2) {
             // For few bytes the round trip counts as time on the link, which gives a lower bound.
             let at_least = if fills_window { measured } else { window_at(took_us) };

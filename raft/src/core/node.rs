@@ -83,7 +83,7 @@ pub(super) enum Held {
 
 impl Node {
     /// A node that starts with the content of its disk. It knows only that the entries in its snapshot are
-    /// committed. It learns about the others from a leader, or as one.
+    /// committed. Whether later entries are, it learns from a leader, or by becoming one.
     pub(super) fn new(config: RaftConfig, restored: Restored, now: Time) -> Self {
         let commit = restored.snapshot.as_ref().map_or(0, |snapshot| snapshot.last_index);
         // What a snapshot covers is committed, and therefore also the membership that it names.
@@ -232,7 +232,8 @@ impl Node {
     /// Removes entries that a saved snapshot covers. Some stay:
     /// - The trailing entries, for followers that are a little behind. They count back from the snapshot's last index,
     ///   or from `behind`, the last entry of a node for which the log is kept.
-    /// - Those after `sent`, the last index of an older snapshot that is being sent. Its receiver needs them next.
+    /// - Those after `sent`, the last index of an older snapshot that is being sent, if they take at most
+    ///   `transfer_bytes_max`. The receiver of that snapshot needs them next.
     pub(super) fn compact(&mut self, snapshot: SnapshotMeta, sent: Option<Index>, behind: Option<Index>) {
         let newest = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.last_index);
         // Snapshots are saved in the background, so this one may be outdated by one that a leader has sent.
@@ -243,7 +244,7 @@ impl Node {
         let last_trailing = behind.unwrap_or(snapshot.last_index);
         // The last entry to remove.
         let mut index = self.log.before_trailing(last_trailing, trailing_entries, trailing_bytes_max);
-        // Obsolete entries go even if they would trail, as far as the snapshot covers them.
+        // Obsolete entries, which some releases can no longer apply, do not trail. They go if the snapshot covers them.
         index = index.max(self.obsolete.min(snapshot.last_index));
         // A transfer may take minutes. If the entries after it were removed meanwhile, its receiver would
         // need yet another snapshot, and might never catch up.

@@ -239,6 +239,7 @@ impl Progress {
     /// link if the message of `round` was still in flight.
     pub(super) fn on_match(&mut self, round: Round, matched: Index, base_index: Index, at: Moment) -> Option<Carried> {
         if matched > self.matched {
+            // If a message sent from now on conflicts with these entries, the node has lost data.
             self.known_since = at.round;
         }
         // A reply that comes late names less than what is known already.
@@ -257,6 +258,7 @@ impl Progress {
         // A node that has what follows the base needs no snapshot any more. It may have received the entries
         // from an earlier leader. A match at 0 proves nothing, because every log contains that index.
         let agrees = match &self.state {
+            // Only the reply to a message of the current search ends that search.
             ProgressState::Probe => round >= self.probing_since,
             ProgressState::Snapshot { .. } => self.matched >= base_index && self.matched > 0,
             ProgressState::Replicate => false,
@@ -276,11 +278,11 @@ impl Progress {
             return ConflictOutcome::Outdated;
         }
         let mut outcome = ConflictOutcome::Probing;
+        // The node denies an entry that it has acknowledged. The rounds tell which of the two replies is the newer one.
         if prev_index <= self.matched {
             if round <= self.matched_round {
-                // The entries before the message had not arrived then, and have since. The message itself was not
-                // taken.
-                // If its entries are no longer in flight, there is nothing to send again.
+                // The acknowledgement is newer: the missing entry has arrived since. The entries of the refused message
+                // must be sent again, but only if they still count as in flight.
                 if self.inflight.sent_ago_us(round, at.now).is_none() {
                     return ConflictOutcome::Outdated;
                 }
@@ -320,7 +322,8 @@ impl Progress {
         // A node that is down fails each message at once, so repeating without a limit would be a busy loop.
         let may_repeat = self.failures < retries_max;
         if !is_awaited {
-            // It was a heartbeat, which says nothing about the entries in flight. A newer message makes up for it.
+            // Nothing waits for this reply: it was a heartbeat, or a message that a later one has superseded. Only a
+            // heartbeat is repeated, and only if no newer message makes up for it.
             if was_in_flight || self.newest_round != round || !may_repeat {
                 return Repeat::Nothing;
             }

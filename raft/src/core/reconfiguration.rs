@@ -45,8 +45,9 @@ impl CatchUp {
         Self { target: node.log.last_index(), began_at: node.now, is_done: false }
     }
 
-    /// Continues with the rounds of a learner that has the log up to `matched`. Returns whether it has caught up. A
-    /// learner that is no longer active starts over.
+    /// Returns whether a learner that has the log up to `matched` has caught up: it has reached `target`, which was the
+    /// end of the leader's log at `began_at`, in less than an election timeout. If that took longer, it tries again
+    /// with the current end as its target. A learner that had caught up, and is no longer active, starts over.
     pub(super) fn advance(&mut self, node: &Node, matched: Index, is_active: bool) -> bool {
         if self.is_done && !is_active {
             *self = Self::begin(node);

@@ -162,11 +162,11 @@ impl Leadership {
         true
     }
 
-    /// The host has loaded entries for a node.
+    /// The host has read evicted entries from the disk for a node. Sends them, or drops them if the log has changed.
     pub(super) fn on_loaded(&mut self, node: &mut Node, to: NodeId, span: EntrySpan, mut entries: Vec<Entry>) {
         let Some(progress) = self.progress.get_mut(&to) else { return };
-        // An earlier leadership may have asked for them. If the last one is still in the log, so are those before it
-        // (Raft, 5.3).
+        // The load may have begun when this node led in an earlier term, and the entries may have been replaced since.
+        // If the last one is still in the log, so are those before it (Raft, 5.3).
         let last = span.first + entries.len() as u64 - 1;
         if node.log.term_at(last) != Some(span.term) {
             entries.clear();
@@ -177,8 +177,9 @@ impl Leadership {
 
     /// Sends an append without entries.
     ///
-    /// It names a previous entry that the node certainly has, where that is in doubt. It may overtake entries that are
-    /// still in flight, and must not cause a conflict then.
+    /// Its previous entry is usually the one before `next`, so that the reply tells whether the node has it. While
+    /// pipelined entries may still be on their way, it is the last acknowledged one, because the heartbeat may overtake
+    /// them and must not cause a conflict. During the transfer of a snapshot it is index 0.
     fn send_heartbeat(&mut self, node: &mut Node, to: NodeId) {
         let progress = self.progress_mut(to);
         let known = match progress.state() {
@@ -209,6 +210,7 @@ impl Leadership {
         let progress = self.progress_mut(to);
         progress.on_sent_entries(last, bytes, node.now);
         if bytes > 0 {
+            // The node does not count as unreachable while the entries fill its link.
             excuse_while_busy(progress, node, to);
         }
     }

@@ -38,15 +38,17 @@ impl Leadership {
                 *progress = Progress::new(next, moment, incarnation);
                 self.reconfiguration.catch_ups.remove(id);
             }
+            // Remembers the incarnation if none was known so far.
             progress.on_incarnation(incarnation);
         }
         self.reconfiguration.peers = peers.len();
-        // Exactly the learners that are to become voters have a catch-up, and only voters still have to be demoted.
+        // Exactly the learners that are to become voters have a catch-up.
         let candidates: BTreeSet<_> = node.membership().candidates().collect();
         self.reconfiguration.catch_ups.retain(|id, _| candidates.contains(id));
         for id in candidates {
             self.reconfiguration.catch_ups.entry(id).or_insert_with(|| CatchUp::begin(node));
         }
+        // `lost` holds the nodes to demote because they have lost data. That is done once they no longer vote.
         let is_voter = |id: &NodeId| node.membership().voters.contains(id);
         self.reconfiguration.lost.retain(is_voter);
     }

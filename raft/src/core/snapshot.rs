@@ -63,8 +63,9 @@ impl Leadership {
         self.progress.values().filter_map(Progress::snapshot_index).min()
     }
 
-    /// The last entry of the node that is furthest behind `index`. Only nodes count whose missing entries are all still
-    /// in the log, and take at most `kept_log_bytes`. `None` if there is no such node.
+    /// The last entry of the node that is furthest behind `index`, so that a compaction can keep what that node lacks.
+    /// A node counts only if all entries that it lacks are still in the log, and take at most `kept_log_bytes`. One
+    /// that is receiving a snapshot counts as if it had installed it. `None` if no node counts.
     pub(super) fn furthest_behind(&self, node: &Node, index: Index) -> Option<Index> {
         if node.kept_log_bytes == 0 {
             return None;

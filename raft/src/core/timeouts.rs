@@ -27,9 +27,10 @@ impl Node {
         // Followers measure no links to each other, so what a leader has announced is a lower bound.
         let announced = self.links.announced_round_trip_us(self.now);
         let slowest = self.links.slowest_round_trip_us(self.now);
+        // Round trips lengthen election timeouts only if `ROUND_TRIPS_OF_SPREAD` of them exceed the configured one.
         let is_short = ROUND_TRIPS_OF_SPREAD * slowest <= self.config.election_timeout_us();
         if is_short || self.membership().voters.is_empty() {
-            // No timeout depends on such a short time, and this is called for every message.
+            // The slowest link is a good enough answer then, and cheaper: this is called for every message.
             return announced.max(slowest);
         }
         // `quorum_value` finds the highest number that a majority reaches, so short round trips become high numbers. A
@@ -75,7 +76,8 @@ impl Node {
     pub(super) fn link_delay(&self, to: NodeId, bytes_in_flight: usize) -> Option<LinkDelay> {
         let round_trip_us = self.round_trip_us();
         let busy_us = self.busy_us(to, bytes_in_flight);
-        // Followers measure no links to each other, so they learn about distant nodes only from their leader.
+        // Followers measure no links to each other, so they learn about distant nodes only from their leader. A round
+        // trip is far if it is long enough to widen the interval from which election timeouts are drawn.
         let is_far = ROUND_TRIPS_OF_SPREAD * round_trip_us > self.config.election_timeout_us();
         let round_trip_ms = if is_far { round_trip_us.div_ceil(1_000) } else { 0 };
         if !is_far && busy_us == 0 {

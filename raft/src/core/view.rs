@@ -13,8 +13,8 @@ use crate::services::raft::{Entry, Index, Member, Membership, NodeId, SnapshotMe
 
 impl Core {
     /// What the state machine needs next after the entry `after`: committed entries of about `bytes_max` bytes, or a
-    /// snapshot if they are compacted. `None` if there is nothing yet, or if the next entry is
-    /// [evicted](Self::evicted).
+    /// snapshot if they are compacted. `None` if nothing more is committed, if that snapshot is not on the disk yet, or
+    /// if the next entry is [evicted](Self::evicted).
     pub fn committed(&self, after: Index, bytes_max: usize) -> Option<Committed> {
         if after < self.node.log.base_index() {
             // The state machine reads the snapshot from the disk.

@@ -31,8 +31,8 @@ impl Node {
     }
 
     /// The memberships that are known to be committed, oldest first. A change begins only after the one before it is
-    /// committed, so all but the newest are. The first membership of a bootstrapped cluster follows an empty one, so
-    /// nothing could replace it.
+    /// committed, so only the newest membership can be uncommitted. The first membership of a bootstrapped cluster,
+    /// which follows an empty one, counts as committed at once, because no other node could lead and replace it.
     pub(super) fn committed_memberships(&self) -> &[(Index, Membership)] {
         // Whether the newest one is committed. If it is the only one, it is from a snapshot or from the settings.
         let is_committed = match &self.memberships[..] {
@@ -80,7 +80,7 @@ impl Node {
         is_same && membership.has(self.id())
     }
 
-    /// Whether this node may campaign: as a voter that a committed membership names, too.
+    /// Whether this node may campaign. It must be a voter, and some committed membership must name it as a member.
     ///
     /// A node that catches up reads memberships that were replaced long ago, and must not act on them. A voter that an
     /// uncommitted entry removes from a joint configuration may still campaign: it may be the only node with the whole

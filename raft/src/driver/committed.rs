@@ -27,8 +27,8 @@ impl Driver {
     ///
     /// Batches from the disk are large, so one is loaded only while at most one other waits.
     pub(super) fn slots_needed(&self) -> Option<usize> {
-        // `handed_out` is the last entry that the state machine was sent. Nothing is due while the next ones are
-        // loaded.
+        // `handed_out` is the last entry that the state machine was sent. Nothing is due while the next ones are being
+        // read from the disk (`loads_committed`).
         let is_due = self.handed_out < self.core.commit_index() && !self.loads_committed;
         if !is_due || self.apply_stream.is_closed() {
             return None;

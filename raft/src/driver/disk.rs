@@ -105,6 +105,7 @@ impl Disk {
             let thread = std::thread::Builder::new().name("raft-disk".into()).spawn(move || writer.run(&queue))?;
             WriterMode::Thread { jobs, thread }
         };
+        // Only in the simulator does an inline writer do idle work after a pause, which counts from `worked_at`.
         let worked_at = platform::is_simulated().then(tokio::time::Instant::now);
         Ok(Self { mode, sent: 0, reports, watch, worked_at })
     }
@@ -146,6 +147,7 @@ impl Disk {
     /// report with `failed` set.
     pub(super) async fn changed(&mut self) -> Report {
         // An inline writer has no thread to do its idle work, so that happens here while there is nothing to report.
+        // This applies only in the simulator: elsewhere `worked_at` is `None`.
         while let WriterMode::Inline(writer) = &mut self.mode
             && let Some(worked_at) = &mut self.worked_at
             && !self.reports.has_changed().unwrap_or(true)
@@ -226,6 +228,7 @@ impl Writer {
     fn write_all(&mut self, queue: &Receiver<Persist>) -> Result<(), StorageError> {
         loop {
             let next = queue.recv_timeout(self.idle_after());
+            // The watch times this piece of work, so that other tasks can notice a disk that hangs.
             self.watch.begin();
             match next {
                 Ok(batch) => self.write(batch, queue.try_iter())?,

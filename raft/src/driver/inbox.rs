@@ -105,8 +105,8 @@ impl Inbox {
 
     /// Sends a message, and waits only if the inbox is full. Returns false if the node has stopped.
     ///
-    /// An `async fn` would make every waiting put and get keep room for several copies of a message, which only a
-    /// full inbox needs.
+    /// This is not an `async fn`, whose future would have room for several copies of the message and so enlarge the
+    /// future of every proposal and read. Only a full inbox needs that room, and then it is allocated.
     pub(crate) fn send(&self, message: Inbound) -> impl Future<Output = bool> {
         let is_call = matches!(message, Inbound::Propose { .. } | Inbound::Read { .. });
         // Calls from another runtime have their own queue, so that they need not wake the driver one by one.

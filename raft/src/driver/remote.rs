@@ -51,8 +51,8 @@ impl RemoteCalls {
         std::future::pending::<()>().await;
     }
 
-    /// Puts the waiting calls before the other messages of a round, which their callers may have sent later. Also
-    /// decides whether the next calls gather, or wake the driver.
+    /// Adds the waiting calls to a round. They go first, because a caller may have sent one of the round's other
+    /// messages after its call. Also decides whether the next calls gather, or wake the driver.
     pub(super) fn join(&mut self, round: &mut Vec<Inbound>) {
         let room = CALLS_PER_ROUND - self.taken.len();
         self.taken.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));

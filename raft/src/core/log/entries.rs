@@ -94,7 +94,7 @@ impl Entries {
     }
 
     /// Takes the first entry if more than `bytes_max` are held. Returns `None` while compacted entries remain to be
-    /// freed, because the queue does not grow then.
+    /// freed: each new entry then frees about its own size of them, so the memory does not grow.
     pub(super) fn evict(&mut self, bytes_max: usize) -> Option<Entry> {
         if self.held_bytes <= bytes_max || self.freed != self.start {
             return None;

@@ -37,6 +37,7 @@ impl Progress {
     /// none would ever arrive. A transfer of `newest` begins if there is none yet, or that of an older one has stalled.
     pub(in super::super) fn next_piece(&mut self, newest: SnapshotMeta, at: Moment) -> (SnapshotMeta, u64) {
         if let ProgressState::Snapshot { snapshot, offset } = &self.state {
+            // The receiver checks the whole snapshot at the end, so the more has arrived, the longer it may be silent.
             let check_us = offset / CHECKED_BYTES_PER_S * 1_000_000;
             let has_stalled = self.piece_at.after_us(SNAPSHOT_STALL_US + check_us) <= at.now;
             if *snapshot == newest || !has_stalled {
