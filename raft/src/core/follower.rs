@@ -200,21 +200,23 @@ impl Core {
     /// leader asks for either.
     fn take_entries(&mut self, prev_index: Index, mut entries: Vec<Entry>) -> bool {
         let log = &self.node.log;
-        // An entry with the same index and term is the same entry, so it need not be compared or written
-        // again.
+        // An entry with the same index and term is the same entry, so it need not be written again. Entries up to the
+        // log's base are in a snapshot, so they count as known although their terms can no longer be compared.
         let is_known =
             |(index, entry): &(Index, &Entry)| *index <= log.base_index() || log.term_at(*index) == Some(entry.term);
         let known = (prev_index + 1..).zip(&entries).take_while(is_known).count();
         entries.drain(..known);
         let first_new = if entries.is_empty() { None } else { Some(prev_index + 1 + known as u64) };
-        // `first` is `first_new`, except with a seeded bug. Without new entries, the log stays as it is.
+        // `replace_from` returns `first_new`, so this returns if nothing is new. Only the seeded bug
+        // `TruncateWithoutConflict` goes on with no entries.
         let Some(first) = self.node.rules().replace_from(log, prev_index, first_new) else { return true };
-        // Terms never fall in a log, but a message that begins before the base could claim so.
+        // Terms never fall in a log. That must be checked here, because the terms up to the base were not compared.
         let falls = |entry: &Entry| log.term_at(first - 1).is_none_or(|before| before > entry.term);
         if entries.first().is_some_and(falls) {
             return false;
         }
         if first <= self.node.log.last_index() {
+            // Invariants are always enforced, except in a test that has seeded a bug.
             if first <= self.node.commit && self.node.rules().enforce_invariants() {
                 self.node.effects.events.push(Event::Contradicted { index: first });
                 return false;

@@ -313,6 +313,7 @@ impl Batch {
                 self.running.push(running);
             }
         }
+        // `slow` may have counted calls that are gone. Those that remain count as slow, so the queued ones can start.
         self.slow = self.running.len();
     }
 
@@ -343,8 +344,9 @@ impl Batch {
         }
     }
 
-    /// Drops all read-only calls, both queued and running, because their caller has gone.
-    fn give_up(&mut self) {
+    /// Drops all read-only calls, both queued and running, because their caller has gone. Calls that may change state
+    /// go on, so that a lost connection does not cut a batch of writes short.
+    fn drop_read_only_calls(&mut self) {
         let is_read_only = |item: &Bytes| {
             let Ok(request) = serde_json::from_slice::<Request<'_>>(item) else { return false };
             self.state.method(&request.method).is_some_and(MethodDescriptor::is_read_only)
@@ -352,6 +354,7 @@ impl Batch {
         self.queue.retain(|item| !is_read_only(item));
         let running = std::mem::take(&mut self.running).into_iter();
         self.running = running.filter(|call| !call.method.is_some_and(MethodDescriptor::is_read_only)).collect();
+        // `slow` may have counted calls that are gone. Those that remain count as slow, so the queued ones can start.
         self.slow = self.running.len();
     }
 
@@ -379,7 +382,7 @@ impl Batch {
         loop {
             if has_caller && caller.is_closed() {
                 has_caller = false;
-                self.give_up();
+                self.drop_read_only_calls();
             }
             // Stop when the caller leaves, so that its reads are given up before more calls start.
             self.start_queued(|| !has_caller || !caller.is_closed()).await;

@@ -80,8 +80,9 @@ fn respond(service: &Service) -> TokenStream {
     }
 }
 
-/// The match arm that answers a call of `method`. The runtime has one function for each combination of a stream of
-/// replies, a stream from the caller and a typed error, and the name of the function is put together here.
+/// The match arm that answers a call of `method`. It calls one of six functions of the runtime: `answer`, or
+/// `answer_with_stream` for a stream of replies. Either gets the suffix `_from_items` if the caller sends a stream, and
+/// otherwise `_typed` if the method has its own error type.
 fn arm(service: &Service, method: &Method) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
     let stub = &service.names.stub;
@@ -89,38 +90,39 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
     let ident = method.ident();
     let names = method.wire_names().map(|name| &name.text);
     let fields = method.parameters.list.iter().map(|field| &field.ident);
-    // A closure that calls the trait: with the whole message, with nothing, or with each field of the struct.
-    let call = match (&method.parameters.arguments, fields.len()) {
+    // A closure that calls the trait. The macro generates a struct of arguments unless the method takes one message.
+    let generated_struct = &method.parameters.arguments;
+    let call = match (generated_struct, fields.len()) {
         (None, _) => quote! { |arguments| <T as #contract>::#ident(&*self.inner, arguments) },
         (Some(_), 0) => quote! { |_| <T as #contract>::#ident(&*self.inner) },
         (Some(_), _) => quote! { |arguments| <T as #contract>::#ident(&*self.inner, #(arguments.#fields),*) },
     };
     let types = turbofish(service, method);
-    let answer = if method.stream.is_some() { format_ident!("answer_with_stream") } else { format_ident!("answer") };
-    let answer = if method.input_item().is_some() {
-        let answer = format_ident!("{answer}_from_items");
-        // The caller sends a stream. `fail` turns the method's error into an `RpcError`.
-        let answer_with =
-            |fail| quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, #fail, #call).await };
+    let stem = if method.stream.is_some() { format_ident!("answer_with_stream") } else { format_ident!("answer") };
+    let body = if method.input_item().is_some() {
+        let function = format_ident!("{stem}_from_items");
+        // This function takes any error type, with a closure `fail` that turns the error into an `RpcError`.
+        let body_with =
+            |fail| quote! { #runtime::codegen::#function #types(#stub::#constant, arguments, #fail, #call).await };
         match method.error {
             Some(_) => {
                 let fail = quote! { |error| #runtime::codegen::own_error #types(#stub::#constant, status, error) };
                 // `with_status` defines `status`, through which the error type chooses its code.
-                with_status(service, method, &answer_with(fail))
+                with_status(service, method, &body_with(fail))
             }
-            None => answer_with(quote! { ::core::convert::identity }),
+            None => body_with(quote! { ::core::convert::identity }),
         }
     } else if method.error.is_some() {
-        let answer = format_ident!("{answer}_typed");
-        let answer = quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, status, #call).await };
-        with_status(service, method, &answer)
+        let function = format_ident!("{stem}_typed");
+        let body = quote! { #runtime::codegen::#function #types(#stub::#constant, arguments, status, #call).await };
+        with_status(service, method, &body)
     } else {
-        quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, #call).await }
+        quote! { #runtime::codegen::#stem #types(#stub::#constant, arguments, #call).await }
     };
     quote! {
         #(#cfgs)*
         #(#names)|* => {
-            #answer
+            #body
         }
     }
 }

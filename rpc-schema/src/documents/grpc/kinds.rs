@@ -140,9 +140,10 @@ fn object(flat: Schema) -> Option<Kind> {
 }
 
 /// Reads `schema` as an enum whose JSON names each variant: by a tag field, as the only key, or as a string. `None` for
-/// anything else, such as an untagged enum. `is_open` is whether the enum also reads unknown variants.
-fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option<Kind> {
-    // The schemas of the variants: one list of values, or the branches of the only `oneOf` (exclusive) or `anyOf`.
+/// anything else, such as an untagged enum. `reads_unknown` is whether the enum also accepts unknown variants.
+fn variants(schema: &Schema, reads_unknown: bool, definitions: &Definitions) -> Option<Kind> {
+    // The schemas of the variants: one list of values, or the branches of the only `oneOf` or `anyOf`, if the schema
+    // says nothing else about its values. A `oneOf` is exclusive, which tells an enum with names from an untagged one.
     let (declared, is_exclusive) = match &schema.alternatives[..] {
         [] if !schema.values.is_empty() => (std::slice::from_ref(schema), true),
         [group] if !schema.has_own_rules() => (&group.schemas[..], group.is_exclusive),
@@ -163,10 +164,14 @@ fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option
             (Form::Tagged(key.clone()), variants.collect::<Option<Vec<_>>>()?)
         }
         None => {
-            let variants = both().map(|(declared, flat)| keyed(declared, flat, is_exclusive));
-            let variants: Vec<_> = variants.collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
+            let mut variants = Vec::new();
+            for (declared, flat) in both() {
+                // A branch that lists several strings is several variants.
+                variants.extend(keyed(declared, flat, is_exclusive)?);
+            }
             let has_content = variants.iter().any(|variant| variant.content.is_some());
-            (if has_content { Form::Keyed } else { Form::Enum { is_open } }, variants)
+            let form = if has_content { Form::Keyed } else { Form::Enum { is_open: reads_unknown } };
+            (form, variants)
         }
     };
     let keys: BTreeSet<&String> = variants.iter().map(|variant| &variant.key).collect();
