@@ -162,8 +162,8 @@ impl Membership {
     pub(super) fn with_demoted(&self, member: Member) -> Result<Self, ChangeRefusal> {
         let mut next = self.joint();
         next.voters.retain(|voter| *voter != member.id);
-        // The new incarnation is remembered in the joint configuration, so that any leader can complete the
-        // change.
+        // `incoming` is not a set of voters. It holds the member's next record until `left` installs it as a learner,
+        // so that any leader can complete the change.
         next.incoming = Some(Box::new(member));
         if next.voters.is_empty() { Err(ChangeRefusal::LastVoter) } else { Ok(next) }
     }

@@ -87,7 +87,7 @@ impl AppliedState {
     }
 
     /// Raises the version of a service, of a table or of `rsm`, runs the upgrade method of a service, and requests a
-    /// snapshot. Versions rise by single steps, so any other is ignored.
+    /// snapshot. Timers that have panicked get another try. Versions rise by single steps, so any other is ignored.
     fn raise(&mut self, index: Index, name: &str, to: u32) -> Result<(), Halt> {
         if self.versions.get(name).checked_add(1) != Some(to) {
             return Ok(());
@@ -95,13 +95,15 @@ impl AppliedState {
         // This fails if the new version is too new for this binary.
         self.supported.knows(name, to).map_err(|reason| Halt::Version { index, reason })?;
         self.mark_as_used(index)?;
-        let old_rules = self.versions.rsm();
-        if old_rules.keeps_failed_timers() {
-            // The new version may have fixed what has made them panic.
+        // Whatever is raised, the rules of `rsm` that were in force before decide what else happens.
+        let rsm_before = self.versions.rsm();
+        if rsm_before.keeps_failed_timers() {
+            // The new version may have fixed the timers that panicked.
             self.retry_timers();
         }
-        if !old_rules.holds_command_time() {
-            // Calls have seen log time so far. If the time is held from now on, it must not go back behind that.
+        if !rsm_before.holds_command_time() {
+            // This may be the raise after which command time is held. Calls have seen log time so far, so that becomes
+            // the time behind which it never goes.
             self.time.last_seen_ms = self.handles.clock.applied_ms();
         }
         self.versions.set(name, to);
