@@ -168,7 +168,7 @@ pub(in crate::rsm) fn verify_replay(
         Err(ReplayError::Unreadable(error)) => return Err(Unfit::Fails(error)),
         Err(ReplayError::Halted(halt)) => return Err(unfit_for(halt)),
     }
-    // Whether the node has started with `--accept-changed-replies`.
+    // Whether the node has started with `NodeConfig::accept_changed_replies`.
     let are_accepted = state.lookahead.accepted_replies_end > 0;
     // The marker covers the replies from the entry `first_reply` on, which is 0 if it has none to check. If the
     // restored snapshot holds some of them, the replay has not repeated those.
