@@ -179,7 +179,7 @@ impl<S: ReadState> Watching<S> {
     /// stale. In that case, a last report gives the caller the revision from which it can resume at another node.
     async fn follow(&self, watcher: &Watcher, items: &ItemSender<Changes>) -> RpcResult<()> {
         let mut outdated = self.node.outdated();
-        // Signals that so many changes were added that an idle watcher should report the revision early.
+        // Fires after many new changes. An idle watcher then reports the revision early.
         let mut progress = self.events.progress();
         let mut reported_at = Instant::now();
         // Whether the next round reports the revision even if there are no changes.

@@ -252,7 +252,7 @@ impl LockCommand {
         Release { is_certain: outcome == Some(Released::Freed), signalled: signalled.or(signalled_now) }
     }
 
-    /// Frees the lock whoever holds it (`--break`), and prints whether it was held.
+    /// Releases the lock regardless of its holder (`--break`). Prints whether it was held.
     async fn break_it(&self, lock: &LeasedLock) -> Result<u8, Failure> {
         let name = Excerpt(self.name());
         let time = self.break_time().unwrap_or(UNCONFIRMED_MAX);

@@ -250,8 +250,8 @@ impl Recorder {
         // Running the command on `Notes` collects its keys, and for a lease its new arguments.
         machine.apply_raw(&context(), command.get())?;
         let Notes { keys, arguments, .. } = machine.state();
-        // The node validates every command later. It is validated here too if its name is needed to rewrite it, or if
-        // it has so many parts that it should be refused before the permissions for each are checked.
+        // The node validates every command later. Two kinds are also validated here. A command that is rewritten
+        // needs its name. A command with too many parts is refused before each part costs a permission check.
         if arguments.is_some() || keys.lock().len() > TXN_PARTS_MAX {
             let name = Machine::<Calls>::check_command(command.get())?.unwrap_or_default();
             if let Some(arguments) = arguments {

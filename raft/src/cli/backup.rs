@@ -203,7 +203,7 @@ impl Backup {
             let error = match Download::begin(client).await {
                 Ok((head, download)) => {
                     warn_if_inconsistent(&head);
-                    // `output` opens the output anew. If that cannot be written, another node would not help.
+                    // Each attempt reopens the output. A write error is final, since it is not the node's fault.
                     match download.copy_to(output()?).await {
                         Ok(summary) => return Ok(Written { url, header: head.header, summary }),
                         Err(Interrupted::Output(failure)) => return Err(failure),

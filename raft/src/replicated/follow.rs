@@ -200,7 +200,7 @@ async fn send_answers(
     let mut last_sent = None;
     loop {
         let change_count = *changes.borrow_and_update();
-        // There is no answer while the state cannot be read, so this tries again shortly.
+        // `answer` returns `None` if the state cannot be read. Retry after a pause.
         let Some(LiveAnswer { json, expires_at, .. }) = subscription.answer(state, change_count) else {
             sleep(LIVE_PAUSE).await;
             continue;

@@ -90,7 +90,7 @@ impl<'de> Reader<'de> {
     #[inline(never)]
     fn scalar<V: Visitor<'de>>(&mut self, first: u8, visitor: V) -> Result<V::Value, Error> {
         match (first & MAJOR_BITS, first) {
-            // These four are told apart by their major type alone, and the others by their whole first byte.
+            // The first four arms match on the major type. The rest match on the whole first byte.
             (major::UNSIGNED, _) => visitor.visit_u64(self.argument(first)?),
             // A negative number is stored as its complement: -1 as 0, and -300 as 299.
             (major::NEGATIVE, _) => visitor.visit_i64(!i64::try_from(self.argument(first)?).map_err(Error::custom)?),
