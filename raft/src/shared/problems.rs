@@ -62,8 +62,10 @@ pub(crate) enum MachineProblem {
     Panic,
     /// A consistency check has found different replies or states.
     ConsistencyCheck,
-    /// The last snapshot could not be saved.
+    /// The last snapshot could not be saved, or changed rows could not be written.
     Snapshot,
+    /// Such writes, or compactions, keep failing. The node hands over if it leads, and is not ready.
+    FailingDisk,
     /// The state machine cannot restore the snapshot of the leader.
     RefusedSnapshot,
     /// A file is damaged, and not replaced yet.

@@ -17,7 +17,8 @@ use crate::services::rsm::VersionInfo;
 /// | 2 | entries, snapshot headers and digests of format 2; states in CBOR |
 /// | 3 | entries and snapshot headers of format 3: callers, dates, timers and events |
 /// | 4 | entries and snapshot headers of format 4: idempotency keys, tables, and further kinds of timers |
-const RSM_VERSIONS: RangeInclusive<u32> = 1..=4;
+/// | 5 | entries and snapshot headers of format 5: limits from the log, the callers of idempotency keys, and gaps |
+const RSM_VERSIONS: RangeInclusive<u32> = 1..=5;
 
 /// A table is a map in memory with version 1, and on disk with version 2.
 const TABLE_VERSIONS: RangeInclusive<u32> = 1..=2;

@@ -159,3 +159,12 @@ impl RsmVersion {
         self.0 >= 4
     }
 }
+
+/// The rules of version 5.
+impl RsmVersion {
+    /// The log says how much memory idempotency keys, stored replies and timers may take, and each node enforces that
+    /// while it applies a command.
+    pub(crate) fn has_limits_in_log(self) -> bool {
+        self.0 >= 5
+    }
+}

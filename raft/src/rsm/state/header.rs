@@ -6,6 +6,7 @@
 //! | 2 | `versions` and `panics`. The versions are also those of what follows: the state of each service |
 //! | 3 | `calendar`, and `effects`, whose records follow the header |
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
+//! | 5 | `limits`, and the callers in the records of idempotency keys |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -27,7 +28,7 @@ use crate::storage::format;
 
 pub(in crate::rsm) type Reader = Box<dyn Read + Send>;
 
-const NEWEST_FORMAT: u32 = 4;
+const NEWEST_FORMAT: u32 = 5;
 
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
 const HEADER_BYTES_MAX: u64 = 256 << 20;
@@ -91,7 +92,9 @@ impl SnapshotHeader {
         calendar: CalendarSetting,
         effects: EffectsHeader,
     ) -> Self {
-        let format = if versions.rsm().names_state_parts() {
+        let format = if versions.rsm().has_limits_in_log() {
+            Some(5)
+        } else if versions.rsm().names_state_parts() {
             Some(4)
         } else if !calendar.is_unset() || !effects.is_empty() {
             Some(3)
