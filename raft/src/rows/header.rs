@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Serialize};
 
+use super::key_range::Bytes;
 use super::totals::Totals;
 use crate::services::raft::Index;
 
@@ -27,6 +30,38 @@ pub(super) struct TableInfo {
     /// The kind of its keys, such as `(text, integer)`.
     pub(super) key: String,
     pub(super) totals: Totals,
+    /// The gaps with the most tombstones. Only a checkpoint of format 5 or later has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) gaps: Vec<SavedGap>,
+}
+
+/// The keys from `start` up to, but without, `end` have no row.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct SavedGap {
+    pub(super) start: SavedKey,
+    pub(super) end: SavedKey,
+    /// The samples among its tombstones, each with its weight.
+    pub(super) samples: Vec<(SavedKey, u64)>,
+}
+
+/// An encoded key, which is saved in base64.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(super) struct SavedKey(pub(super) Bytes);
+
+impl From<SavedKey> for String {
+    fn from(key: SavedKey) -> Self {
+        STANDARD_NO_PAD.encode(&*key.0)
+    }
+}
+
+impl TryFrom<String> for SavedKey {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let bytes = STANDARD_NO_PAD.decode(text)?;
+        Ok(Self(bytes.into()))
+    }
 }
 
 /// The base to which the changes of a checkpoint apply.
@@ -42,6 +77,13 @@ impl TablesHeader {
     /// Whether the snapshot holds all rows, and so needs no base.
     pub(crate) fn is_full(&self) -> bool {
         self.base.is_none()
+    }
+
+    /// Leaves out the gaps of all tables, which costs only time.
+    pub(crate) fn forget_gaps(&mut self) {
+        for table in self.tables.values_mut() {
+            table.gaps.clear();
+        }
     }
 
     /// The totals of all tables together.

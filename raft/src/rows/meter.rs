@@ -17,14 +17,18 @@ pub const CHANGE_BYTES_MAX: u64 = 32 << 20;
 /// About what a change takes in memory beside its key and its value.
 pub(super) const CHANGE_OVERHEAD_BYTES: u64 = 96;
 
-/// A query may read this many rows however long that takes, so a slow disk does not fail small queries.
-const QUERY_ROWS_MIN: u64 = 1_024;
+/// A query may take this many steps however long that takes, so a slow disk does not fail small queries. A step is a
+/// row, a tombstone, or [`BYTES_PER_STEP`] of rows.
+const QUERY_STEPS_MIN: u64 = 1_024;
 
-/// How long a query may go on after those rows. It blocks the node's thread meanwhile.
+/// About one block of a file. So rows of 1 MiB are 257 steps each, and the clock starts at the fourth.
+const BYTES_PER_STEP: u64 = 4 << 10;
+
+/// How long a query may go on after those steps. It blocks the node's thread meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_millis(50);
 
-/// How many rows a query reads between two readings of the clock.
-const ROWS_PER_CLOCK_READ: u64 = 64;
+/// How many steps a query takes between two readings of the clock.
+const STEPS_PER_CLOCK_READ: u64 = 64;
 
 /// Which limit applies to a call.
 #[derive(Clone, Copy, PartialEq)]
@@ -42,7 +46,12 @@ pub(crate) struct Meter {
     /// The size of all writes, including those that a later write has replaced.
     written_bytes: u64,
     read_rows: u64,
-    /// When a query times out. It is set once the query has read [`QUERY_ROWS_MIN`] rows.
+    read_bytes: u64,
+    /// The tombstones that scans have stepped over. Those in a gap that they have jumped over do not count.
+    pub(crate) passed_tombstones: u64,
+    /// After how many steps a query next reads the clock.
+    next_clock_read: u64,
+    /// When a query times out. It is set once the query has taken [`QUERY_STEPS_MIN`] steps.
     deadline: Option<Instant>,
     /// By how much the current changes have grown.
     pub(crate) dirty_bytes: u64,
@@ -66,6 +75,9 @@ impl Meter {
             limit,
             written_bytes: 0,
             read_rows: 0,
+            read_bytes: 0,
+            passed_tombstones: 0,
+            next_clock_read: QUERY_STEPS_MIN,
             deadline: None,
             dirty_bytes: 0,
             freed_bytes: 0,
@@ -74,12 +86,13 @@ impl Meter {
     }
 
     /// Whether the call is a query whose time is up. This is asked after each read, but looks at the clock only every
-    /// [`ROWS_PER_CLOCK_READ`] rows, from [`QUERY_ROWS_MIN`] on. The first look sets the deadline.
+    /// [`STEPS_PER_CLOCK_READ`] steps, from [`QUERY_STEPS_MIN`] on. The first look sets the deadline.
     fn has_timed_out(&mut self) -> bool {
-        let is_long_query = self.limit == Limit::Query && self.read_rows >= QUERY_ROWS_MIN;
-        if !is_long_query || !self.read_rows.is_multiple_of(ROWS_PER_CLOCK_READ) {
+        let steps = self.read_rows + self.passed_tombstones + self.read_bytes / BYTES_PER_STEP;
+        if self.limit != Limit::Query || steps < self.next_clock_read {
             return false;
         }
+        self.next_clock_read = steps + STEPS_PER_CLOCK_READ;
         let now = Instant::now();
         let deadline = *self.deadline.get_or_insert(now + QUERY_TIME_MAX);
         now > deadline
@@ -111,13 +124,25 @@ pub(crate) fn query<T>(method: &str, call: impl FnOnce() -> T) -> RpcResult<T> {
     }
 }
 
-/// Counts the read of one row, and unwinds if the call is a query whose time is up.
-pub(super) fn note_read() {
-    let has_timed_out = METER.with_borrow_mut(|meter| {
+/// Counts the read of one row with this many bytes, and unwinds if the call is a query whose time is up.
+pub(super) fn note_read(bytes: usize) {
+    METER.with_borrow_mut(|meter| {
         meter.read_rows += 1;
-        meter.has_timed_out()
+        meter.read_bytes += bytes as u64;
     });
-    if has_timed_out {
+    unwind_if_timed_out();
+}
+
+/// Counts tombstones that a scan has stepped over, and unwinds if the call is a query whose time is up.
+pub(super) fn note_tombstones(count: u64) {
+    if count > 0 {
+        METER.with_borrow_mut(|meter| meter.passed_tombstones += count);
+        unwind_if_timed_out();
+    }
+}
+
+fn unwind_if_timed_out() {
+    if METER.with_borrow_mut(Meter::has_timed_out) {
         resume_unwind(Box::new(QueryTimeout));
     }
 }
@@ -151,4 +176,30 @@ pub(super) fn note_freed(bytes: u64) {
 pub(super) fn unwind_with_read_error(error: &std::io::Error) -> ! {
     METER.with_borrow_mut(|meter| meter.has_read_error = true);
     resume_unwind(Box::new(format!("a table cannot be read: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_tombstones_and_bytes_count_toward_the_time_of_a_query() {
+        // How many reads succeed under a limit whose deadline has passed.
+        let reads = |limit, read: fn()| {
+            let mut count = 0;
+            let (result, _) = run(limit, || {
+                METER.with_borrow_mut(|meter| meter.deadline = Some(Instant::now() - QUERY_TIME_MAX));
+                while count < 2_000 {
+                    read();
+                    count += 1;
+                }
+            });
+            assert!(result.err().is_none_or(|panic| panic.is::<QueryTimeout>()));
+            count
+        };
+        assert_eq!(reads(Limit::Query, || note_read(0)), 1_023);
+        assert_eq!(reads(Limit::Query, || note_tombstones(100)), 10);
+        assert_eq!(reads(Limit::Query, || note_read(1 << 20)), 3);
+        assert_eq!(reads(Limit::Command, || note_tombstones(100)), 2_000);
+    }
 }

@@ -2,21 +2,23 @@
 //!
 //! Until a node stores the table, the current changes are all its rows.
 
+mod probes;
+mod scan;
+
 use std::io;
 use std::sync::Arc;
 
 use traitwire::sync::Mutex;
 
+use self::probes::Probes;
+pub(crate) use self::scan::RawScan;
 use super::gaps::Gaps;
-use super::header::TableId;
+use super::header::{SavedGap, TableId, TableInfo};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::merge::{Change, Changes, LayerIter, iter_layer, merge};
 use super::meter::{self, CHANGE_OVERHEAD_BYTES};
 use super::store::RowStore;
 use super::totals::Totals;
-
-/// A scan that passes this many consecutive tombstones records a gap.
-const GAP_TOMBSTONES_MIN: usize = 4;
 
 /// A sorted map of bytes. If the base cannot be read, its methods unwind; see [`meter`].
 ///
@@ -35,6 +37,7 @@ struct Inner {
     /// The totals of the rows in all layers.
     totals: Totals,
     gaps: Gaps,
+    probes: Probes,
 }
 
 /// Connects a table with its lower layers.
@@ -48,12 +51,14 @@ struct Stored {
 
 impl RawTable {
     /// The table of a restored state, whose rows are all in the lower layers of `store`.
-    pub(super) fn restored(store: Arc<RowStore>, id: TableId, totals: Totals) -> Self {
-        let stored = Stored { store, id, max_key: None };
-        let table = Self(Mutex::new(Inner { stored: Some(stored), totals, ..Inner::default() }));
-        // A table that is used as a queue may begin with millions of tombstones. Looking for its first and its last row
-        // records them now as gaps, which later scans skip. `meter::run` catches the unwinding of a read error. Its
-        // result is not needed, because that error has been recorded as damage.
+    pub(super) fn restored(store: Arc<RowStore>, id: TableId, info: &TableInfo) -> Self {
+        let stored = Some(Stored { store, id, max_key: None });
+        let gaps = Gaps::restore(&info.gaps);
+        let table = Self(Mutex::new(Inner { stored, totals: info.totals, gaps, ..Inner::default() }));
+        // A checkpoint of format 4 has no gaps, and a table that is used as a queue may begin with millions of
+        // tombstones. Looking for its first and its last row passes them now, so that no command has to. With saved
+        // gaps, it jumps over them. `meter::run` catches the unwinding of a read error. Its result is not needed,
+        // because that error has been recorded as damage.
         let _ = meter::run(meter::Limit::None, || {
             table.scan(KeyRange::all()).next(Direction::Forward);
             table.scan(KeyRange::all()).next(Direction::Reverse);
@@ -65,15 +70,17 @@ impl RawTable {
         self.0.lock().totals
     }
 
+    /// The gaps that are worth saving in a checkpoint.
+    pub(super) fn saved_gaps(&self) -> Vec<SavedGap> {
+        self.0.lock().gaps.save()
+    }
+
     /// The value of a row, from the newest layer that has its key. `None` if there is no such row, or if it was
     /// removed. The read counts against the time limit of a query.
     pub(crate) fn get(&self, key: &Bytes) -> Option<Bytes> {
-        meter::note_read();
-        let mut inner = self.0.lock();
-        if let Some(value) = inner.current.get(key) {
-            return value.clone();
-        }
-        inner.stored.as_mut()?.get(key)
+        let value = self.0.lock().get(key);
+        meter::note_read(value.as_ref().map_or(0, |value| value.len()));
+        value
     }
 
     /// Writes a row, or removes it if `new` is `None`. `old` must be its value so far, which the totals need.
@@ -82,9 +89,13 @@ impl RawTable {
     pub(crate) fn set(&mut self, key: Bytes, old: Option<&[u8]>, new: Option<Bytes>) {
         let key_bytes = key.len();
         let written_bytes = change_bytes(key_bytes, new.as_ref());
-        // Both of these steps may unwind, so they come before anything changes.
+        // These three steps may unwind, so they come before any row changes.
         meter::note_write(written_bytes);
-        let mut inner = self.0.lock();
+        if new.is_none() {
+            self.run_due_probes();
+        }
+        let mut guard = self.0.lock();
+        let inner = &mut *guard;
         // A removal leaves a tombstone only if it may have to hide an older value of the row.
         let needs_tombstone = new.is_none() && inner.lower_layers_may_contain(&key);
 
@@ -94,6 +105,10 @@ impl RawTable {
         // Scans skip the gaps, so a new row must not stay within one.
         if old.is_none() {
             inner.gaps.split_at_row(&key);
+        }
+        // Only a stored table has tombstones.
+        if new.is_none() && inner.stored.is_some() {
+            inner.probes.note_removal(&key, needs_tombstone, &inner.gaps);
         }
         let current = Arc::make_mut(&mut inner.current);
         let replaced = if new.is_some() || needs_tombstone { current.insert(key, new) } else { current.remove(&key) };
@@ -107,7 +122,7 @@ impl RawTable {
         // A stored table that has become empty starts over as a new one, and so gives up its id. serde may skip an
         // empty table, which would then never be frozen, so that its tombstones would never reach the base.
         if inner.totals.rows == 0 && inner.stored.is_some() {
-            drop(inner);
+            drop(guard);
             self.clear();
         }
     }
@@ -123,7 +138,7 @@ impl RawTable {
 
     /// Begins a scan. It reads nothing until it is asked for a row.
     pub(crate) fn scan(&self, range: KeyRange) -> RawScan<'_> {
-        RawScan { table: self, remaining: range, forward: None, reverse: None }
+        RawScan::new(self, range)
     }
 
     /// Moves the current changes into `store` as an immutable layer, and returns the table's id there. A table that is
@@ -178,6 +193,13 @@ fn row_totals(key: &[u8], value: Option<&[u8]>) -> Totals {
 }
 
 impl Inner {
+    fn get(&mut self, key: &Bytes) -> Option<Bytes> {
+        if let Some(value) = self.current.get(key) {
+            return value.clone();
+        }
+        self.stored.as_mut()?.get(key)
+    }
+
     fn lower_layers_may_contain(&mut self, key: &Bytes) -> bool {
         match &mut self.stored {
             Some(stored) => stored.may_contain(key),
@@ -226,7 +248,8 @@ impl Stored {
         key <= max_key
     }
 
-    /// The highest key in the lower layers, including tombstones, or no bytes if they have none.
+    /// The highest key in the lower layers, or no bytes if they have none. A tombstone counts too, so this reads only
+    /// one change of each layer, however many rows were removed.
     fn read_max_key(&self) -> Bytes {
         let layers = self.store.layer_iters(self.id, &KeyRange::all(), Direction::Reverse);
         let Some(last_change) = merge(layers, Direction::Reverse).next() else { return Bytes::default() };
@@ -254,88 +277,5 @@ impl Stored {
                 meter::unwind_with_read_error(&error)
             }
         }
-    }
-}
-
-/// Reads the rows of a key range from both ends.
-pub(crate) struct RawScan<'a> {
-    table: &'a RawTable,
-    /// The keys that neither end has passed. The ends share this range, so they never cross.
-    remaining: KeyRange,
-    /// Each end has its own merge of the layers, which it begins when it needs a change.
-    forward: Option<LayerIter>,
-    reverse: Option<LayerIter>,
-}
-
-/// The result of one search for the next row.
-struct Search {
-    /// The key and the value, or `None` if the range has no more rows.
-    row: Option<(Bytes, Bytes)>,
-    /// Whether the keys that the search has passed are worth recording as a gap.
-    has_passed_gap: bool,
-}
-
-impl RawScan<'_> {
-    /// The key and the value of the next row at one end. After the first `None`, both ends return `None`.
-    ///
-    /// If it passes many tombstones, it records their keys in the table as a gap: a range without rows, which later
-    /// scans skip.
-    pub(crate) fn next(&mut self, direction: Direction) -> Option<(Bytes, Bytes)> {
-        // This unwinds if the call is a query whose time is up.
-        meter::note_read();
-        let mut inner = self.table.0.lock();
-        let mut searched = self.remaining.clone();
-        let Search { row, has_passed_gap } = self.search(&inner, direction);
-        if row.is_none() {
-            self.remaining.clear();
-        }
-        if has_passed_gap {
-            // The gap reaches from where the search began up to the row, so `searched` loses the row and all beyond it.
-            // Without a row, the gap is the whole range.
-            if let Some((key, _)) = &row {
-                searched.advance_past(key, direction.opposite());
-            }
-            if !searched.is_empty() {
-                inner.gaps.add(searched);
-            }
-        }
-        row
-    }
-
-    /// Finds the next row at one end, and shrinks `remaining` past it. On the way, it steps over tombstones, and jumps
-    /// over gaps, the ranges that are known to have no rows.
-    fn search(&mut self, inner: &Inner, direction: Direction) -> Search {
-        let merged = match direction {
-            Direction::Forward => &mut self.forward,
-            Direction::Reverse => &mut self.reverse,
-        };
-        let mut tombstones = 0;
-        let mut has_jumped = false;
-        let row = loop {
-            // Gaps are looked up only at the start and after a tombstone, so a scan over plain rows pays nothing.
-            let may_be_in_gap = merged.is_none() || tombstones > 0;
-            // If `remaining` begins within a gap, `skip` advances it past that gap and returns true.
-            if may_be_in_gap && inner.gaps.skip(&mut self.remaining, direction) {
-                // A merge cannot seek, so a new one begins behind the gap.
-                *merged = None;
-                has_jumped = true;
-            }
-            if self.remaining.is_empty() {
-                break None;
-            }
-            let changes = merged.get_or_insert_with(|| inner.merge_layers(&self.remaining, direction));
-            let Some((key, value)) = inner.next_change(changes) else { break None };
-            // The other end may have passed this key since the merge began.
-            if !self.remaining.contains(&key) {
-                break None;
-            }
-            self.remaining.advance_past(&key, direction);
-            match value {
-                Some(value) => break Some((key, value)),
-                None => tombstones += 1,
-            }
-        };
-        // After a jump, the known gap grows by any tombstones next to it, however few.
-        Search { row, has_passed_gap: has_jumped || tombstones >= GAP_TOMBSTONES_MIN }
     }
 }

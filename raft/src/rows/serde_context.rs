@@ -193,7 +193,7 @@ pub(crate) fn representation(table: &RawTable, key_kind: fn() -> String) -> Repr
         Some(SerdeContext::Freeze { store, stores_new_tables, header }) => {
             // A table gets no id if it may not be stored yet, or belongs to another store. It is saved with its rows.
             let Some(id) = table.freeze(store, *stores_new_tables) else { return Representation::Inline };
-            header.tables.insert(id, TableInfo { key: key_kind(), totals: table.totals() });
+            header.tables.insert(id, TableInfo { key: key_kind(), totals: table.totals(), gaps: table.saved_gaps() });
             Representation::Reference(format!("{REFERENCE_PREFIX}{id}"))
         }
         Some(SerdeContext::Digest { table_count, totals }) => {
@@ -229,6 +229,6 @@ pub(crate) fn resolve(reference: &str, key_kind: &str, check: CheckRow) -> Optio
             )));
         }
         restored.0.insert(id, check);
-        Some(Ok(RawTable::restored(store.clone(), id, info.totals)))
+        Some(Ok(RawTable::restored(store.clone(), id, info)))
     })
 }

@@ -1,5 +1,7 @@
 //! Tables against `BTreeMap`, through freezes, checkpoints, transfers and restarts.
 
+mod gaps;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::Read;
