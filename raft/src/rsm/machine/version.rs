@@ -167,4 +167,9 @@ impl RsmVersion {
     pub(crate) fn has_limits_in_log(self) -> bool {
         self.0 >= 5
     }
+
+    /// A checkpoint lists the gaps of its tables: the key ranges whose rows were all removed.
+    pub(crate) fn saves_gaps(self) -> bool {
+        self.0 >= 5
+    }
 }

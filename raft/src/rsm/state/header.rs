@@ -6,7 +6,7 @@
 //! | 2 | `versions` and `panics`. The versions are also those of what follows: the state of each service |
 //! | 3 | `calendar`, and `effects`, whose records follow the header |
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
-//! | 5 | `limits`, and the callers in the records of idempotency keys |
+//! | 5 | `limits`, the callers in the records of idempotency keys, and the `gaps` of tables |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -148,7 +148,11 @@ impl SnapshotHeader {
         plain: Reader,
         rows: Option<(TablesHeader, Reader)>,
     ) -> impl Read + Send {
-        let Some((tables_header, rows)) = rows else { return self.encode().chain(plain) };
+        let Some((mut tables_header, rows)) = rows else { return self.encode().chain(plain) };
+        // A full snapshot has no tombstones, so it needs no gaps.
+        if tables_header.is_full() || !self.versions.rsm().saves_gaps() {
+            tables_header.forget_gaps();
+        }
         self.tables = Some(tables_header);
         self.encode().chain(pieces::join(plain, rows))
     }
@@ -190,5 +194,29 @@ impl SnapshotHeader {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         format::read(&json, NEWEST_FORMAT).map_err(|error| invalid(format!("its head {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::rsm::machine::version::MACHINERY;
+
+    #[test]
+    fn only_a_checkpoint_of_version_5_has_gaps() {
+        let has_gaps = |version, base: Value| {
+            let gaps = json!([{ "start": "gQE", "end": "gQk", "samples": [["gQI", 1]] }]);
+            let table = json!({ "key": "integer", "totals": crate::rows::Totals::default(), "gaps": gaps });
+            let tables = serde_json::from_value(json!({ "last_id": 1, "tables": { "1": table }, "base": base }));
+            let mut versions = Versions::default();
+            versions.set(MACHINERY, version);
+            let header = SnapshotHeader::new(versions, 0, CalendarSetting::default(), EffectsHeader::default());
+            let snapshot = header.into_snapshot(Box::new(io::empty()), Some((tables.unwrap(), Box::new(io::empty()))));
+            json!(SnapshotHeader::read(snapshot).unwrap().tables)["tables"]["1"].get("gaps") == Some(&gaps)
+        };
+        let base = json!({ "number": 7, "after": 1 });
+        assert_eq!([has_gaps(5, base.clone()), has_gaps(4, base), has_gaps(5, Value::Null)], [true, false, false]);
     }
 }
