@@ -1,4 +1,4 @@
-//! Tables on three nodes. Arguments select the parts: `updates`, `queue` and `large`.
+//! Tables on three nodes. Arguments select the parts: `updates`, `queue`, `large` and `removed`.
 //! `benches/README.md` has the method.
 #![allow(clippy::unwrap_used)]
 
@@ -9,14 +9,18 @@ mod etcd;
 #[path = "../../tests/common/jobs.rs"]
 mod jobs;
 mod queue;
+mod removed;
 mod updates;
 
 fn main() -> std::process::ExitCode {
     let has = |word: &str| std::env::args().any(|argument| argument == word);
+    if has(removed::QUEUES) {
+        return removed::serve();
+    }
     if has("serve") {
         return updates::serve(has(updates::IN_MAP));
     }
-    let runs = |part| has(part) || !["updates", "queue", "large"].into_iter().any(has);
+    let runs = |part| has(part) || !["updates", "queue", "large", "removed"].into_iter().any(has);
     let rows = std::env::var("ROWS").map_or(10_000_000, |rows| rows.parse().expect("ROWS is a number"));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         if runs("updates") {
@@ -27,6 +31,9 @@ fn main() -> std::process::ExitCode {
         }
         if runs("large") {
             queue::beyond_memory(rows).await;
+        }
+        if runs("removed") {
+            removed::first_reads().await;
         }
     });
     std::process::ExitCode::SUCCESS
