@@ -1,8 +1,8 @@
 //! The rows of tables, as bytes. `crate::table` gives them types, and `docs/internals/tables.md` explains the design.
 //!
 //! A row is looked up in three layers: the table's current changes (`raw`), changes that were frozen for a checkpoint
-//! or a backup (`store`), and the base on disk (`base`). Commands write only to the first. A node finds the tables of
-//! its state through serde (`serde_context`).
+//! or a backup (`layers`), and the base on disk (`base`). Commands write only to the first. Frozen changes that outgrow
+//! the memory wait in a scratch tree (`spill`). A node finds the tables of its state through serde (`serde_context`).
 //!
 //! A checkpoint is a snapshot whose file holds the frozen changes in place of all rows. That file is the only commit
 //! point. Once it is durable, a flush writes the changes into the base. A start that finds the base behind takes them
@@ -11,7 +11,8 @@
 //! Invariants:
 //! - The base holds the rows at the index of one snapshot, which is not after the newest one.
 //! - The newest snapshot holds every change that the base lacks.
-//! - Frozen changes stay in memory until the base has them. So a newer base never changes what a table reads.
+//! - Frozen changes stay, in memory or spilled, until the base has them. So a newer base never changes what a table
+//!   reads.
 
 mod backend;
 mod base;
@@ -22,11 +23,13 @@ mod frozen;
 mod gaps;
 mod header;
 mod key_range;
+mod layers;
 mod memory;
 mod merge;
 pub(crate) mod meter;
 mod raw;
 pub(crate) mod serde_context;
+mod spill;
 mod store;
 mod stream;
 mod totals;

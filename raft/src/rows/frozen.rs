@@ -6,12 +6,19 @@ use std::sync::Arc;
 use super::base::BaseView;
 use super::header::{NeededBase, TablesHeader};
 use super::key_range::{Direction, KeyRange};
+use super::layers::{FrozenLayers, Loaded, load_rows};
 use super::merge::merge;
-use super::store::{FrozenLayers, LowerLayers, RowStore};
-use super::stream::{TableChange, write_rows};
+use super::store::{LowerLayers, RowStore};
+use super::stream::{TableChange, read_rows, write_rows};
 use super::totals::Totals;
 use crate::bugs::tables::TableBug;
 use crate::services::raft::Index;
+
+/// A transfer holds the changes of a checkpoint in memory until its end. With more than this, it waits for their flush.
+const TRANSFERRED_CHANGE_BYTES_MAX: u64 = 16 << 20;
+
+/// One scratch tree waits for the flush of the checkpoint that holds it, and another takes the changes after that.
+const SCRATCH_TREES_MAX: usize = 2;
 
 /// The rows of all tables at one freeze. It keeps its frozen layers in memory, and its files on the disk, until it is
 /// dropped.
@@ -38,8 +45,8 @@ impl FrozenRows {
     /// All rows at `index`, put together from the base and from this node's checkpoint at that index. A checkpoint
     /// holds only the changes that the base lacks. They are read from `stream`, unless the base has them by now.
     ///
-    /// `None` if those rows are no longer available: the base has been replaced since, or has the changes of a later
-    /// checkpoint.
+    /// `None` if those rows are not available: the base has been replaced since, has the changes of a later checkpoint,
+    /// or still lacks too many of this one.
     pub(crate) fn from_checkpoint(
         store: &Arc<RowStore>,
         (index, header): (Index, &TablesHeader),
@@ -56,7 +63,13 @@ impl FrozenRows {
             return Ok(None);
         }
         let is_flushed = view.index() == index;
-        let frozen = if is_flushed { FrozenLayers::default() } else { FrozenLayers::read(header, stream)? };
+        let mut frozen = FrozenLayers::default();
+        if !is_flushed {
+            match load_rows(&mut read_rows(header, stream), TRANSFERRED_CHANGE_BYTES_MAX)? {
+                Loaded::All(changes) => frozen = FrozenLayers::from_snapshot(changes),
+                Loaded::First(_) => return Ok(None),
+            }
+        }
         Ok(Some(Self {
             store: store.clone(),
             // These are all rows, so their header names no base.
@@ -114,6 +127,26 @@ impl FrozenRows {
         Ok(())
     }
 
+    /// Moves the frozen changes that are in memory to a scratch tree. No flush may run between the freeze and this. It
+    /// blocks while it writes, and fails once the store is closed.
+    ///
+    /// A flush frees a scratch tree only if its checkpoint has all that the tree holds. So while a checkpoint waits to
+    /// be saved, the changes after it get a tree of their own.
+    pub(crate) fn spill(&self, is_checkpoint_waiting: bool) -> io::Result<()> {
+        let _writing = self.store.begin_writing()?;
+        let spilled = &self.lower.frozen.spilled;
+        let needs_own_tree = is_checkpoint_waiting && spilled.len() < SCRATCH_TREES_MAX;
+        let scratch = match spilled.last() {
+            Some(newest) if !needs_own_tree => newest.scratch.clone(),
+            Some(_) | None => self.store.create_scratch()?,
+        };
+        let mut changes = self.merge_layers(self.lower.frozen.without_spilled(), None);
+        let layer = scratch.write(self.lower.last_freeze, &self.header, &mut changes)?;
+        // `self` still holds the replaced layers, so they are not freed under the lock.
+        self.store.lower.lock().frozen.replace_by(layer);
+        Ok(())
+    }
+
     fn has_tables(&self) -> bool {
         !self.header.tables.is_empty()
     }
@@ -127,21 +160,21 @@ impl FrozenRows {
 
     /// All rows, without tombstones.
     fn all_rows(&self) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
-        self.merge_over(self.view.clone()).filter(|change| !is_tombstone(change))
+        self.merge_layers(self.lower.frozen.clone(), self.view.clone()).filter(|change| !is_tombstone(change))
     }
 
     /// The changes that the base lacks, with tombstones.
     fn changes(&self) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
-        self.merge_over(None)
+        self.merge_layers(self.lower.frozen.clone(), None)
     }
 
-    /// The newest change of each key, sorted by table and key, with tombstones. They come from the frozen layers, and
+    /// The newest change of each key, sorted by table and key, with tombstones. They come from `frozen`, and
     /// from `base` below them if it is given. A read error is passed on, and recorded as damage to the base.
-    fn merge_over(
+    fn merge_layers(
         &self,
+        frozen: FrozenLayers,
         base: Option<Arc<dyn BaseView>>,
     ) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
-        let frozen = self.lower.frozen.clone();
         let damage = self.lower.base.as_ref().map(|opened| opened.damage.clone()).unwrap_or_default();
         let changes = self.header.tables.clone().into_keys().flat_map(move |table| {
             let layers = frozen.layer_iters(base.as_deref(), table, &KeyRange::all(), Direction::Forward);

@@ -1,6 +1,5 @@
 //! What the tables of one node share: their frozen layers, and their base.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
@@ -12,13 +11,20 @@ use super::base::{BaseView, TableChanges};
 use super::damage::{FileVerifier, is_damage};
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Change, Changes, LayerIter, iter_layer};
+use super::layers::{FrozenLayers, Loaded, load_rows};
+use super::merge::LayerIter;
+use super::spill::{Scratch, SpilledLayer, remove_scratch_trees};
 use super::stream::read_rows;
+use crate::bugs::bounds::BoundBug;
 use crate::services::raft::Index;
 use crate::storage::StorageError;
 
 /// A full snapshot with fewer bytes of rows is restored to memory, so that a start with it writes nothing.
 const LOADED_BYTES_MIN: u64 = 4 << 20;
+
+/// A checkpoint whose flush did not finish is restored to memory up to this size, for the same reason. A larger one is
+/// flushed at once.
+const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
 
 /// Holds the lower layers of all tables of a node.
 pub(crate) struct RowStore {
@@ -49,61 +55,6 @@ impl LowerLayers {
     }
 }
 
-/// The frozen layers of all tables, by their table and the number of their freeze.
-#[derive(Clone, Default)]
-pub(super) struct FrozenLayers(BTreeMap<(TableId, u64), Arc<Changes>>);
-
-impl FrozenLayers {
-    /// Reads the rows of a snapshot into one layer for each table.
-    pub(super) fn read(header: &TablesHeader, stream: &mut dyn Read) -> io::Result<Self> {
-        /// The rows of a snapshot are older than any that this node freezes later.
-        const BEFORE_ALL_FREEZES: u64 = 0;
-
-        let mut changes_by_table = BTreeMap::<TableId, Vec<Change>>::new();
-        for row in read_rows(header, stream) {
-            let (table, change) = row?;
-            changes_by_table.entry(table).or_default().push(change);
-        }
-        let mut layers = Self::default();
-        for (table, changes) in changes_by_table {
-            layers.insert(table, BEFORE_ALL_FREEZES, Arc::new(Changes::from_iter(changes)));
-        }
-        Ok(layers)
-    }
-
-    /// Adds the changes that a freeze has taken from a table.
-    pub(super) fn insert(&mut self, table: TableId, freeze: u64, changes: Arc<Changes>) {
-        self.0.insert((table, freeze), changes);
-    }
-
-    /// Removes the layers of a freeze and of all earlier ones.
-    pub(super) fn remove_up_to(&mut self, last_freeze: u64) {
-        self.0.retain(|(_, freeze), _| *freeze > last_freeze);
-    }
-
-    /// An iterator over a key range for each frozen layer of a table, and then for each run of `base`: newest first.
-    pub(super) fn layer_iters(
-        &self,
-        base: Option<&dyn BaseView>,
-        table: TableId,
-        range: &KeyRange,
-        direction: Direction,
-    ) -> Vec<LayerIter> {
-        let mut layers = Vec::new();
-        for changes in self.newest_first(table) {
-            layers.push(iter_layer(changes.clone(), range.clone(), direction));
-        }
-        if let Some(base) = base {
-            layers.extend(base.layer_iters(table, range, direction));
-        }
-        layers
-    }
-
-    fn newest_first(&self, table: TableId) -> impl Iterator<Item = &Arc<Changes>> {
-        self.0.range((table, 0)..=(table, u64::MAX)).rev().map(|(_, changes)| changes)
-    }
-}
-
 impl RowStore {
     /// A store without rows. It touches the backend only when it first opens or creates a base.
     pub(crate) fn new(backend: Backend) -> Arc<Self> {
@@ -113,12 +64,19 @@ impl RowStore {
     /// The value of a row in the lower layers. `None` if the row does not exist or was removed.
     pub(super) fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
         let lower = self.lower.lock();
-        if let Some(value) = lower.frozen.newest_first(table).find_map(|changes| changes.get(key)) {
+        if let Some(value) = lower.frozen.get_in_memory(table, key) {
             return Ok(value.clone());
         }
-        let Some(view) = lower.view() else { return Ok(None) };
-        // The base may read from the disk, which must not happen under the lock.
+        let spilled = lower.frozen.spilled.clone();
+        let view = lower.view();
+        // Both may read from the disk, which must not happen under the lock.
         drop(lower);
+        for layer in spilled.iter().rev() {
+            if let Some(value) = layer.get(table, key)? {
+                return Ok(value);
+            }
+        }
+        let Some(view) = view else { return Ok(None) };
         view.get(table, key)
     }
 
@@ -142,9 +100,21 @@ impl RowStore {
         self.base().map_or(0, |opened| opened.base.view().file_bytes())
     }
 
-    /// The first error in reading the base, if there has been one.
+    /// The first error in reading the base or a scratch tree, if there has been one.
     pub(crate) fn damage(&self) -> Option<StorageError> {
-        self.base()?.damage.get()
+        let of_scratch = self.lower.lock().frozen.spilled.iter().find_map(SpilledLayer::damage);
+        of_scratch.or_else(|| self.base()?.damage.get())
+    }
+
+    pub(super) fn create_scratch(&self) -> io::Result<Arc<Scratch>> {
+        Scratch::create(&self.backend)
+    }
+
+    /// Removes the changes that an earlier process has spilled. The caller must hold the lock of the data directory.
+    pub(crate) fn discard_spilled(&self) {
+        if let Backend::Directory { path, .. } = &self.backend {
+            remove_scratch_trees(path);
+        }
     }
 
     /// A verifier for each file of the base. If the manifest is damaged or a file is missing, this records the damage
@@ -176,8 +146,8 @@ impl RowStore {
     /// Replaces all rows by those of the snapshot at `index`, whose rows or changes are in `stream`. A full snapshot
     /// replaces the base, and may delete its files. A checkpoint holds only changes, and opens the base that it names.
     ///
-    /// Returns `true` if `stream` was not needed, because the base has those rows already or there are no tables.
-    /// Returns `false` if it was read, into a new base or into memory.
+    /// Returns `true` if the snapshot needs no successor to free memory or disk: it is a checkpoint whose rows the base
+    /// has by now, or there are no tables.
     pub(crate) fn restore(&self, index: Index, header: &TablesHeader, stream: &mut dyn Read) -> io::Result<bool> {
         let _writing = self.begin_writing()?;
         self.set_frozen(FrozenLayers::default());
@@ -207,15 +177,27 @@ impl RowStore {
         // such a snapshot writes nothing.
         let bytes = header.totals().bytes;
         let needs_new_base = header.is_full() && (bytes >= LOADED_BYTES_MIN || !is_directory);
+        let mut rows = read_rows(header, stream);
         if needs_new_base {
             tracing::info!(index, bytes, "loads the rows of a snapshot");
-            self.replace_base(index, header, &mut read_rows(header, stream))?;
-        } else {
-            // This is a small full snapshot, or a checkpoint whose changes did not reach the base. The rows stay in
-            // memory until the next flush writes them there.
-            self.set_frozen(FrozenLayers::read(header, stream)?);
+            self.replace_base(index, header, &mut rows)?;
+            return Ok(false);
         }
-        Ok(false)
+
+        // This is a small full snapshot, which has no base to take it, or a checkpoint whose flush did not finish.
+        let bytes_max = if header.is_full() { u64::MAX } else { UNFLUSHED_BYTES_MAX };
+        match load_rows(&mut rows, bytes_max)? {
+            Loaded::All(all) => {
+                // The rows stay in memory until the next flush.
+                self.set_frozen(FrozenLayers::from_snapshot(all));
+                Ok(false)
+            }
+            Loaded::First(first) => {
+                let opened = self.base().expect("a checkpoint has opened its base");
+                opened.base.write(index, header, &mut first.into_iter().map(Ok).chain(rows))?;
+                Ok(true)
+            }
+        }
     }
 
     /// Deletes the base, and writes all rows at `index` to a new one, unless there are no tables.
@@ -239,7 +221,11 @@ impl RowStore {
         Ok(())
     }
 
-    fn set_frozen(&self, layers: FrozenLayers) {
+    fn set_frozen(&self, mut layers: FrozenLayers) {
+        // Spilled changes come after the snapshot that is restored. Only a test of the simulator switches on this bug.
+        if BoundBug::SpillOutlivesRestore.is_seeded() {
+            layers.spilled.clone_from(&self.lower.lock().frozen.spilled);
+        }
         let old_layers = std::mem::replace(&mut self.lower.lock().frozen, layers);
         // Freeing many rows takes time, so it happens without the lock.
         drop(old_layers);
@@ -272,13 +258,18 @@ impl RowStore {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         // A flush may hold `writing` while it waits for compactions. Closing the base ends that wait.
-        self.close_base();
+        self.close_trees();
         let _writing = self.writing.lock();
-        // The last writer may have installed a new base meanwhile.
-        self.close_base();
+        // The last writer may have installed a new tree meanwhile.
+        self.close_trees();
     }
 
-    fn close_base(&self) {
+    /// Closes the base and the scratch trees.
+    fn close_trees(&self) {
+        let spilled = self.lower.lock().frozen.spilled.clone();
+        for layer in spilled {
+            layer.close();
+        }
         if let Some(opened) = self.base() {
             opened.base.close();
         }

@@ -1,0 +1,118 @@
+//! The changes between the current ones and the base: frozen layers in memory, and spilled ones on the disk.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use super::base::{BaseView, TableChanges};
+use super::header::TableId;
+use super::key_range::{Bytes, Direction, KeyRange};
+use super::merge::{Change, Changes, LayerIter, iter_layer};
+use super::meter::CHANGE_OVERHEAD_BYTES;
+use super::spill::SpilledLayer;
+use super::stream::TableChange;
+
+/// The frozen layers of all tables. A clone shares the rows.
+///
+/// Invariant: each layer in memory is newer than all spilled ones.
+#[derive(Clone, Default)]
+pub(super) struct FrozenLayers {
+    /// By their table and the number of their freeze.
+    in_memory: BTreeMap<(TableId, u64), Arc<Changes>>,
+    /// The oldest first.
+    pub(super) spilled: Vec<SpilledLayer>,
+}
+
+impl FrozenLayers {
+    /// Makes one layer for each table from the rows of a snapshot.
+    pub(super) fn from_snapshot(rows: Vec<TableChange>) -> Self {
+        /// The rows of a snapshot are older than any that this node freezes later.
+        const BEFORE_ALL_FREEZES: u64 = 0;
+
+        let mut changes_by_table = BTreeMap::<TableId, Vec<Change>>::new();
+        for (table, change) in rows {
+            changes_by_table.entry(table).or_default().push(change);
+        }
+        let mut layers = Self::default();
+        for (table, changes) in changes_by_table {
+            layers.insert(table, BEFORE_ALL_FREEZES, Arc::new(Changes::from_iter(changes)));
+        }
+        layers
+    }
+
+    /// Adds the changes that a freeze has taken from a table.
+    pub(super) fn insert(&mut self, table: TableId, freeze: u64, changes: Arc<Changes>) {
+        self.in_memory.insert((table, freeze), changes);
+    }
+
+    /// Removes the layers that hold nothing after a freeze, because the base has those changes.
+    pub(super) fn remove_up_to(&mut self, last_freeze: u64) {
+        self.in_memory.retain(|(_, freeze), _| *freeze > last_freeze);
+        self.spilled.retain(|layer| layer.last_freeze > last_freeze);
+    }
+
+    /// Puts a spilled layer in the place of all that it holds: layers in memory, and an earlier view of its tree.
+    pub(super) fn replace_by(&mut self, layer: SpilledLayer) {
+        self.in_memory.retain(|(_, freeze), _| *freeze > layer.last_freeze);
+        self.spilled.retain(|earlier| !Arc::ptr_eq(&earlier.scratch, &layer.scratch));
+        self.spilled.push(layer);
+    }
+
+    /// Only the layers in memory.
+    pub(super) fn without_spilled(&self) -> Self {
+        Self { in_memory: self.in_memory.clone(), spilled: Vec::new() }
+    }
+
+    /// The newest change of a row in memory. The inner `None` is a tombstone.
+    pub(super) fn get_in_memory(&self, table: TableId, key: &Bytes) -> Option<&Option<Bytes>> {
+        self.newest_first(table).find_map(|changes| changes.get(key))
+    }
+
+    /// An iterator over a key range for each frozen layer of a table, and then for each run of `base`: newest first.
+    pub(super) fn layer_iters(
+        &self,
+        base: Option<&dyn BaseView>,
+        table: TableId,
+        range: &KeyRange,
+        direction: Direction,
+    ) -> Vec<LayerIter> {
+        let mut layers = Vec::new();
+        for changes in self.newest_first(table) {
+            layers.push(iter_layer(changes.clone(), range.clone(), direction));
+        }
+        for spilled in self.spilled.iter().rev() {
+            layers.extend(spilled.layer_iters(table, range, direction));
+        }
+        if let Some(base) = base {
+            layers.extend(base.layer_iters(table, range, direction));
+        }
+        layers
+    }
+
+    fn newest_first(&self, table: TableId) -> impl Iterator<Item = &Arc<Changes>> {
+        self.in_memory.range((table, 0)..=(table, u64::MAX)).rev().map(|(_, changes)| changes)
+    }
+}
+
+/// The rows of a snapshot that were read into memory.
+pub(super) enum Loaded {
+    All(Vec<TableChange>),
+    /// They have reached the bound, and the others are unread.
+    First(Vec<TableChange>),
+}
+
+/// Reads rows until they take more than `bytes_max` of memory.
+pub(super) fn load_rows(rows: TableChanges<'_>, bytes_max: u64) -> io::Result<Loaded> {
+    let mut loaded = Vec::new();
+    let mut bytes = 0;
+    for row in rows {
+        let (table, (key, value)) = row?;
+        let value_bytes = value.as_ref().map_or(0, |value| value.len());
+        bytes += (key.len() + value_bytes) as u64 + CHANGE_OVERHEAD_BYTES;
+        loaded.push((table, (key, value)));
+        if bytes > bytes_max {
+            return Ok(Loaded::First(loaded));
+        }
+    }
+    Ok(Loaded::All(loaded))
+}
