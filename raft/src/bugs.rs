@@ -214,3 +214,69 @@ pub mod keys {
 
     seeded_bugs!(KeyBug);
 }
+
+/// Bugs of the bounds on memory.
+pub mod bounds {
+    use crate::services::raft::MemoryLimits;
+
+    /// A bug in how a node stays within its memory. It shows only with `shrink`.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum BoundBug {
+        /// A node refuses commands by its own limits, and not by those in the log.
+        OwnLimitsApply,
+        /// A snapshot does not hold the limits.
+        SnapshotForgetsLimits,
+        /// A command that has no room for its key runs, although its caller is told that it has not.
+        RefusedCommandRuns,
+        /// A scratch tree does not keep tombstones.
+        SpillLosesTombstones,
+        /// Spilled changes stay when a snapshot replaces the state.
+        SpillOutlivesRestore,
+    }
+
+    impl BoundBug {
+        /// All of them.
+        pub const ALL: &[Self] = &[
+            Self::OwnLimitsApply,
+            Self::SnapshotForgetsLimits,
+            Self::RefusedCommandRuns,
+            Self::SpillLosesTombstones,
+            Self::SpillOutlivesRestore,
+        ];
+    }
+
+    seeded_bugs!(BoundBug);
+
+    #[cfg(feature = "bugs")]
+    thread_local! {
+        static IS_SHRUNK: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+    }
+
+    /// Gives each node that this thread starts bounds so tiny that a few commands reach them, or ends that.
+    #[cfg(feature = "bugs")]
+    pub fn shrink(is_shrunk: bool) {
+        IS_SHRUNK.set(is_shrunk);
+    }
+
+    fn is_shrunk() -> bool {
+        #[cfg(feature = "bugs")]
+        return IS_SHRUNK.get();
+        #[cfg(not(feature = "bugs"))]
+        false
+    }
+
+    /// Random limits for one node, if a test has shrunk the bounds.
+    pub(crate) fn tiny_limits() -> Option<MemoryLimits> {
+        is_shrunk().then(|| MemoryLimits {
+            key_bytes: fastrand::u64(2_000..20_000),
+            reply_bytes: fastrand::u64(500..5_000),
+            timer_bytes: Some(fastrand::u64(500..5_000)),
+        })
+    }
+
+    /// A random bound on the memory of changed rows for one node, if a test has shrunk the bounds.
+    pub(crate) fn tiny_dirty_bytes() -> Option<u64> {
+        is_shrunk().then(|| fastrand::u64(200..3_000))
+    }
+}

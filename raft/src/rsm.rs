@@ -123,6 +123,8 @@ pub(crate) struct DynRsm {
     reporter: Arc<Reporter>,
     leader: Arc<LeaderTasks>,
     waiters: Waiters,
+    /// The commands that wait for changed rows to reach the disk take this in turn.
+    stalled_commands: tokio::sync::Mutex<()>,
     large: LargeAnswers,
     /// The secret from which this node derives the names of new sessions.
     session_secret: (u64, u64),
@@ -156,13 +158,15 @@ impl DynRsm {
         let machine_type = start.state.machine.machine_type();
         let supported = start.state.supported.clone();
         let holds_version = AtomicBool::new(start.holds_version);
+        let limits = start.limits;
         let waiters = Waiters::default();
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
         let state = applier.state.clone();
         let handles = applier.handles.clone();
         let status = applier.status.clone();
         let budget = Arc::new(Budget::new());
-        let reporter = Arc::new(Reporter { status: status.clone(), budget: budget.clone(), supported, holds_version });
+        let reporter =
+            Arc::new(Reporter { status: status.clone(), budget: budget.clone(), limits, supported, holds_version });
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
         // full snapshots for followers, and one answers the leader's polls.
@@ -188,6 +192,7 @@ impl DynRsm {
             reporter,
             leader,
             waiters,
+            stalled_commands: tokio::sync::Mutex::default(),
             large: LargeAnswers::default(),
             session_secret: (fastrand::u64(..), fastrand::u64(..)),
             stops,

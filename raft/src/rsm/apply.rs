@@ -2,13 +2,15 @@
 //!
 //! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there. Between entries, it takes
-//! snapshots (`snapshotter`) and keeps the applied marker up to date (`marker`). `replay` and `start` have what comes
-//! before the task.
+//! snapshots (`snapshotter`, `save`), keeps changed rows within their memory (`spill`), and keeps the applied marker up
+//! to date (`marker`). `replay` and `start` have what comes before the task.
 
 pub(super) mod marker;
 mod rebuild;
 pub(super) mod replay;
+mod save;
 mod snapshotter;
+mod spill;
 mod start;
 pub(super) mod transfers;
 
@@ -208,9 +210,9 @@ impl Applier {
         }
     }
 
-    /// When the applier must wake even if nothing arrives. That is the earlier of two times: when a postponed write of
-    /// the marker is due, and when a stopping node gives up waiting for the consistency check that its last snapshot
-    /// needs. `None` if it waits for neither.
+    /// When the applier must wake even if nothing arrives. That is the earliest of three times: when a postponed write
+    /// of the marker is due, when a failed snapshot may be tried again, and when a stopping node gives up waiting for
+    /// the consistency check that its last snapshot needs. `None` if it waits for none.
     fn next_wake_up(&self) -> Option<Instant> {
         let marker_due = self.marker.as_ref().and_then(MarkerWriter::due_at);
         let check_deadline = match &self.shutdown {
@@ -218,7 +220,7 @@ impl Applier {
             Some(shutdown) if !self.snapshotter.is_saving() => Some(shutdown.check_deadline),
             Some(_) | None => None,
         };
-        [marker_due, check_deadline].into_iter().flatten().min()
+        [marker_due, self.snapshotter.pause_end(), check_deadline].into_iter().flatten().min()
     }
 
     /// Begins a shutdown, or ends the applier if the rows of its tables are damaged.
@@ -287,9 +289,9 @@ impl Applier {
         let already_applied = next_index.checked_sub(first).expect("the state has all entries before these");
         let mut done = entries.len().min(usize::try_from(already_applied).unwrap_or(usize::MAX));
         loop {
-            // Too many changed rows are in memory. A flush that is under way frees them.
-            if self.handles.tables.stops_applying() {
-                self.snapshotter.wait_for_flush().await?;
+            if self.handles.tables.fills_memory() && !self.free_changed_rows().await? {
+                self.recovery.abandon();
+                return Ok(());
             }
             let end = entries.len().min(done + TURN_ENTRIES);
             done += self.take_turn(first + done as u64, &entries[done..end])?;
@@ -343,8 +345,8 @@ impl Applier {
         Ok(turn.entry_count)
     }
 
-    /// Applies entries until one fails, or the turn has taken enough time or bytes. The turn also ends after a
-    /// decision, since a snapshot can only be frozen right at the entry that begins a check.
+    /// Applies entries until one fails, the turn has taken enough time or bytes, or changed rows fill their memory. The
+    /// turn also ends after a decision, since a snapshot can only be frozen right at the entry that begins a check.
     ///
     /// Outcomes up to the index `answered` are dropped: a rebuild applies those entries again, and their callers have
     /// their replies.
@@ -375,7 +377,8 @@ impl Applier {
             }
             turn.entry_count += 1;
             bytes += entry.command_bytes();
-            if is_decision(entry) || bytes >= LARGE_BYTES || deadline.is_some_and(|end| Instant::now() >= end) {
+            let is_long = bytes >= LARGE_BYTES || deadline.is_some_and(|end| Instant::now() >= end);
+            if is_long || is_decision(entry) || state.handles.tables.fills_memory() {
                 break;
             }
         }
@@ -402,6 +405,7 @@ impl Applier {
         summary.state.is_used = state.position.is_used;
         summary.state.reply_bytes = state.dedup.sessions.reply_bytes();
         summary.state.keys = state.dedup.keys.usage();
+        summary.state.limits = state.limits.as_ref().map(|limits| limits.bytes);
         summary.checks.open_check.clone_from(&state.digests.open_check);
         summary.checks.has_unconfirmed_replies = state.digests.check_state() != CheckState::Confirmed;
         summary.checks.state_values = state.digests.state_values;

@@ -1,11 +1,16 @@
 //! The replies to commands with idempotency keys. They are a part of the replicated state.
 //!
-//! The node that receives a call hashes its arguments into a *fingerprint*, and the leader hashes the caller with the
-//! key into an *id*. So an entry holds four numbers, however long the key is: see [`LoggedKey`].
-//!
 //! Records that expire at about the same time share a chunk. A snapshot shares the chunks instead of copying them, and
-//! holds them as they are. A record is the id (16 bytes), the fingerprint, the time of expiry and the length of the
-//! reply (8 bytes each, all little-endian), and the reply.
+//! holds them as they are.
+//!
+//! Once the log has limits, each record is *charged* to its caller until its chunk ends. Whether a new key has room
+//! depends on those charges alone, so all nodes decide alike.
+
+mod holders;
+mod key;
+mod record;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,121 +18,38 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
-use bytes::Buf;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
-use traitwire::log::LogThrottle;
+use traitwire::log::{Excerpt, LogThrottle};
 
+use self::holders::{Holders, has_room};
+use self::key::KeyId;
+pub(crate) use self::key::LoggedKey;
+use self::record::{HEADER_BYTES, INDEX_BYTES, NAME_BYTES_MAX, Record, RecordHeader, expiry_step};
 use super::effects::RecordReader;
+use super::space::memory::memory_limit;
+use super::space::shares::uncharged_key_bytes_max;
 use crate::bugs::keys::KeyBug;
-use crate::services::rsm::{CommandKey, ReplyErr};
+use crate::services::rsm::{KeyHolder, ReplyErr};
 
-/// How much the keys may take where neither a quota nor the size of the memory is known.
+/// How much the keys may take where the size of the memory is not known.
 pub(crate) const KEY_BYTES_DEFAULT: u64 = 256 << 20;
+
+/// Stands for a reply that a node had no memory for; see [`IdempotencyCache::keep_uncharged`]. It is not JSON, so an
+/// earlier release also tells the caller that the command has run, and that its reply cannot be read.
+pub(super) const REPLY_DROPPED: &str = "\u{1}";
+
+/// A reply of up to this size is never dropped, because its record takes about as much without it.
+const SMALL_REPLY_BYTES: usize = 256;
 
 /// Commands that free space may exceed the limit by a quarter of it.
 const RESERVED_PART: u64 = 4;
 
-/// The size of a record without its reply.
-const RECORD_HEADER_BYTES: usize = 40;
-
 /// A chunk takes no record that would make it larger than this, unless that is its first.
 const CHUNK_BYTES: usize = 32 << 10;
-
-/// About what a key takes in the index.
-const INDEX_BYTES: u64 = 56;
-
-/// A chunk outlives a record by less than twice this part of its lifetime, or by about a second: see [`chunk_end_ms`].
-const LIFETIME_PART: u64 = 128;
-const STEP_MIN_MS: u64 = 1_024;
 
 /// How many chunks are freed at a time, which takes a few milliseconds.
 const FREED_CHUNKS_MAX: usize = 4;
 
 static REFUSAL_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(60));
-
-/// A key as an entry holds it. Its text is the little-endian bytes of the four fields in base64.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub(crate) struct LoggedKey {
-    id_low: u64,
-    id_high: u64,
-    /// The hash of the method and its arguments, which tells a retry from another command with the same key.
-    fingerprint: u64,
-    lifetime_s: u64,
-}
-
-impl LoggedKey {
-    /// The length of the text: base64 takes 4 characters for 3 bytes, and so 43 for 32.
-    pub(super) const TEXT_BYTES: usize = (4 * size_of::<Self>()).div_ceil(3);
-
-    /// The form of a caller's key for the log. Its id is a cryptographic hash of the caller's name and the key, so that
-    /// no caller can find a key that collides with another caller's.
-    pub(crate) fn new(mut caller: Option<&str>, key: &CommandKey) -> Self {
-        // Each caller has keys of its own. It would get the replies of others otherwise. Only a test of the simulator
-        // switches on this bug.
-        if KeyBug::CallersShareKeys.is_seeded() {
-            caller = None;
-        }
-        let mut hasher = Sha256::new();
-        if let Some(name) = caller {
-            hasher.update(name);
-            // No UTF-8 text contains this byte, so the caller `a` with the key `bc` differs from `ab` with `c`.
-            hasher.update([0xff]);
-        }
-        hasher.update(&key.text);
-        let hash = hasher.finalize();
-        let mut unread = &hash[..];
-        let id_low = unread.get_u64_le();
-        let id_high = unread.get_u64_le();
-        Self { id_low, id_high, fingerprint: key.fingerprint, lifetime_s: key.lifetime_s }
-    }
-
-    /// The key with these fields, in the order of its text.
-    pub(super) fn from_words([id_low, id_high, fingerprint, lifetime_s]: [u64; 4]) -> Self {
-        Self { id_low, id_high, fingerprint, lifetime_s }
-    }
-
-    fn id(self) -> KeyId {
-        join_id(self.id_low, self.id_high)
-    }
-
-    /// Appends the text of the key.
-    pub(super) fn write(self, text: &mut String) {
-        let words = [self.id_low, self.id_high, self.fingerprint, self.lifetime_s].map(u64::to_le_bytes);
-        let mut digits = [0; Self::TEXT_BYTES];
-        STANDARD_NO_PAD.encode_slice(words.as_flattened(), &mut digits).expect("they fit");
-        text.push_str(str::from_utf8(&digits).expect("base64 is ASCII"));
-    }
-
-    /// Reads what [`LoggedKey::write`] has written. `None` for any other text.
-    pub(super) fn read(text: &str) -> Option<Self> {
-        let mut words = [[0; 8]; 4];
-        let decoded_bytes = STANDARD_NO_PAD.decode_slice(text, words.as_flattened_mut()).ok()?;
-        if decoded_bytes != size_of::<Self>() {
-            return None;
-        }
-        Some(Self::from_words(words.map(u64::from_le_bytes)))
-    }
-}
-
-impl From<LoggedKey> for String {
-    fn from(key: LoggedKey) -> Self {
-        let mut text = Self::new();
-        key.write(&mut text);
-        text
-    }
-}
-
-impl TryFrom<String> for LoggedKey {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        Self::read(&text).ok_or("an idempotency key must be 32 bytes in base64")
-    }
-}
 
 /// How much the keys take.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -138,34 +60,28 @@ pub(crate) struct KeyUsage {
     pub(crate) frees_at_ms: Option<u64>,
 }
 
-impl KeyUsage {
-    /// Refuses a new key, with a warning in the log, if the keys take `bytes_max` or more. A command for which
-    /// `frees_space` returns `true` may exceed that limit by a quarter.
-    pub(crate) fn check_room(self, bytes_max: u64, frees_space: impl FnOnce() -> bool) -> Result<(), ReplyErr> {
-        if self.bytes < bytes_max {
-            return Ok(());
-        }
-        let is_within_reserve = self.bytes - bytes_max < bytes_max / RESERVED_PART;
-        if is_within_reserve && frees_space() {
-            return Ok(());
-        }
-        let message = format!(
-            "idempotency keys take their limit of {bytes_max} bytes, so new ones are refused until some expire: \
-             shorten `keep_keys` or `Idempotency-Lifetime`, or give the nodes more memory and a larger quota"
-        );
-        // The warning appears at most once a minute. `suppressed` counts those that were left out since the last one.
-        if let Some(suppressed) = REFUSAL_LOG.permit() {
-            tracing::warn!(suppressed, "{message}");
-        }
-        Err(ReplyErr::Exhausted(message))
-    }
+/// The limit for the key of a command, which is higher if the command frees space.
+pub(crate) fn limit_for(key_bytes_max: u64, frees_space: bool) -> u64 {
+    if frees_space { key_bytes_max.saturating_add(key_bytes_max / RESERVED_PART) } else { key_bytes_max }
 }
 
-/// The first half of the SHA-256 of a caller and its key.
-type KeyId = u128;
+/// The error for a new key that has no room. `usage` begins its text. The log gets it too, at most once a minute.
+pub(super) fn refusal(usage: &str) -> ReplyErr {
+    let message = format!(
+        "{usage}, so new ones are refused until some expire: send a shorter `Idempotency-Lifetime`, or give the nodes \
+         more memory. `status` names the largest holders, and `keys drop` frees those of one caller"
+    );
+    // `suppressed` counts the warnings that were left out since the last one.
+    if let Some(suppressed) = REFUSAL_LOG.permit() {
+        tracing::warn!(suppressed, "{message}");
+    }
+    ReplyErr::Exhausted(message)
+}
 
-fn join_id(low: u64, high: u64) -> KeyId {
-    KeyId::from(high) << 64 | KeyId::from(low)
+/// The name under which a caller's keys are charged.
+fn holder_name(caller: Option<&str>) -> &[u8] {
+    let name = caller.unwrap_or_default().as_bytes();
+    &name[..name.len().min(NAME_BYTES_MAX)]
 }
 
 /// The name of a chunk. Chunks are ordered by their expiry.
@@ -205,92 +121,190 @@ impl RecordLocation {
 /// The reply for each idempotency key that has not expired.
 ///
 /// Invariants:
-/// - For each id, `index` has the location of the record that expires last.
-/// - A lookup depends only on the records and the time, and not on when chunks are freed.
-#[derive(Default)]
+/// - For each id that has not expired, `index` has the location of its record.
+/// - `holders` has the charges of all records in `chunks`.
+/// - Whether a key is found, and whether a new one has room, depends only on the commands so far and the time. It does
+///   not depend on when chunks are freed, or on snapshots.
 pub(crate) struct IdempotencyCache {
     index: BTreeMap<KeyId, RecordLocation>,
     chunks: BTreeMap<ChunkId, Arc<Vec<u8>>>,
     /// The size of all chunks.
     record_bytes: u64,
+    holders: Holders,
+    /// Beyond this size, records that are not charged lose their replies. It is this node's own.
+    uncharged_bytes_max: u64,
 }
 
-/// What precedes the reply in a record.
-struct RecordHeader {
-    id: KeyId,
-    fingerprint: u64,
-    /// The log time at which the key expires.
-    end_ms: u64,
-    reply_bytes: u64,
-}
-
-impl RecordHeader {
-    /// Reads the first [`RECORD_HEADER_BYTES`] of a record.
-    fn read(mut record: &[u8]) -> Self {
-        let id = record.get_u128_le();
-        let fingerprint = record.get_u64_le();
-        let end_ms = record.get_u64_le();
-        let reply_bytes = record.get_u64_le();
-        Self { id, fingerprint, end_ms, reply_bytes }
-    }
-
-    /// Appends the header to a chunk.
-    fn write(&self, chunk: &mut Vec<u8>) {
-        let id_low = self.id as u64;
-        let id_high = (self.id >> 64) as u64;
-        let words = [id_low, id_high, self.fingerprint, self.end_ms, self.reply_bytes];
-        chunk.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
+impl Default for IdempotencyCache {
+    fn default() -> Self {
+        Self {
+            index: BTreeMap::new(),
+            chunks: BTreeMap::new(),
+            record_bytes: 0,
+            holders: Holders::default(),
+            uncharged_bytes_max: uncharged_key_bytes_max(memory_limit()),
+        }
     }
 }
 
+/// What commands do.
 impl IdempotencyCache {
     /// The reply for a key at this log time, if it has one.
     ///
     /// # Errors
     /// If another command has used the key.
     pub(crate) fn find(&self, key: LoggedKey, now_ms: u64) -> Result<Option<String>, ReplyErr> {
-        let Some((header, reply)) = self.record(key.id()) else { return Ok(None) };
+        let Some(location) = self.index.get(&key.id()) else { return Ok(None) };
+        let record = Record::read(&self.chunks[&location.chunk()][location.offset as usize..]);
         // The record may have expired without being freed yet.
-        if now_ms >= header.end_ms {
+        if now_ms >= record.header.end_ms {
             return Ok(None);
         }
-        if header.fingerprint != key.fingerprint {
+        if record.header.fingerprint != key.fingerprint {
             return Err(ReplyErr::Invalid(
                 "this idempotency key was used with another method or other arguments: use a new key for each command"
                     .to_owned(),
             ));
         }
-        Ok(Some(String::from_utf8_lossy(reply).into_owned()))
+        Ok(Some(String::from_utf8_lossy(record.reply).into_owned()))
     }
 
-    /// Stores the reply for a key that has none, until the key's lifetime has passed from the log time `now_ms`.
-    pub(crate) fn keep(&mut self, key: LoggedKey, now_ms: u64, reply: &str) {
-        let header = RecordHeader {
-            id: key.id(),
-            fingerprint: key.fingerprint,
-            end_ms: now_ms.saturating_add(key.lifetime_s.saturating_mul(1_000)),
-            reply_bytes: reply.len() as u64,
+    /// Checks that a caller may have another key at this log time, if all keys may take `limit` bytes.
+    pub(crate) fn check_room(&mut self, caller: Option<&str>, limit: u64, now_ms: u64) -> Result<(), ReplyErr> {
+        let name = holder_name(caller);
+        if has_room(&self.holders.room_of(name, limit)) {
+            return Ok(());
+        }
+        // Nodes have freed different parts of what has expired. Without any of that, they have the same charges.
+        self.free_chunks(now_ms, usize::MAX);
+        let room = self.holders.room_of(name, limit);
+        if has_room(&room) {
+            return Ok(());
+        }
+        let holder = caller.map_or("callers without a name".to_owned(), |name| format!("`{}`", Excerpt(name)));
+        Err(refusal(&format!(
+            "the idempotency keys of {holder} take {} bytes, and all keys {} of their limit of {limit}",
+            room.own, room.total
+        )))
+    }
+
+    /// Stores the reply for a key that has none, until the key's lifetime has passed from the log time `now_ms`, and
+    /// charges it to its caller.
+    pub(crate) fn keep(&mut self, key: LoggedKey, caller: Option<&str>, now_ms: u64, reply: &str) {
+        let mut record = new_record(key, now_ms, reply);
+        record.name = holder_name(caller);
+        record.header.name_bytes = record.name.len();
+        record.header.charged_step_ms = Some(expiry_step(record.header.end_ms - now_ms));
+        self.add(record, now_ms);
+    }
+
+    /// Like [`IdempotencyCache::keep`], for an entry from before the log had limits. The command of such an entry must
+    /// run however large the keys are. So a node that runs short of memory keeps the key without its reply: a retry
+    /// still does not run, and only learns less.
+    pub(super) fn keep_uncharged(&mut self, key: LoggedKey, now_ms: u64, reply: &str) {
+        self.add(new_record(key, now_ms, reply), now_ms);
+    }
+
+    /// Appends a record to the newest chunk for its expiry, points the index to it, and charges it.
+    fn add(&mut self, mut record: Record<'_>, now_ms: u64) {
+        if record.is_charged() {
+            self.holders.charge(record.name, record.header.memory_bytes());
+        } else if self.record_bytes >= self.uncharged_bytes_max && record.reply.len() > SMALL_REPLY_BYTES {
+            record.reply = REPLY_DROPPED.as_bytes();
+            record.header.reply_bytes = record.reply.len();
+        }
+        let record_bytes = record.header.record_bytes();
+        let chunk_id = self.chunk_with_room(record.header.chunk_end_ms(now_ms), record_bytes);
+        // This copies a chunk that a snapshot shares.
+        let chunk = Arc::make_mut(self.chunks.entry(chunk_id).or_default());
+        // A snapshot may hold a record that has expired and is still charged. Its id may be in use again.
+        if now_ms < record.header.end_ms {
+            self.index.insert(record.header.id, RecordLocation::new(chunk_id, chunk.len()));
+        }
+        record.write(chunk);
+        self.record_bytes += record_bytes as u64;
+    }
+
+    /// The newest chunk with this end if a record fits into it, or else the one to begin.
+    fn chunk_with_room(&mut self, end_ms: u64, record_bytes: usize) -> ChunkId {
+        let last = self.chunks.range_mut(..=ChunkId::last_until(end_ms)).next_back();
+        let Some((newest_id, newest)) = last.filter(|(chunk_id, _)| chunk_id.end_ms == end_ms) else {
+            return ChunkId { end_ms, number: 0 };
         };
-        self.add(&header, reply.as_bytes(), now_ms);
+        if newest.len() + record_bytes <= CHUNK_BYTES {
+            return *newest_id;
+        }
+        // The full chunk gives up its spare capacity, unless a snapshot shares it.
+        if let Some(full) = Arc::get_mut(newest) {
+            full.shrink_to_fit();
+        }
+        ChunkId { end_ms, number: newest_id.number + 1 }
     }
+}
 
+/// A record that is not charged.
+fn new_record(key: LoggedKey, now_ms: u64, reply: &str) -> Record<'_> {
+    let header = RecordHeader {
+        id: key.id(),
+        fingerprint: key.fingerprint,
+        end_ms: now_ms.saturating_add(key.lifetime_s.saturating_mul(1_000)),
+        reply_bytes: reply.len(),
+        name_bytes: 0,
+        charged_step_ms: None,
+    };
+    Record { header, name: &[], reply: reply.as_bytes() }
+}
+
+/// Freeing and measuring.
+impl IdempotencyCache {
     /// Frees up to [`FREED_CHUNKS_MAX`] chunks whose keys have all expired.
     pub(crate) fn free(&mut self, now_ms: u64) {
-        let expired = self.chunks.extract_if(..=ChunkId::last_until(now_ms), |_, _| true);
-        for (chunk_id, chunk) in expired.take(FREED_CHUNKS_MAX) {
-            self.record_bytes -= chunk.len() as u64;
-            let mut offset = 0;
-            while offset < chunk.len() {
-                let header = RecordHeader::read(&chunk[offset..]);
-                // If the key was used again after it had expired, the index points to the newer record, and stays.
-                if let Entry::Occupied(indexed) = self.index.entry(header.id)
-                    && *indexed.get() == RecordLocation::new(chunk_id, offset)
-                {
-                    indexed.remove();
-                }
-                offset += RECORD_HEADER_BYTES + header.reply_bytes as usize;
+        self.free_chunks(now_ms, FREED_CHUNKS_MAX);
+    }
+
+    fn free_chunks(&mut self, now_ms: u64, count_max: usize) {
+        let expired = self.chunks.range(..=ChunkId::last_until(now_ms)).map(|(chunk_id, _)| *chunk_id);
+        for chunk_id in expired.take(count_max).collect::<Vec<_>>() {
+            self.remove_chunk(chunk_id);
+        }
+    }
+
+    /// Forgets the keys that are charged to a caller, although they have not expired.
+    pub(super) fn drop_keys_of(&mut self, caller: Option<&str>, now_ms: u64) {
+        let is_dropped = |record: &Record<'_>| record.is_charged() && record.name == holder_name(caller);
+        let mut affected = Vec::new();
+        for (chunk_id, chunk) in &self.chunks {
+            if Record::all_in(chunk).any(|(_, record)| is_dropped(&record)) {
+                affected.push(*chunk_id);
             }
         }
+        // Records cannot leave a chunk one by one. So the chunk goes, and the records of others are added again.
+        for chunk_id in affected {
+            let chunk = self.remove_chunk(chunk_id);
+            for (_, record) in Record::all_in(&chunk) {
+                if !is_dropped(&record) {
+                    self.add(record, now_ms);
+                }
+            }
+        }
+    }
+
+    /// Takes a chunk out, with the index entries and the charges of its records.
+    fn remove_chunk(&mut self, chunk_id: ChunkId) -> Arc<Vec<u8>> {
+        let chunk = self.chunks.remove(&chunk_id).unwrap_or_default();
+        self.record_bytes -= chunk.len() as u64;
+        for (offset, record) in Record::all_in(&chunk) {
+            // If the key was used again after it had expired, the index points to the newer record, and stays.
+            if let Entry::Occupied(indexed) = self.index.entry(record.header.id)
+                && *indexed.get() == RecordLocation::new(chunk_id, offset)
+            {
+                indexed.remove();
+            }
+            if record.is_charged() {
+                self.holders.release(record.name, record.header.memory_bytes());
+            }
+        }
+        chunk
     }
 
     /// How much the keys take, including those that have expired and are not freed yet.
@@ -298,6 +312,22 @@ impl IdempotencyCache {
         let count = self.index.len() as u64;
         let frees_at_ms = self.chunks.keys().next().map(|first| first.end_ms);
         KeyUsage { count, bytes: self.record_bytes + count * INDEX_BYTES, frees_at_ms }
+    }
+
+    /// The callers that hold keys, the largest first.
+    pub(super) fn holders(&self) -> impl Iterator<Item = KeyHolder> {
+        self.holders.largest_first().map(|(name, held)| {
+            let caller = if name.is_empty() { None } else { Some(String::from_utf8_lossy(name).into_owned()) };
+            KeyHolder { caller, keys: held.keys, bytes: held.bytes }
+        })
+    }
+}
+
+/// Snapshots.
+impl IdempotencyCache {
+    /// The size of the records in a snapshot.
+    pub(super) fn saved_bytes(&self) -> u64 {
+        self.record_bytes
     }
 
     /// Captures the records for a snapshot. Returns their size, and a reader that later commands do not change.
@@ -314,136 +344,39 @@ impl IdempotencyCache {
         (bytes, RecordReader::new(chunks.into_iter().map(Arc::unwrap_or_clone)))
     }
 
-    /// Reads `bytes` of records from a snapshot, and keeps those that have not expired at its log time, `now_ms`.
+    /// Reads `bytes` of records from a snapshot, and keeps those that still count at its log time, `now_ms`.
     pub(super) fn read(snapshot: &mut dyn Read, bytes: u64, now_ms: u64) -> io::Result<Self> {
         let mut keys = Self::default();
-        let mut records = snapshot.take(bytes);
-        let mut reply = Vec::new();
-        while records.limit() > 0 {
-            let mut header = [0; RECORD_HEADER_BYTES];
-            records.read_exact(&mut header)?;
-            let header = RecordHeader::read(&header);
-            reply.clear();
-            records.by_ref().take(header.reply_bytes).read_to_end(&mut reply)?;
-            if (reply.len() as u64) < header.reply_bytes {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+        read_records(snapshot, bytes, |record| {
+            // A charge lasts a little longer than its key.
+            let end_ms = if record.is_charged() { record.header.chunk_end_ms(now_ms) } else { record.header.end_ms };
+            if now_ms < end_ms {
+                keys.add(record, now_ms);
             }
-            // An id is used again only after it has expired, so this leaves one record for each.
-            if now_ms < header.end_ms {
-                keys.add(&header, &reply, now_ms);
-            }
-        }
+        })?;
         Ok(keys)
     }
 
     /// Checks that `bytes` of records can be read from a snapshot, and keeps nothing.
     pub(super) fn skip(snapshot: &mut dyn Read, bytes: u64) -> io::Result<()> {
-        // At the end of time, every record has expired.
-        Self::read(snapshot, bytes, u64::MAX)?;
-        Ok(())
-    }
-
-    /// The header and the reply of the newest record with this id, even if it has expired.
-    fn record(&self, id: KeyId) -> Option<(RecordHeader, &[u8])> {
-        let location = self.index.get(&id)?;
-        let chunk = &self.chunks[&location.chunk()];
-        let (header, rest) = chunk[location.offset as usize..].split_at(RECORD_HEADER_BYTES);
-        let header = RecordHeader::read(header);
-        let reply = &rest[..header.reply_bytes as usize];
-        Some((header, reply))
-    }
-
-    /// Appends a record to the newest chunk for its expiry, and points the index to it. Begins a chunk if there is
-    /// none, or if that one is full.
-    fn add(&mut self, header: &RecordHeader, reply: &[u8], now_ms: u64) {
-        // The expiry of the chunk is that of the record, rounded up so that many records share it. The longer the
-        // record lives from `now_ms`, the coarser the rounding.
-        let end_ms = chunk_end_ms(header.end_ms, now_ms);
-        let bytes = RECORD_HEADER_BYTES + reply.len();
-        // The last chunk that ends by `end_ms`. It is of use only if it ends exactly then.
-        let newest = self.chunks.range_mut(..=ChunkId::last_until(end_ms)).next_back();
-        let (chunk_id, chunk) = match newest.filter(|(chunk_id, _)| chunk_id.end_ms == end_ms) {
-            Some((chunk_id, chunk)) if chunk.len() + bytes <= CHUNK_BYTES => (*chunk_id, chunk),
-            Some((full_id, full)) => {
-                // The full chunk gives up its spare capacity, unless a snapshot shares it.
-                if let Some(full) = Arc::get_mut(full) {
-                    full.shrink_to_fit();
-                }
-                let next_id = ChunkId { end_ms, number: full_id.number + 1 };
-                (next_id, self.chunks.entry(next_id).or_default())
-            }
-            None => {
-                let first_id = ChunkId { end_ms, number: 0 };
-                (first_id, self.chunks.entry(first_id).or_default())
-            }
-        };
-        // This copies a chunk that a snapshot shares.
-        let chunk = Arc::make_mut(chunk);
-        self.index.insert(header.id, RecordLocation::new(chunk_id, chunk.len()));
-        header.write(chunk);
-        chunk.extend_from_slice(reply);
-        self.record_bytes += bytes as u64;
+        read_records(snapshot, bytes, |_| {})
     }
 }
 
-/// The log time at which the chunk for a record ends: `record_end_ms`, rounded up to the last millisecond of a step. A
-/// step is a power of two that grows with the lifetime, so that many records share a chunk.
-///
-/// For a lifetime of 24 hours, a 128th is 675 s, and the step is 2^20 ms, or about 17 minutes.
-fn chunk_end_ms(record_end_ms: u64, now_ms: u64) -> u64 {
-    let lifetime_ms = record_end_ms - now_ms;
-    let step_ms = (lifetime_ms / LIFETIME_PART).next_power_of_two().max(STEP_MIN_MS);
-    record_end_ms | (step_ms - 1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_agree_with_a_map_across_expiry_and_snapshots() {
-        let mut random = fastrand::Rng::with_seed(1);
-        let (mut keys, mut model, mut now_ms) =
-            (IdempotencyCache::default(), BTreeMap::<u64, (u64, u64, String)>::new(), 0);
-        let mut frozen = (keys.save(), model.clone(), now_ms);
-        for step in 0..40_000 {
-            now_ms += 10 * random.u64(..10);
-            let (id, fingerprint, lifetime_s) = (random.u64(..200), random.u64(..2), 1 << random.u32(..9));
-            let key = LoggedKey::from_words([0, id, fingerprint, lifetime_s]);
-            match model.get(&id).filter(|(end_ms, ..)| now_ms < *end_ms) {
-                Some((_, first, _)) if *first != fingerprint => assert!(keys.find(key, now_ms).is_err()),
-                Some((.., reply)) => assert_eq!(keys.find(key, now_ms), Ok(Some(reply.clone()))),
-                None => {
-                    assert_eq!(keys.find(key, now_ms), Ok(None));
-                    let reply = step.to_string().repeat((1 << random.u32(..14)) - 1);
-                    keys.keep(key, now_ms, &reply);
-                    model.insert(id, (now_ms + 1_000 * lifetime_s, fingerprint, reply));
-                }
-            }
-            match random.u16(..2_000) {
-                0 => {
-                    let ((bytes, mut records), old, old_ms) = frozen;
-                    (keys, model, now_ms) = (IdempotencyCache::read(&mut records, bytes, old_ms).unwrap(), old, old_ms);
-                    frozen = (keys.save(), model.clone(), now_ms);
-                }
-                1..5 => frozen = (keys.save(), model.clone(), now_ms),
-                5..50 => keys.free(now_ms),
-                _ => {}
-            }
+/// Reads `bytes` of records, and passes each to `visit`.
+fn read_records(snapshot: &mut dyn Read, bytes: u64, mut visit: impl FnMut(Record<'_>)) -> io::Result<()> {
+    let mut records = snapshot.take(bytes);
+    let mut record = Vec::new();
+    while records.limit() > 0 {
+        record.resize(HEADER_BYTES, 0);
+        records.read_exact(&mut record)?;
+        let record_bytes = RecordHeader::read(&record).record_bytes();
+        // The buffer grows as the bytes arrive, so that a wrong length allocates no more than the snapshot has.
+        records.by_ref().take((record_bytes - HEADER_BYTES) as u64).read_to_end(&mut record)?;
+        if record.len() < record_bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (bytes, records) = keys.save();
-        assert!(IdempotencyCache::skip(&mut records.take(bytes - 1), bytes).is_err());
-        (0..keys.chunks.len()).for_each(|_| keys.free(now_ms + 260_000));
-        assert_eq!(keys.usage(), KeyUsage::default());
+        visit(Record::read(&record));
     }
-
-    #[test]
-    fn an_id_tells_the_caller_from_the_key() {
-        let id = |caller, text: &str| {
-            LoggedKey::new(caller, &CommandKey { text: text.to_owned(), fingerprint: 0, lifetime_s: 1 }).id_low
-        };
-        assert_eq!(id(None, "abc").swap_bytes(), 0xba78_16bf_8f01_cfea, "stored ids are SHA-256");
-        let ids = [id(None, "abc"), id(Some(""), "abc"), id(Some("a"), "bc"), id(Some("ab"), "c")];
-        assert_eq!(std::collections::BTreeSet::from(ids).len(), ids.len());
-    }
+    Ok(())
 }

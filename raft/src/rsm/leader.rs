@@ -6,11 +6,13 @@
 //! | `checks` | compares the nodes, and decides about commands that have panicked |
 //! | `timers` | lets due timers run |
 //! | `expiry` | frees stored replies and idempotency keys |
+//! | `limits` | says how much memory those and the timers may take |
 //! | `handover` | finds a node that should lead instead |
 
 mod checks;
 mod expiry;
 mod handover;
+mod limits;
 mod poll;
 mod timers;
 mod versions;
@@ -111,7 +113,8 @@ impl LeaderTasks {
             self.raise_versions(term),
             self.run_timers(term),
             self.expire_replies(term),
-            self.free_keys(term)
+            self.free_keys(term),
+            self.update_limits(term)
         );
     }
 

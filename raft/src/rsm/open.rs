@@ -12,9 +12,11 @@ use super::repair::rejoin::{block_on, rejoin_from_peers};
 use super::repair::scrub::Scrub;
 use super::space::memory::memory_limit;
 use super::space::monitor::SpaceMonitor;
-use super::space::quota::{Quota, SavedBy, log_cache_bytes};
+use super::space::quota::{Quota, SavedBy};
+use super::space::shares::{log_cache_bytes, memory_limits};
 use super::state::AppliedState;
 use super::{DynMachine, DynRsm};
+use crate::bugs::bounds::tiny_limits;
 use crate::core::{RaftConfig, Restored};
 use crate::rows::RowStore;
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
@@ -91,7 +93,8 @@ impl DynRsm {
         // `skipped` lists the entries that an operator has told all nodes not to apply.
         let NodeIdentity { static_members, skipped, .. } = identity_file.get();
         let (incarnation, _) = identity_file.ids();
-        let start = resume(&config, disk.clone(), incarnation, &log, AppliedState::new(machine, skipped, rows))?;
+        let mut start = resume(&config, disk.clone(), incarnation, &log, AppliedState::new(machine, skipped, rows))?;
+        start.limits = tiny_limits().unwrap_or_else(|| memory_limits(&quota, memory));
 
         // A cluster of the first release has its members in the identity file. Later ones have them in the log.
         let membership = Membership::from_voters(static_members.keys().copied());
@@ -176,6 +179,7 @@ fn open_directory(
     }
     let snapshots = log.storage.snapshots();
     let rows = new_row_store(&snapshots, memory_limit());
+    rows.discard_spilled();
     // This opens the files of rows that the newest snapshot needs, if it needs any.
     open_base(&rows, &snapshots)?;
     Ok(OpenDirectory { identity: found, log, rows })

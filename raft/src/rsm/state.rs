@@ -7,6 +7,7 @@ mod decisions;
 pub(super) mod dyn_machine;
 pub(super) mod halt;
 pub(super) mod header;
+mod limits;
 pub(super) mod lock;
 mod outcome;
 mod panics;
@@ -25,9 +26,11 @@ use traitwire::log::{Excerpt, LogThrottle};
 
 use self::dyn_machine::DynMachine;
 use self::halt::Halt;
+use self::limits::Limits;
 use self::outcome::CommandOutcome;
 use self::panics::Panics;
 use self::parts::Parts;
+use self::run::KeyedCommand;
 use self::sessions::{NewSession, SessionNames, Sessions};
 use self::snapshot::RestoredSnapshot;
 use self::time::StateTime;
@@ -42,6 +45,7 @@ use super::log::entry::{Action, Entry, RunEntry, Stamp};
 use super::log::known_commands::KnownCommands;
 use super::machine::supported::SupportedVersions;
 use super::machine::version::Versions;
+use super::snapshots::failures::WriteFailures;
 use super::snapshots::freeze_time::FreezeTime;
 use super::snapshots::requests::SnapshotRequests;
 use super::snapshots::tables::Tables;
@@ -65,6 +69,8 @@ pub(super) struct AppliedState {
     pub(super) versions: Versions,
     pub(super) position: Position,
     pub(super) dedup: Dedup,
+    /// `None` until the log has limits.
+    pub(super) limits: Option<Limits>,
     panics: Panics,
     pub(super) digests: DigestTracker,
     time: StateTime,
@@ -108,6 +114,7 @@ pub(super) struct StateHandles {
     pub(super) tables: Arc<Tables>,
     pub(super) freeze_time: FreezeTime,
     pub(super) snapshot_requests: SnapshotRequests,
+    pub(super) write_failures: WriteFailures,
 }
 
 /// What a node knows about entries before it applies them.
@@ -172,6 +179,7 @@ impl AppliedState {
             tables: Tables::new(rows),
             freeze_time: FreezeTime::default(),
             snapshot_requests: SnapshotRequests::default(),
+            write_failures: WriteFailures::default(),
         };
         Self {
             machine,
@@ -180,6 +188,7 @@ impl AppliedState {
             versions: Versions::default(),
             position: Position::default(),
             dedup,
+            limits: None,
             panics: Panics::default(),
             digests: DigestTracker::default(),
             time: StateTime::default(),
@@ -270,10 +279,11 @@ impl AppliedState {
     /// The split takes all text after `"command":` for the command. In `{…"command":X,"other":1}` that is
     /// `X,"other":1`, which is not JSON. The state machine does not run such text, so the parser can take over.
     fn apply_recognized(&mut self, index: Index, run: RunEntry<'_>) -> Result<Option<EntryOutcome>, Halt> {
-        let RunEntry { id, stamp, ticket: request_id, key, command } = run;
+        let RunEntry { id, stamp, ticket: request_id, key, frees_space, command } = run;
+        let keyed = key.map(|key| KeyedCommand { key, frees_space });
         // This builds the command's context, with the entry's id as its random seed. It does not advance the log time.
         let cx = self.enter_entry(index, stamp, id);
-        let outcome = self.run_once(&cx, request_id.as_ref(), key, command);
+        let outcome = self.run_once(&cx, request_id.as_ref(), keyed, command);
         let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
         if !has_run && serde_json::from_str::<IgnoredAny>(command).is_err() {
             return Ok(None);
@@ -289,8 +299,9 @@ impl AppliedState {
         let mut cx = self.enter_entry(index, Stamp { at, wall, by: by.as_deref() }, id);
         self.handles.clock.advance(at);
         let outcome = match action {
-            Action::Run { ticket: request_id, key, command } => {
-                self.run_once(&cx, request_id.as_ref(), key, command.get())?
+            Action::Run { ticket: request_id, key, frees_space, command } => {
+                let keyed = key.map(|key| KeyedCommand { key, frees_space });
+                self.run_once(&cx, request_id.as_ref(), keyed, command.get())?
             }
             Action::Timer => {
                 self.run_timer(&mut cx)?;

@@ -12,7 +12,7 @@ use traitwire::sync::Mutex;
 use self::watermark::Watermark;
 use super::idempotency::KeyUsage;
 use super::machine::version::{RsmVersion, Versions};
-use crate::services::raft::{Index, MarkDigests};
+use crate::services::raft::{Index, MarkDigests, MemoryLimits};
 use crate::services::rsm::StateCheck;
 
 /// How far the applier has come. What each command asks is atomic, and the rest is in the summary.
@@ -52,6 +52,8 @@ pub(super) struct StateSummary {
     /// The size of the replies that sessions keep.
     pub(super) reply_bytes: u64,
     pub(super) keys: KeyUsage,
+    /// `None` until the log has limits.
+    pub(super) limits: Option<MemoryLimits>,
 }
 
 /// Where consistency checks and panics stand.
@@ -76,6 +78,8 @@ pub(super) struct SnapshotSummary {
     pub(super) unsaved_log_bytes: u64,
     /// The size of the replies and events in the last snapshot.
     pub(super) saved_extra_bytes: u64,
+    /// The size of the idempotency keys in it.
+    pub(super) saved_key_bytes: u64,
 }
 
 /// What snapshots need of this node if it leads.

@@ -25,7 +25,7 @@ pub use command::Command;
 pub use identify::IdentifyReply;
 pub use membership::{Goal, Member, Membership};
 pub use random_id::{ClusterId, Incarnation, RunId};
-pub use report::{MarkDigests, NodeReport};
+pub use report::{MarkDigests, MemoryLimits, NodeReport};
 
 /// A period with at most one leader. 0 is the time before the first election.
 pub type Term = u64;

@@ -62,8 +62,10 @@ pub(crate) enum MachineProblem {
     Panic,
     /// A consistency check has found different replies or states.
     ConsistencyCheck,
-    /// The last snapshot could not be saved, or changed rows could not be written.
+    /// The last snapshot could not be saved, or its rows could not be flushed.
     Snapshot,
+    /// Changed rows could not be spilled, so the node applies no entries.
+    Spill,
     /// Such writes, or compactions, keep failing. The node hands over if it leads, and is not ready.
     FailingDisk,
     /// The state machine cannot restore the snapshot of the leader.

@@ -6,7 +6,7 @@ use traitwire::{Bytes, CallContext, Idempotency, MethodDescriptor, OrInternal, R
 use super::LocalNode;
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
-use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey};
+use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey, limit_for};
 use crate::services::replicated::call::{read_outcome, write_outcome};
 use crate::services::replicated::key_header::{self, KeyHeader};
 use crate::services::replicated::retries;
@@ -25,6 +25,7 @@ impl LocalNode {
         };
         // A method with `#[rpc(frees_space)]` may exceed the limits on keys and timers below.
         let frees_space = || (self.methods.frees_space)(method);
+        let caller = key.and_then(|_| caller_name::current(&self.cluster));
         let mut locked = self.lock_current();
         let now_ms = locked.time_ms;
         if let Some(key) = key
@@ -36,8 +37,8 @@ impl LocalNode {
                 key_header::mark_replay(&context);
                 return read_outcome(RawValue::from_string(outcome).or_internal()?);
             }
-            // The key is new, and is refused if the kept keys have reached their limit.
-            locked.keys.usage().check_room(KEY_BYTES_DEFAULT, frees_space)?;
+            // The key is new, and is refused if its caller has no room for it.
+            locked.keys.check_room(caller.as_deref(), limit_for(KEY_BYTES_DEFAULT, frees_space()), now_ms)?;
         } else if is_unsafe_retry && locked.recent.may_contain(arguments) {
             // A recent command had the same arguments, and may have been the first attempt.
             return Err(retries::refusal());
@@ -49,7 +50,7 @@ impl LocalNode {
         locked.recent.note(arguments, now_ms);
         let result = self.run(&mut locked, Some(&self.cluster), method, arguments);
         if let Some(key) = key {
-            locked.keys.keep(key, now_ms, &write_outcome(method, result.clone()));
+            locked.keys.keep(key, caller.as_deref(), now_ms, &write_outcome(method, result.clone()));
         }
         result.map(Bytes::from)
     }

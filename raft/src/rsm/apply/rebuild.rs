@@ -26,7 +26,7 @@ pub(super) struct Recovery {
     pub(super) start_failure: Option<FatalError>,
     /// The command that has panicked here, until the log says what becomes of it.
     panicked: Option<PanickedCommand>,
-    /// Whether the node has stopped during a rebuild, which therefore cannot read the log.
+    /// Whether the node has stopped while entries were left to apply, as during a rebuild or a spill.
     is_abandoned: bool,
     /// The index of the last entry that aborts a command.
     pub(super) last_abort_entry: Index,
@@ -44,6 +44,11 @@ impl Recovery {
             last_abort_entry: 0,
             knows_history_end: false,
         }
+    }
+
+    /// Notes that the node has stopped, so that no further entry is applied.
+    pub(super) fn abandon(&mut self) {
+        self.is_abandoned = true;
     }
 
     /// Whether no entry may be applied, because the state is not whole.
@@ -258,7 +263,7 @@ impl Applier {
                 // A newer snapshot has replaced the entries, so the next round restores it.
                 Reapplied::Superseded => {}
                 Reapplied::NodeStopped => {
-                    self.recovery.is_abandoned = true;
+                    self.recovery.abandon();
                     return Ok(());
                 }
             }

@@ -12,7 +12,7 @@ use crate::rsm::InvalidInput;
 use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
-use crate::rsm::space::quota::table_cache_bytes;
+use crate::rsm::space::shares::table_cache_bytes;
 use crate::rsm::state::dyn_machine::DynMachine;
 use crate::rsm::state::halt::Halt;
 use crate::rsm::state::header::{SnapshotBody, SnapshotHeader};
@@ -26,8 +26,8 @@ const CHECKED_ROW_BYTES: u64 = 64 << 20;
 
 /// Why a replay has ended early.
 enum ReplayError {
-    /// The snapshot or the log cannot be read.
-    Unreadable(FatalError),
+    /// The snapshot or the log cannot be read, or changed rows cannot be spilled.
+    Disk(FatalError),
     /// An entry cannot be applied.
     Halted(Halt),
 }
@@ -53,7 +53,7 @@ pub(crate) fn replay(
     let mut state = AppliedState::new(machine, skipped, rows);
     match replay_to(&mut state, opened, opened.restored.last_index()) {
         Ok(()) => Ok(Box::new(state.snapshot())),
-        Err(ReplayError::Unreadable(error)) => Err(error),
+        Err(ReplayError::Disk(error)) => Err(error),
         Err(ReplayError::Halted(halt)) => Err(halt.into()),
     }
 }
@@ -63,12 +63,12 @@ fn replay_to(state: &mut AppliedState, opened: &Opened, last: Index) -> Result<(
     if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
         if let Err(error) = state.restore(index, meta.last_term, read_snapshot(opened, meta)) {
-            return Err(ReplayError::Unreadable(FatalError::Snapshot { index, error: error.into() }));
+            return Err(ReplayError::Disk(FatalError::Snapshot { index, error: error.into() }));
         }
     }
     let snapshot_index = state.position.index;
     let entries = || opened.entries_from(snapshot_index + 1).take(last.saturating_sub(snapshot_index) as usize);
-    let unreadable = |error: StorageError| ReplayError::Unreadable(FatalError::Disk(error.into()));
+    let unreadable = |error: StorageError| ReplayError::Disk(FatalError::Disk(error.into()));
 
     // A command is aborted by a later entry, so a first pass finds those.
     for read in entries() {
@@ -82,8 +82,21 @@ fn replay_to(state: &mut AppliedState, opened: &Opened, last: Index) -> Result<(
     for read in entries() {
         let (index, entry) = read.map_err(unreadable)?;
         state.apply(index, PreparedEntry::new(&entry)).map_err(ReplayError::Halted)?;
+        if state.handles.tables.fills_memory() {
+            let is_checkpoint_waiting = false;
+            state.freeze_for_spill().run(is_checkpoint_waiting).map_err(|error| failed_spill(opened, &error))?;
+        }
     }
     Ok(())
+}
+
+fn failed_spill(opened: &Opened, error: &io::Error) -> ReplayError {
+    let path = opened.storage.snapshots().disk().map(|disk| disk.path("")).unwrap_or_default();
+    let message = format!(
+        "the log changes more rows than fit into memory, and they could not be written to the disk ({error}). Nothing \
+         is lost: make room on the disk, or give the node more memory"
+    );
+    ReplayError::Disk(FatalError::Disk(StorageError::Io { path, error: io::Error::new(error.kind(), message) }.into()))
 }
 
 fn read_snapshot(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
@@ -116,7 +129,9 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
             | Decision::ExpireReplies { .. }
             | Decision::FreeKeys
             | Decision::RetryTimers
-            | Decision::ResetDate { .. } => {}
+            | Decision::ResetDate { .. }
+            | Decision::Limits(_)
+            | Decision::DropKeys { .. } => {}
         }
     }
     Ok(())
@@ -165,7 +180,7 @@ pub(in crate::rsm) fn verify_replay(
 ) -> Result<(), Unfit> {
     match replay_to(state, opened, marker.index) {
         Ok(()) => {}
-        Err(ReplayError::Unreadable(error)) => return Err(Unfit::Fails(error)),
+        Err(ReplayError::Disk(error)) => return Err(Unfit::Fails(error)),
         Err(ReplayError::Halted(halt)) => return Err(unfit_for(halt)),
     }
     // Whether the node has started with `NodeConfig::accept_changed_replies`.

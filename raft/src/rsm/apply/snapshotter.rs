@@ -7,17 +7,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
-use traitwire::log::{Excerpt, LogThrottle};
+use tokio::time::Instant;
+use traitwire::log::LogThrottle;
 
+use super::save::SaveJob;
 use crate::bugs::tables::TableBug;
 use crate::rsm::RsmConfig;
 use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::machine::cbor::WithoutCbor;
 use crate::rsm::machine::snapshot::measured;
+use crate::rsm::snapshots::failures::WriteFailures;
 use crate::rsm::snapshots::policy::{
-    LastSnapshot, RETRY_INTERVAL, ShutdownInputs, SnapshotCost, SnapshotInputs, Step, followers_need_check,
-    last_snapshot, log_limit, next_step, replay_is_slow, snapshot_due,
+    LastSnapshot, ShutdownInputs, SnapshotCost, SnapshotInputs, Step, followers_need_check, last_snapshot, log_limit,
+    next_step, replay_is_slow, retry_pause, snapshot_due,
 };
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::snapshots::tables::Flush;
@@ -25,13 +27,11 @@ use crate::rsm::state::AppliedState;
 use crate::rsm::state::snapshot::SnapshotExtras;
 use crate::rsm::status::{LeaderNeeds, SnapshotSummary};
 use crate::services::raft::{Entry, Index};
-use crate::shared::problems::MachineProblem;
 use crate::storage::{Check, Saving};
 use crate::{FatalError, RaftHandle};
 
 /// Small snapshots can come many times a second. One line of each kind is enough in this time.
-const LOG_INTERVAL: Duration = Duration::from_secs(1);
-static TAKEN_LOG: LogThrottle = LogThrottle::new(LOG_INTERVAL);
+pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(1);
 static INSTALLED_LOG: LogThrottle = LogThrottle::new(LOG_INTERVAL);
 
 /// Invariant: at most one snapshot is under way, in `unconfirmed` or in `saving`.
@@ -43,16 +43,24 @@ pub(super) struct Snapshotter {
     /// A frozen state that waits for the result of the check at its index.
     unconfirmed: Option<(Index, FrozenState)>,
     saving: Option<SaveTask>,
+    /// `None` unless the last snapshot has failed.
+    retry: Option<Retry>,
+    failures: WriteFailures,
     /// `None` while the node is not stopping.
     shutdown: Option<LastSnapshot>,
 }
 
-/// The newest snapshot that was begun or restored.
+/// When the next snapshot may begin, after some have failed in a row.
+struct Retry {
+    at: Instant,
+    failure_count: u32,
+}
+
+/// The newest snapshot that was begun or restored, unless its file could not be saved.
 struct NewestSnapshot {
     index: Index,
     began: Instant,
-    /// Its size, once it was read to its end. If saving fails before that, it stays 0, and the next attempt comes
-    /// early.
+    /// Its size, once it was read to its end.
     bytes: Arc<AtomicUsize>,
     /// Those of the newest snapshot that is really on the disk.
     extras: SnapshotExtras,
@@ -102,7 +110,17 @@ impl Snapshotter {
             extras: state.restored.extras.clone(),
             jitter: fastrand::f64(),
         };
-        Self { raft, config, newest, log: LogGrowth::default(), unconfirmed: None, saving: None, shutdown: None }
+        Self {
+            raft,
+            config,
+            newest,
+            log: LogGrowth::default(),
+            unconfirmed: None,
+            saving: None,
+            retry: None,
+            failures: state.handles.write_failures.clone(),
+            shutdown: None,
+        }
     }
 
     /// Counts the next entries of the log. Those that the newest snapshot holds do not count.
@@ -183,6 +201,16 @@ impl Snapshotter {
         self.saving.is_some()
     }
 
+    /// Whether a state is frozen, and waits for its check.
+    pub(super) fn has_unconfirmed(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
+    /// When the pause after a failed snapshot ends. `None` if there is none, or it is over.
+    pub(super) fn pause_end(&self) -> Option<Instant> {
+        self.retry.as_ref().map(|retry| retry.at).filter(|at| *at > Instant::now())
+    }
+
     /// Waits until no checkpoint is changing the base of the tables.
     pub(super) async fn wait_for_flush(&mut self) -> Result<(), FatalError> {
         if self.saving.as_ref().is_some_and(|saving| saving.flushes) {
@@ -203,12 +231,24 @@ impl Snapshotter {
             Ok(Some(extras)) => {
                 self.newest.extras = extras;
                 self.log.in_unsaved_snapshots = 0;
+                self.retry = None;
             }
+            // The task has reported the failure itself.
+            Ok(None) => self.note_failure(),
             Err(error) if error.is_panic() => return Err(FatalError::MachinePanicked),
-            // The task has failed and reported that itself, or was cancelled.
-            Ok(None) | Err(_) => {}
+            // The task was cancelled.
+            Err(_) => {}
         }
         Ok(())
+    }
+
+    /// Begins the pause after a snapshot or its flush has failed.
+    fn note_failure(&mut self) {
+        let failure_count = self.retry.as_ref().map_or(0, |retry| retry.failure_count) + 1;
+        let at = Instant::now() + retry_pause(failure_count, self.newest.began.elapsed());
+        self.retry = Some(Retry { at, failure_count });
+        // If the file was not saved, the next attempt may be at the same index, and need not wait for an entry.
+        self.newest.index = self.raft.newest_snapshot().map_or(0, |meta| meta.last_index);
     }
 
     pub(super) fn abort(&self) {
@@ -250,6 +290,7 @@ impl Snapshotter {
             needs,
             unsaved_log_bytes: (self.log.since_snapshot + self.log.in_unsaved_snapshots) as u64,
             saved_extra_bytes: self.newest.extras.bytes,
+            saved_key_bytes: self.newest.extras.key_bytes,
         }
     }
 
@@ -287,7 +328,7 @@ impl Snapshotter {
             shutdown: self.shutdown,
             is_refused_with_stale_timers: is_refused && self.has_stale_timers(state),
             checkpoint_due: tables.checkpoint_due(),
-            stalled_since_attempt: tables.stalls_writes().then(|| self.newest.began.elapsed()),
+            retry_in: self.retry.as_ref().map(|retry| retry.at.saturating_duration_since(Instant::now())),
             log_bytes: self.log.since_snapshot,
             log_limit,
             requests: &state.handles.snapshot_requests.lock(),
@@ -383,65 +424,21 @@ impl Snapshotter {
         let is_paced = self.shutdown.is_none() && !flushes;
         let saving = Saving { check: Some(verify), is_paced, kept_log_bytes };
 
-        // The length of the snapshot arrives in `size` once `reader` is read to its end.
-        let size = self.newest.bytes.clone();
+        let job = SaveJob {
+            raft: self.raft.clone(),
+            failures: self.failures.clone(),
+            index,
+            reason,
+            // The length of the snapshot arrives here once its reader is read to its end.
+            size: self.newest.bytes.clone(),
+        };
         let reader = self.measure(bytes);
-        let raft = self.raft.clone();
-        let began = self.newest.began;
         let task = tokio::spawn(async move {
-            let result = match raft.save_as(index, reader, saving, obsolete_up_to).await {
-                Ok(()) => flush_rows(&raft, flush, index).await,
-                Err(error) => Err(describe("a snapshot could not be saved, so the log keeps growing", &error)),
-            };
-            if let Err(problem) = result {
-                raft.problems().set(raft.id(), MachineProblem::Snapshot, Some(problem));
-                return None;
-            }
-            // Saving also succeeds, without a file, if a newer snapshot has come from the leader or the node has
-            // stopped.
-            if raft.newest_snapshot().is_some_and(|meta| meta.last_index == index) {
-                raft.metrics().snapshot_taken(reason.name());
-            }
-            if TAKEN_LOG.permit().is_some() {
-                let bytes = size.load(Ordering::Relaxed);
-                tracing::info!(index, bytes, took = ?began.elapsed(), reason = %reason.name(), "snapshot taken");
-            }
-            raft.problems().set(raft.id(), MachineProblem::Snapshot, None);
-            Some(extras)
+            let has_succeeded = job.run(reader, saving, obsolete_up_to, flush).await;
+            has_succeeded.then_some(extras)
         });
         self.saving = Some(SaveTask { task, flushes });
     }
-}
-
-/// Moves the changed rows of the saved checkpoint at this index into the base, the files of the storage engine. After a
-/// failure it tries again for as long as the applier waits for this flush, which may be without end. Otherwise it
-/// returns the error, as the text of a problem.
-async fn flush_rows(raft: &RaftHandle, flush: Option<Flush>, index: Index) -> Result<(), String> {
-    let Some(mut flush) = flush else { return Ok(()) };
-    // A snapshot from the leader has come first. The base must not get older rows than that one needs.
-    if raft.newest_snapshot().is_none_or(|meta| meta.last_index != index) {
-        return Ok(());
-    }
-    loop {
-        // Dropping the rows blocks too, so the flush comes back from that thread only if it has failed.
-        let attempt = raft.with_disk(move || match flush.run(index) {
-            Ok(()) => None,
-            Err(error) => Some((error, flush)),
-        });
-        // The `?` is for a failure of the thread itself. `None` means that the flush has succeeded.
-        let Some((error, failed)) = attempt.await.map_err(|error| error.to_string())? else { return Ok(()) };
-        let problem = describe("changed rows could not be written, so they stay in memory", &error);
-        if !failed.must_be_retried() {
-            return Err(problem);
-        }
-        raft.problems().set(raft.id(), MachineProblem::Snapshot, Some(problem));
-        sleep(RETRY_INTERVAL).await;
-        flush = failed;
-    }
-}
-
-fn describe(what: &str, error: &dyn std::fmt::Display) -> String {
-    format!("{what}: {}", Excerpt(&error.to_string()))
 }
 
 #[cfg(test)]

@@ -4,8 +4,10 @@ use super::marker::MarkerWriter;
 use super::rebuild::InitialSnapshot;
 use crate::FatalError;
 use crate::rsm::snapshots::reason::SnapshotReason;
+use crate::rsm::space::quota::Quota;
+use crate::rsm::space::shares::memory_limits;
 use crate::rsm::state::AppliedState;
-use crate::services::raft::{Index, SnapshotMeta};
+use crate::services::raft::{Index, MemoryLimits, SnapshotMeta};
 
 pub(in crate::rsm) struct Start {
     pub(in crate::rsm) state: AppliedState,
@@ -14,13 +16,16 @@ pub(in crate::rsm) struct Start {
     /// What has gone wrong while the log was replayed. The node then opens, and exits with this.
     pub(in crate::rsm) failure: Option<FatalError>,
     pub(in crate::rsm) holds_version: bool,
+    /// What this node asks its leader to write into the log.
+    pub(in crate::rsm) limits: MemoryLimits,
 }
 
 impl Start {
     /// `state` must be the initial state. `snapshot` is the newest one that the node has.
     pub(in crate::rsm) fn new(state: AppliedState, snapshot: Option<&SnapshotMeta>) -> Self {
         let initial = if snapshot.is_some() { InitialSnapshot::Gone } else { InitialSnapshot::freeze(&state) };
-        Self { state, initial, marker: None, failure: None, holds_version: false }
+        let limits = memory_limits(&Quota::Unlimited, None);
+        Self { state, initial, marker: None, failure: None, holds_version: false, limits }
     }
 
     /// Accepts the replies of this binary to the entries up to an index, whatever was recorded.

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::submit::Submission;
 use crate::rsm::space::budget::Admitted;
@@ -19,20 +19,44 @@ const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// That wait ends this much before a short deadline, or halfway to it, so that the refusal still reaches the caller.
 const REFUSAL_MARGIN: Duration = Duration::from_millis(20);
 
+/// How often a command that waits for those in flight counts them. It is about the time of a sync.
+const IN_FLIGHT_POLL: Duration = Duration::from_millis(1);
+
 /// Calls with smaller commands do not wait for the leader's disk. Thousands of them fit into what a full log has left.
 const LARGE_CALL_BYTES: usize = 4 << 10;
 
 // The waits are boxed because they are rare, and every command's future would otherwise have room for them.
 impl DynRsm {
-    /// At a leader, waits while too many changed rows are in memory. Fails with `Exhausted` after `SPACE_WAIT_MAX`, or
-    /// shortly before the caller's deadline.
-    pub(super) async fn wait_out_write_stall(&self) -> Result<(), ReplyErr> {
+    /// At a leader, waits until the disk can take the rows that this many commands may change. Fails with `Exhausted`
+    /// at the time limit of the call, and at once for a batch that could never fit, whose commands then come alone.
+    pub(super) async fn wait_for_changed_rows(&self, count: usize) -> Result<(), ReplyErr> {
         let tables = &self.handles.tables;
-        if !tables.stalls_writes() || !self.raft.is_leader() {
+        if !tables.stalls_writes() && self.has_room_in_flight(count) || !self.raft.is_leader() {
             return Ok(());
         }
-        let wait = Box::pin(timeout_at(deadline_within(SPACE_WAIT_MAX), tables.wait_out_stall()));
-        wait.await.map_err(|_| ReplyErr::Exhausted("too many changed rows wait for the disk".into()))
+        let refusal = || ReplyErr::Exhausted("too many changed rows wait for the disk".into());
+        if count > tables.in_flight_max() {
+            return Err(refusal());
+        }
+        let wait = async {
+            // Only the first in line watches, so that an applied entry does not wake thousands of commands.
+            let _first = self.stalled_commands.lock().await;
+            loop {
+                tables.wait_out_stall().await;
+                if self.has_room_in_flight(count) || !self.raft.is_leader() {
+                    return;
+                }
+                sleep(IN_FLIGHT_POLL).await;
+            }
+        };
+        Box::pin(timeout_at(deadline(0), wait)).await.map_err(|_| refusal())
+    }
+
+    /// Whether this many more commands may be in the log and not applied.
+    fn has_room_in_flight(&self, count: usize) -> bool {
+        let in_flight_max = self.handles.tables.in_flight_max();
+        // Without tables there is no such limit, and the commands need not be counted.
+        in_flight_max == usize::MAX || self.waiters.len() + count <= in_flight_max
     }
 
     /// Waits until the log has room for commands of this length even if its disk fills up. They count against that room
@@ -63,7 +87,7 @@ impl DynRsm {
         if has_room_for_timers && let Some(admitted) = self.budget.try_admit(bytes) {
             return Ok(Some(admitted));
         }
-        if !self.raft.is_leader() || self.all_free_space(commands) {
+        if !self.raft.is_leader() || commands.iter().all(|submission| self.frees_space(submission.command.get())) {
             return Ok(None);
         }
 
@@ -85,10 +109,9 @@ impl DynRsm {
         Err(refusal)
     }
 
-    /// Whether the state machine says of each command that it frees space. False while the state is being rebuilt.
-    fn all_free_space(&self, commands: &[Submission<'_>]) -> bool {
-        let Some(state) = self.state_if_consistent() else { return false };
-        commands.iter().all(|submission| state.machine.frees_space_raw(submission.command.get()))
+    /// Whether the state machine says of a command that it frees space. False while the state is being rebuilt.
+    pub(super) fn frees_space(&self, command: &str) -> bool {
+        self.state_if_consistent().is_some_and(|state| state.machine.frees_space_raw(command))
     }
 
     /// Whether the command has run under its request id, and its reply is kept.

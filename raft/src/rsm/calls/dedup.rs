@@ -1,14 +1,19 @@
 //! What a node decides about idempotency keys and retries before the log.
 
-use std::sync::LazyLock;
-
 use serde_json::value::RawValue;
 
-use crate::rsm::idempotency::{KeyUsage, LoggedKey};
-use crate::rsm::space::quota::key_bytes_max;
-use crate::rsm::{DynRsm, memory_limit};
+use crate::rsm::DynRsm;
+use crate::rsm::idempotency::{KeyUsage, LoggedKey, limit_for, refusal};
+use crate::rsm::log::decision::Decision;
 use crate::services::replicated::key_header;
-use crate::services::rsm::ReplyErr;
+use crate::services::rsm::{KeyHolder, ReplyErr};
+
+/// The status names this many callers that hold idempotency keys.
+const NAMED_HOLDERS_MAX: usize = 3;
+
+/// An entry says that its command frees space only once the keys take this part of their limit. To find that out, the
+/// leader must read the command once more.
+const RESERVE_FROM_PART: u64 = 2;
 
 impl DynRsm {
     /// How much the idempotency keys take, as the applier has last published it.
@@ -18,13 +23,40 @@ impl DynRsm {
 
     /// How much all idempotency keys may take.
     pub(crate) fn key_bytes_max(&self) -> u64 {
-        // Each command with a key asks this, and the limit comes from several files.
-        static MEMORY: LazyLock<Option<u64>> = LazyLock::new(memory_limit);
-        key_bytes_max(self.budget.allowance().status.quota_bytes, *MEMORY)
+        let in_log = self.status.summary().state.limits;
+        in_log.unwrap_or(self.reporter.limits).key_bytes
     }
 
-    /// Refuses a command with an idempotency key if some member cannot keep keys yet, or if the keys have used up their
-    /// space. This does not look at the key: after `Exhausted`, `submit` still answers a known one with `replay_or`.
+    /// The callers that hold the most bytes of keys, the largest first. Empty while the state is being rebuilt.
+    pub(crate) fn key_holders(&self) -> Vec<KeyHolder> {
+        let Some(state) = self.state_if_consistent() else { return Vec::new() };
+        state.dedup.keys.holders().take(NAMED_HOLDERS_MAX).collect()
+    }
+
+    /// Commits a decision that forgets the keys of a caller, or of all that have no name. Fails unless this node leads.
+    pub(crate) async fn drop_keys(&self, caller: Option<String>) -> Result<(), ReplyErr> {
+        // A new leader may not have applied the entry that has raised the version.
+        self.confirm_read().await?;
+        if !self.status.rsm_version().has_limits_in_log() {
+            return Err(ReplyErr::NotYetKnown("this needs version 5 of `rsm`: finish the upgrade of all nodes".into()));
+        }
+        self.leader.decide_on_request(Decision::DropKeys { caller }).await
+    }
+
+    /// Whether the entry of a command with a key should say that it frees space, so that the key may use the reserve.
+    pub(super) fn needs_key_reserve(&self, command: &str) -> bool {
+        let summary = self.status.summary();
+        let Some(limits) = summary.state.limits else { return false };
+        let is_room_short = summary.state.keys.bytes >= limits.key_bytes / RESERVE_FROM_PART;
+        drop(summary);
+        is_room_short && self.frees_space(command)
+    }
+
+    /// Refuses a command with an idempotency key if some member cannot keep keys yet.
+    ///
+    /// While the log has no limits, no node can refuse a key when it applies the command. So until then, this also
+    /// refuses if the keys have used up their space. It does not look at the key: after `Exhausted`, `submit` still
+    /// answers a known one with `replay_or`.
     pub(super) async fn admit_key(&self, command: &str) -> Result<(), ReplyErr> {
         if !self.status.rsm_version().keeps_idempotency_keys() {
             // A new leader may not have applied the entry that has raised the version. `confirm_read` waits until it
@@ -34,9 +66,15 @@ impl DynRsm {
                 return Err(key_header::not_available());
             }
         }
-        // A command that frees space may exceed the limit by a quarter.
-        let frees_space = || self.state_if_consistent().is_some_and(|state| state.machine.frees_space_raw(command));
-        self.key_usage().check_room(self.key_bytes_max(), frees_space)
+        if self.status.summary().state.limits.is_some() {
+            return Ok(());
+        }
+        let limit = self.reporter.limits.key_bytes;
+        let bytes = self.key_usage().bytes;
+        if bytes < limit || bytes < limit_for(limit, self.frees_space(command)) {
+            return Ok(());
+        }
+        Err(refusal(&format!("idempotency keys take their limit of {limit} bytes")))
     }
 
     /// Answers a known idempotency key with its stored outcome, without writing an entry. For a new key, it returns

@@ -90,9 +90,9 @@ impl DynRsm {
         self.wait_until_begun().await?;
         self.check_against_log(submissions).await?;
 
-        // Three limits may delay or refuse the commands: the memory of changed rows, the bytes that are on their way to
-        // the leader's disk, and the space budget.
-        self.wait_out_write_stall().await?;
+        // Three limits may delay or refuse the commands: the changed rows that wait for the disk, the bytes that are on
+        // their way to the leader's log, and the space budget.
+        self.wait_for_changed_rows(submissions.len()).await?;
         let bytes = submissions.iter().map(|submission| submission.command.get().len()).sum();
         let unwritten = self.reserve_log_space(bytes).await?;
         // The commands count against the space budget until this is dropped, at the end of the call.
@@ -155,7 +155,9 @@ impl DynRsm {
         for Submission { command, ticket, caller, key, .. } in submissions {
             let by = if has_stamps { *caller } else { None };
             let stamp = Stamp { at, wall, by };
-            entries.push(RunEntry { id: entry_id(), stamp, ticket: *ticket, key: *key, command: command.get() });
+            let command = command.get();
+            let frees_space = key.is_some() && self.needs_key_reserve(command);
+            entries.push(RunEntry { id: entry_id(), stamp, ticket: *ticket, key: *key, frees_space, command });
         }
         let ids = entries.iter().map(|entry| entry.id).collect();
         Proposal { ids, entries: RunEntry::encode(&entries), unwritten }

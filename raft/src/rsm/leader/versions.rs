@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::poll::ReportPoll;
 use super::{LeaderTasks, RETRY_PAUSE};
 use crate::bugs::versions::VersionBug;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::version::{Versions, is_service};
 use crate::rsm::{refused, stopping};
-use crate::services::raft::{NodeReport, Term};
+use crate::services::raft::{MemoryLimits, NodeReport, Term};
 use crate::services::rsm::ReplyErr;
 
 /// How long the leader of a new cluster waits to learn whether a member runs an older binary. The first commands wait
@@ -45,13 +46,17 @@ impl LeaderTasks {
             return Ok(());
         }
 
-        let versions = self.first_versions().await;
+        let mut poll = self.poll();
+        poll.wait_for_all_within(BEGIN_WAIT).await;
+        let versions = self.first_versions(&mut poll);
+        let limits = self.lowest_limits(poll.reports());
+        drop(poll);
         if versions.is_empty() {
             // The map leaves out names with version 1, and version 1 of everything needs no entry.
             self.status.note_begun();
             return Ok(());
         }
-        self.decide(term, self.first_decision(versions)).await?;
+        self.decide(term, self.first_decision(versions, limits)).await?;
         if !self.status.has_begun() {
             // The term has changed, so the decision does not count.
             return Err(ReplyErr::WrongLeader { leader: None, submitted: false });
@@ -61,10 +66,8 @@ impl LeaderTasks {
 
     /// The newest versions that all members have. Those that do not answer are taken to run this binary, as the nodes
     /// of a new cluster should.
-    async fn first_versions(&self) -> BTreeMap<String, u32> {
+    fn first_versions(&self, poll: &mut ReportPoll<'_>) -> BTreeMap<String, u32> {
         let supported = &self.reporter.supported;
-        let mut poll = self.poll();
-        poll.wait_for_all_within(BEGIN_WAIT).await;
         let mut versions = BTreeMap::from(supported.newest());
         for report in poll.reports().values() {
             // A member with `hold_version` offers no versions, so that the previous release can return. It is ignored,
@@ -87,14 +90,16 @@ impl LeaderTasks {
     }
 
     /// The decision that begins a cluster with these versions: `Bootstrap` with the initial state if they allow that
-    /// and the state can be saved, and `Begin` otherwise.
-    fn first_decision(&self, versions: BTreeMap<String, u32>) -> Decision {
-        if !Versions::from(versions.clone()).rsm().logs_initial_state() {
+    /// and the state can be saved, and `Begin` otherwise. `Bootstrap` has the limits too, so that they hold for the
+    /// first command.
+    fn first_decision(&self, versions: BTreeMap<String, u32>, limits: MemoryLimits) -> Decision {
+        let rsm = Versions::from(versions.clone()).rsm();
+        if !rsm.logs_initial_state() {
             return Decision::Begin(versions);
         }
         let initial_state = self.state.lock().initial_state();
         match initial_state {
-            Ok(state) => Decision::Bootstrap { versions, state },
+            Ok(state) => Decision::Bootstrap { versions, state, limits: rsm.has_limits_in_log().then_some(limits) },
             Err(error) => {
                 tracing::warn!(%error, "the initial state cannot be saved, so later releases must keep it as it is");
                 Decision::Begin(versions)

@@ -9,12 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::rsm::machine::digest::Sums;
 use crate::rsm::machine::parts::Layout;
-use crate::services::raft::{Command, Entry, Index, NodeId, Payload, SnapshotBytes, Term};
+use crate::services::raft::{Command, Entry, Index, MemoryLimits, NodeId, Payload, SnapshotBytes, Term};
 
 /// How the text of a decision begins. Each has the lowest format that knows its kind, so that an older release can read
-/// as many as possible. Commands have format 4 too, but no `term`.
-const FORMAT_2_PREFIX: &str = r#"{"format":2,"#;
-const FORMAT_4_PREFIX: &str = r#"{"format":4,"term":"#;
+/// as many as possible. Commands have the formats 4 and 5 too, but no `term`.
+const PREFIXES: [&str; 3] = [r#"{"format":2,"#, r#"{"format":4,"term":"#, r#"{"format":5,"term":"#];
 
 /// A release that knows only format 1 skips an entry that it cannot read, but exits at a command that it cannot read.
 /// It must not continue past a raised version, so such an entry ends like this. No type accepts the number.
@@ -51,7 +50,12 @@ pub(in crate::rsm) enum Decision {
     /// A quorum has run the command at this index without a panic.
     Ran { index: Index },
     /// Like `Begin`, with the initial state. If that is too large for an entry, the nodes take a snapshot instead.
-    Bootstrap { versions: BTreeMap<String, u32>, state: Option<InitialState> },
+    Bootstrap {
+        versions: BTreeMap<String, u32>,
+        state: Option<InitialState>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        limits: Option<MemoryLimits>,
+    },
     /// Sessions that were last used up to this index drop their replies.
     ExpireReplies { index: Index },
     /// Some idempotency keys that have expired are freed.
@@ -60,6 +64,10 @@ pub(in crate::rsm) enum Decision {
     RetryTimers,
     /// The date is this one, in milliseconds since 1970, even if commands have seen a later one.
     ResetDate { wall: u64 },
+    /// These limits apply to the commands that follow.
+    Limits(MemoryLimits),
+    /// The idempotency keys of this caller, or of all without a name, are forgotten.
+    DropKeys { caller: Option<String> },
 }
 
 /// The state with which a cluster begins.
@@ -120,17 +128,18 @@ impl Decision {
             | Self::EndCheck(_)
             | Self::Abort { .. }
             | Self::Ran { .. } => 2,
-            Self::Bootstrap { .. }
+            Self::Bootstrap { limits: None, .. }
             | Self::ExpireReplies { .. }
             | Self::FreeKeys
             | Self::RetryTimers
             | Self::ResetDate { .. } => 4,
+            Self::Bootstrap { limits: Some(_), .. } | Self::Limits(_) | Self::DropKeys { .. } => 5,
         }
     }
 
     /// Whether an entry begins like a decision. This is asked of every entry, so it parses nothing.
     pub(in crate::rsm) fn is_in(command: &Command) -> bool {
-        command.json().starts_with(FORMAT_2_PREFIX) || command.json().starts_with(FORMAT_4_PREFIX)
+        PREFIXES.iter().any(|prefix| command.json().starts_with(prefix))
     }
 
     /// Reads an entry that is in the log with this term. Returns the decision and its log time, or `None` if it was
@@ -175,7 +184,9 @@ impl Decision {
             | Self::ExpireReplies { .. }
             | Self::FreeKeys
             | Self::RetryTimers
-            | Self::ResetDate { .. } => None,
+            | Self::ResetDate { .. }
+            | Self::Limits(_)
+            | Self::DropKeys { .. } => None,
         }
     }
 }
@@ -203,6 +214,11 @@ mod tests {
         for (decision, stored) in [
             (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),
             (Decision::EndCheck(result), r#"{"verdict":{"mark":5,"digests":2,"replies":{"disputed":{"field":"a"}}}}"#),
+            (Decision::DropKeys { caller: None }, r#"{"drop_keys":{"caller":null}}"#),
+            (
+                Decision::Limits(MemoryLimits { key_bytes: 1, reply_bytes: 2, timer_bytes: Some(3) }),
+                r#"{"limits":{"key_bytes":1,"reply_bytes":2,"timer_bytes":3}}"#,
+            ),
             (Decision::Abort { index: 7, nodes: vec![1] }, r#"{"void":{"index":7,"nodes":[1]}}"#),
         ] {
             assert_eq!(serde_json::to_string(&decision).unwrap(), stored);

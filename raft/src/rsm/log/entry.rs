@@ -1,7 +1,7 @@
 //! The entries that callers and timers cause: commands and sessions.
 //!
-//! They have format 1, without a number, format 3 if they name a caller, have a date or run a timer, or format 4 if
-//! they have an idempotency key. The other entries are in `decision.rs`.
+//! They have format 1, without a number, format 3 if they name a caller, have a date or run a timer, format 4 if they
+//! have an idempotency key, and format 5 if that key may use the reserve. The other entries are in `decision.rs`.
 //!
 //! One thread has consensus and all commands, so it applies a command in a single pass over its JSON: [`RunEntry`]
 //! writes and recognizes what surrounds the command without a parser. [`Entry`] is the general form.
@@ -19,12 +19,14 @@ use crate::services::rsm::Ticket;
 use crate::storage::format::{self, FormatError};
 
 /// The newest format of entries.
-const ENTRY_FORMAT: u32 = 4;
+const ENTRY_FORMAT: u32 = 5;
 
-/// The formats that actions need: a plain command, a timer, and a command with an idempotency key.
+/// The formats that actions need: a plain command, a timer, a command with an idempotency key, and one that also says
+/// that it frees space.
 const PLAIN_FORMAT: u32 = 1;
 const TIMER_FORMAT: u32 = 3;
 const KEY_FORMAT: u32 = 4;
+const FREES_SPACE_FORMAT: u32 = 5;
 
 /// One entry, as a JSON parser reads it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,6 +61,10 @@ pub(in crate::rsm) enum Action<'a> {
         /// The idempotency key, which has the same effect for a caller without a session.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<LoggedKey>,
+        /// Whether the key may exceed the limit of keys a little, because its command frees space. The leader says
+        /// that, since the binaries of the nodes may disagree.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        frees_space: bool,
         #[serde(borrow)]
         command: &'a RawValue,
     },
@@ -129,6 +135,7 @@ impl Stamp<'_> {
         let Self { at, wall, by } = self;
         // Format 1 has no number. A timer, a date or a caller needs format 3, and an idempotency key needs format 4.
         let opening = match action_format {
+            FREES_SPACE_FORMAT => r#"{"format":5,"#,
             KEY_FORMAT => r#"{"format":4,"#,
             PLAIN_FORMAT if wall.is_none() && by.is_none() => "{",
             _ => r#"{"format":3,"#,
@@ -160,6 +167,8 @@ pub(in crate::rsm) struct RunEntry<'a> {
     pub(in crate::rsm) stamp: Stamp<'a>,
     pub(in crate::rsm) ticket: Option<Ticket>,
     pub(in crate::rsm) key: Option<LoggedKey>,
+    /// See [`Action::Run`]. Such entries are rare, and only the parser reads them.
+    pub(in crate::rsm) frees_space: bool,
     pub(in crate::rsm) command: &'a str,
 }
 
@@ -184,7 +193,11 @@ impl<'a> RunEntry<'a> {
 
     /// Writes all that precedes the command, such as `{"id":7,"at":1500,"action":{"run":{"command":`.
     fn write_head(&self, text: &mut String) -> fmt::Result {
-        let action_format = if self.key.is_some() { KEY_FORMAT } else { PLAIN_FORMAT };
+        let action_format = match self.key {
+            Some(_) if self.frees_space => FREES_SPACE_FORMAT,
+            Some(_) => KEY_FORMAT,
+            None => PLAIN_FORMAT,
+        };
         self.stamp.write(self.id, action_format, text)?;
         text.write_str(r#"{"run":{"#)?;
         if let Some(Ticket { session, number, answered_below }) = self.ticket {
@@ -194,6 +207,9 @@ impl<'a> RunEntry<'a> {
             text.write_str(r#""key":""#)?;
             key.write(text);
             text.write_str("\",")?;
+            if self.frees_space {
+                text.write_str(r#""frees_space":true,"#)?;
+            }
         }
         text.write_str(r#""command":"#)
     }
@@ -236,7 +252,7 @@ impl<'a> RunEntry<'a> {
             rest = after.strip_prefix("\",")?;
         }
         let command = rest.strip_prefix(r#""command":"#)?.strip_suffix("}}}")?.trim_ascii();
-        Some(Self { id, stamp: Stamp { at, wall, by }, ticket, key, command })
+        Some(Self { id, stamp: Stamp { at, wall, by }, ticket, key, frees_space: false, command })
     }
 }
 
@@ -297,15 +313,19 @@ mod tests {
         ) {
             let ticket = ticket.map(|[session, number, answered_below]| Ticket { session, number, answered_below });
             let command = serde_json::value::to_raw_value(&serde_json::json!({ "put": { "key": text } })).unwrap();
-            let entry = encode(id, None, at, &Action::Run { ticket, key: None, command: &command });
+            let entry = encode(id, None, at, &Action::Run { ticket, key: None, frees_space: false, command: &command });
             let (stamp, key) = (Stamp { at, ..Stamp::default() }, key.map(LoggedKey::from_words));
-            let run = || RunEntry { id, stamp, ticket, key: None, command: command.get() };
+            let run = || RunEntry { id, stamp, ticket, key: None, frees_space: false, command: command.get() };
             prop_assert_eq!(RunEntry::recognize(&entry), Some(run()));
             prop_assert_eq!(RunEntry::encode(&[run(), run()]), [entry.clone(), entry.clone()]);
             let stamp = Stamp { at, wall, by: by.as_deref() };
             let entry = RunEntry::encode(&[RunEntry { stamp, key, ..run() }]).remove(0);
             let read = Entry::read(&entry, true).unwrap().unwrap();
             prop_assert_eq!(Stamp { at: read.at, wall: read.wall, by: read.by.as_deref() }, stamp);
+            let freeing = RunEntry::encode(&[RunEntry { key, frees_space: true, ..run() }]).remove(0);
+            let action = Entry::read(&freeing, true).unwrap().unwrap().action;
+            prop_assert_eq!(matches!(action, Action::Run { frees_space: true, .. }), key.is_some());
+            prop_assert_eq!(RunEntry::recognize(&freeing).is_none(), key.is_some());
             let is_escaped = by.iter().any(|name| name.contains(['"', '\\']));
             prop_assert_eq!(RunEntry::recognize(&entry), (!is_escaped).then(|| RunEntry { stamp, key, ..run() }));
             for (place, _) in entry.json().char_indices() {
@@ -315,9 +335,9 @@ mod tests {
                 let is_json = |run: &RunEntry<'_>| serde_json::from_str::<&RawValue>(run.command).is_ok();
                 let Some(run) = RunEntry::recognize(&changed).filter(is_json) else { continue };
                 let Entry { id, at, wall, by, action, .. } = serde_json::from_str(changed.json()).unwrap();
-                let Action::Run { ticket, key, command } = action else { panic!("{changed:?} runs no command") };
+                let Action::Run { ticket, key, frees_space, command } = action else { panic!("{changed:?} runs no command") };
                 let stamp = Stamp { at, wall, by: by.as_deref() };
-                prop_assert_eq!(run, RunEntry { id, stamp, ticket, key, command: command.get() });
+                prop_assert_eq!(run, RunEntry { id, stamp, ticket, key, frees_space, command: command.get() });
             }
         }
     }
@@ -326,7 +346,7 @@ mod tests {
     fn only_commands_of_the_state_machine_may_be_passed_over() {
         let command: &RawValue = serde_json::from_str("7").unwrap();
         let runs = |action| runs_command(&encode(1, None, 0, &action));
-        assert!(runs(Action::Run { ticket: None, key: None, command }));
+        assert!(runs(Action::Run { ticket: None, key: None, frees_space: false, command }));
         assert!(!runs(Action::OpenSession) && !runs(Action::KnowCommands(vec!["add".to_owned()])));
         assert!(runs_command(&Command::new(&"of another version").unwrap()));
     }

@@ -67,9 +67,10 @@ impl SupportedVersions {
     }
 
     /// Whether new tables may go to the disk. A table that the initial state lacks has no version of its own, so they
-    /// wait until the whole upgrade is complete.
+    /// wait until all tables and services are upgraded.
     pub(crate) fn stores_tables(&self, log: &Versions) -> bool {
-        self.are_reached_by(log)
+        let mut users_versions = self.all().filter(|(name, _)| *name != MACHINERY);
+        log.rsm().has_stored_tables() && users_versions.all(|(name, range)| log.get(name) >= *range.end())
     }
 
     /// Whether a log has the newest version of everything.

@@ -139,6 +139,11 @@ impl RsmVersion {
         self.0 >= 4
     }
 
+    /// The rows of tables may be on disk.
+    pub(crate) fn has_stored_tables(self) -> bool {
+        self.0 >= 4
+    }
+
     /// The entry that bootstraps a cluster holds its initial state.
     pub(crate) fn logs_initial_state(self) -> bool {
         self.0 >= 4
@@ -165,6 +170,11 @@ impl RsmVersion {
     /// The log says how much memory idempotency keys, stored replies and timers may take, and each node enforces that
     /// while it applies a command.
     pub(crate) fn has_limits_in_log(self) -> bool {
+        self.0 >= 5
+    }
+
+    /// A command that is refused for the panics of its method leaves its idempotency key unused, so a retry can run.
+    pub(crate) fn frees_keys_of_refused_commands(self) -> bool {
         self.0 >= 5
     }
 }

@@ -1,25 +1,71 @@
-//! How far the rows in memory are ahead of the disk: when a checkpoint is due, and when writes must wait for one.
+//! How far the changed rows are ahead of the base: when a checkpoint is due, when commands must wait for one, and when
+//! the rows must leave the memory without one.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::reason::SnapshotReason;
 
-/// The least checkpoint size. A checkpoint is due after this much of changed rows, or of log.
-pub(in crate::rsm) const CHECKPOINT_BYTES_MIN: usize = 16 << 20;
+/// The usual checkpoint size. A checkpoint is due after this much of changed rows, or of log.
+pub(in crate::rsm) const CHECKPOINT_BYTES: usize = 16 << 20;
 
-/// With this many checkpoint sizes in memory, a leader delays commands: one is being flushed, one is due, and the disk
+/// The checkpoint size is at most this part of the memory, so that changed rows take at most an eighth.
+const CHECKPOINT_MEMORY_PART: u64 = 32;
+
+/// It is also at most this part of the free disk. A checkpoint and its flush each write all stalled changes.
+const CHECKPOINT_DISK_PART: u64 = 16;
+
+/// However short the disk is, a checkpoint takes this much, so that commands which free space get on.
+const CHECKPOINT_BYTES_MIN: u64 = 1 << 20;
+
+/// With this many checkpoint sizes unflushed, a leader delays commands: one is being flushed, one is due, and the disk
 /// has fallen behind by a third.
 const STALL_CHECKPOINTS: u64 = 3;
 
-/// With this many, any node stops applying entries while a flush runs. A follower cannot refuse what is committed.
-const STOP_CHECKPOINTS: u64 = 4;
+/// With this many in memory, a node spills them before it applies the next entry. It cannot refuse what is committed.
+const SPILL_CHECKPOINTS: u64 = 4;
+
+/// The commands in flight are expected to change at most this part of the free disk. Their changes may be written three
+/// times before any of that is freed: to a scratch tree, a checkpoint and the base.
+const IN_FLIGHT_DISK_PART: u64 = 8;
 
 /// Each freeze adds a layer that reads must pass, so this many make a checkpoint due.
 const FREEZES_MAX: u64 = 8;
 
-/// The checkpoint size for a plain state of this size. Each checkpoint writes the plain state again, so a larger one
-/// makes them rarer.
-pub(super) fn checkpoint_bytes(plain_bytes: usize) -> u64 {
-    CHECKPOINT_BYTES_MIN.max(plain_bytes) as u64
+/// What the bounds on changed rows follow from. `None` is unknown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Resources {
+    pub(super) memory: Option<u64>,
+    pub(super) free_disk: Option<u64>,
+    /// The size of the plain state, with its idempotency keys.
+    pub(super) plain_bytes: u64,
+}
+
+impl Resources {
+    /// The checkpoint size.
+    pub(super) fn checkpoint_bytes(&self) -> u64 {
+        let by_disk = self.free_disk.map_or(u64::MAX, |free| free / CHECKPOINT_DISK_PART);
+        self.checkpoint_bytes_with_ample_disk().min(by_disk.max(CHECKPOINT_BYTES_MIN))
+    }
+
+    /// How much memory changed rows may take. A short disk does not lower this, since a spill needs disk.
+    pub(super) fn dirty_bytes_max(&self) -> u64 {
+        SPILL_CHECKPOINTS * self.checkpoint_bytes_with_ample_disk()
+    }
+
+    /// Each checkpoint writes the plain state again, so a larger one makes them rarer, as far as the memory allows.
+    fn checkpoint_bytes_with_ample_disk(&self) -> u64 {
+        let by_memory = self.memory.map_or(u64::MAX, |memory| memory / CHECKPOINT_MEMORY_PART);
+        self.plain_bytes.max(CHECKPOINT_BYTES as u64).min(by_memory.max(CHECKPOINT_BYTES_MIN))
+    }
+
+    /// How many commands may be in the log and not applied, if each changes this many bytes of rows.
+    ///
+    /// This is only an expectation, and no bound relies on it but that of the disk: a node whose disk cannot take the
+    /// changes of a burst stops applying entries until it has more space.
+    pub(super) fn in_flight_max(&self, change_bytes: u64) -> usize {
+        let Some(free_disk) = self.free_disk else { return usize::MAX };
+        let Some(count) = (free_disk / IN_FLIGHT_DISK_PART).checked_div(change_bytes) else { return usize::MAX };
+        usize::try_from(count).unwrap_or(usize::MAX).max(1)
+    }
 }
 
 /// Sums since the node started, which only grow. A checkpoint remembers their values at its freeze, so that whatever
@@ -35,20 +81,25 @@ pub(super) struct Sums {
     rows_stored_twice: u64,
 }
 
-/// Invariant: `checkpointed` and `flushed_dirty` are earlier values of `sums`.
+/// Invariant: `checkpointed`, `flushed_dirty` and `spilled_dirty` are earlier values of `sums`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DirtyRows {
     sums: Sums,
     /// The sums at the freeze of the last checkpoint that was begun.
     checkpointed: Sums,
-    /// The part of `sums.dirty` that has left the memory.
+    /// The part of `sums.dirty` that the base has.
     flushed_dirty: u64,
+    /// The part of `sums.dirty` that has left the memory for a scratch tree, or before that.
+    spilled_dirty: u64,
+    /// The most that one command has changed lately. It halves with each checkpoint.
+    largest_change: u64,
 }
 
 impl DirtyRows {
     pub(super) fn note_command(&mut self, dirty_bytes: u64, removed_bytes: u64) {
         self.sums.dirty += dirty_bytes;
         self.sums.changed_rows += dirty_bytes + removed_bytes;
+        self.largest_change = self.largest_change.max(dirty_bytes);
     }
 
     pub(super) fn note_freeze(&mut self, checkpoint_bytes: u64) {
@@ -68,13 +119,18 @@ impl DirtyRows {
         self.sums
     }
 
-    /// Notes that a checkpoint with these sums is being saved. If it fails, only a write stall or new changes bring
-    /// another.
+    /// Notes that a checkpoint with these sums is being saved.
     pub(super) fn note_checkpoint(&mut self, frozen: Sums) {
         self.checkpointed = frozen;
+        self.largest_change /= 2;
     }
 
-    /// Notes that the changes up to these sums have left the memory.
+    /// Notes that the changes up to these sums are in a scratch tree.
+    pub(super) fn note_spilled(&mut self, frozen: Sums) {
+        self.spilled_dirty = frozen.dirty;
+    }
+
+    /// Notes that the changes up to these sums are in the base.
     pub(super) fn note_flushed(&mut self, frozen: Sums) {
         self.flushed_dirty = self.flushed_dirty.max(frozen.dirty);
     }
@@ -98,15 +154,16 @@ impl DirtyRows {
     }
 
     pub(super) fn stalls_writes(&self, checkpoint_bytes: u64) -> bool {
-        self.dirty_bytes() >= STALL_CHECKPOINTS * checkpoint_bytes
+        self.sums.dirty - self.flushed_dirty >= STALL_CHECKPOINTS * checkpoint_bytes
     }
 
-    pub(super) fn stops_applying(&self, checkpoint_bytes: u64) -> bool {
-        self.dirty_bytes() >= STOP_CHECKPOINTS * checkpoint_bytes
+    /// The memory that changed rows take.
+    pub(super) fn dirty_bytes(&self) -> u64 {
+        self.sums.dirty - self.flushed_dirty.max(self.spilled_dirty)
     }
 
-    fn dirty_bytes(&self) -> u64 {
-        self.sums.dirty - self.flushed_dirty
+    pub(super) fn largest_change(&self) -> u64 {
+        self.largest_change
     }
 }
 
@@ -149,17 +206,33 @@ mod tests {
         rows.note_command(SIZE, 0);
         let frozen = rows.sums();
         rows.note_checkpoint(frozen);
-        for (added, stalls, stops) in [(2 * SIZE - 1, false, false), (1, true, false), (SIZE, true, true)] {
+        for (added, stalls) in [(2 * SIZE - 1, false), (1, true), (SIZE, true)] {
             rows.note_command(added, 0);
-            assert_eq!((rows.stalls_writes(SIZE), rows.stops_applying(SIZE)), (stalls, stops), "{rows:?}");
+            assert_eq!(rows.stalls_writes(SIZE), stalls, "{rows:?}");
         }
         rows.note_flushed(frozen);
-        assert_eq!((rows.stalls_writes(SIZE), rows.stops_applying(SIZE)), (true, false));
+        assert_eq!((rows.stalls_writes(SIZE), rows.dirty_bytes()), (true, 3 * SIZE));
         assert_eq!(rows.checkpoint_due(SIZE), Some(ChangedRows));
+        rows.note_spilled(rows.sums());
+        assert_eq!((rows.stalls_writes(SIZE), rows.dirty_bytes()), (true, 0), "a spill frees only memory");
     }
 
     #[test]
-    fn a_large_plain_state_makes_checkpoints_rarer() {
-        assert_eq!([0, 16 << 20, 40 << 20].map(checkpoint_bytes), [16 << 20, 16 << 20, 40 << 20]);
+    fn the_bounds_follow_from_the_plain_state_the_memory_and_the_disk() {
+        let mib = |count: u64| count << 20;
+        for (plain, memory, free_disk, checkpoint, dirty_max, rows_in_flight) in [
+            (0, None, None, 16, 64, usize::MAX),
+            (40, Some(4_096), None, 40, 160, usize::MAX),
+            (40, Some(512), None, 16, 64, usize::MAX),
+            (0, Some(192), Some(8_000), 6, 24, 1_000),
+            (0, Some(4_096), Some(128), 8, 64, 16),
+            (0, Some(4_096), Some(0), 1, 64, 1),
+        ] {
+            let resources =
+                Resources { memory: memory.map(mib), free_disk: free_disk.map(mib), plain_bytes: mib(plain) };
+            let bounds = (resources.checkpoint_bytes(), resources.dirty_bytes_max(), resources.in_flight_max(mib(1)));
+            assert_eq!(bounds, (mib(checkpoint), mib(dirty_max), rows_in_flight), "{resources:?}");
+            assert_eq!(resources.in_flight_max(0), usize::MAX);
+        }
     }
 }

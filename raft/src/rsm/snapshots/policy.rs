@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::dirty_rows::CHECKPOINT_BYTES_MIN;
+use super::dirty_rows::CHECKPOINT_BYTES;
 use super::reason::{Requests, SnapshotReason};
 use crate::rsm::RsmConfig;
 use crate::rsm::checks::tracker::CheckState;
@@ -19,8 +19,12 @@ const CHECKS_PER_SNAPSHOT: usize = 4;
 /// A shorter log is replayed in about a tenth of a second, so no snapshot is taken to save that time.
 const QUICK_REPLAY_BYTES: usize = 4 << 20;
 
-/// How often a checkpoint is tried while writes are stalled.
-pub(in crate::rsm) const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after a failed write. It doubles with each further failure, to eight times this.
+pub(in crate::rsm) const RETRY_PAUSE_FIRST: Duration = Duration::from_secs(1);
+const RETRY_DOUBLINGS_MAX: u32 = 3;
+
+/// The pause is also this many times what the failed snapshot took, so that a large one does not keep the disk busy.
+const RETRY_PAUSE_PER_ATTEMPT: u32 = 4;
 
 /// All that the decision about a snapshot depends on.
 #[derive(Clone, Copy, Debug)]
@@ -38,8 +42,8 @@ pub(in crate::rsm) struct SnapshotInputs<'a> {
     pub(in crate::rsm) is_refused_with_stale_timers: bool,
     /// Why the rows of tables need a checkpoint, if they do.
     pub(in crate::rsm) checkpoint_due: Option<SnapshotReason>,
-    /// If writes are stalled: the time since the last snapshot began.
-    pub(in crate::rsm) stalled_since_attempt: Option<Duration>,
+    /// If the last snapshot has failed: how much of the [pause](retry_pause) after it is left.
+    pub(in crate::rsm) retry_in: Option<Duration>,
     /// The size of the entries after the newest snapshot.
     pub(in crate::rsm) log_bytes: usize,
     /// The size of the log at which a snapshot is due. `None` if snapshots are turned off.
@@ -81,6 +85,11 @@ pub(in crate::rsm) fn snapshot_due(inputs: &SnapshotInputs<'_>) -> Option<Snapsh
         None => {}
     }
 
+    // Whatever else is due would most likely fail too.
+    if inputs.retry_in.is_some_and(|pause| !pause.is_zero()) {
+        return None;
+    }
+
     let is_enabled = inputs.log_limit.is_some();
     // The reasons of the requests that the newest snapshot does not meet, and that one taken now would. Those about
     // files (damage or space) hold even if snapshots are turned off.
@@ -98,14 +107,20 @@ pub(in crate::rsm) fn snapshot_due(inputs: &SnapshotInputs<'_>) -> Option<Snapsh
     if let Some(reason) = inputs.checkpoint_due {
         return Some(reason);
     }
-    if inputs.stalled_since_attempt.is_some_and(|elapsed| elapsed >= RETRY_INTERVAL) {
-        return Some(SnapshotReason::WriteStall);
+    if inputs.retry_in == Some(Duration::ZERO) {
+        return Some(SnapshotReason::Retry);
     }
 
     if inputs.log_limit.is_some_and(|limit| inputs.log_bytes >= limit) {
         return Some(SnapshotReason::LogSize);
     }
     None
+}
+
+/// How long no snapshot begins after this many have failed in a row, of which the last one `took` so long.
+pub(in crate::rsm) fn retry_pause(failure_count: u32, took: Duration) -> Duration {
+    let doublings = failure_count.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
+    (RETRY_PAUSE_FIRST * (1 << doublings)).max(took * RETRY_PAUSE_PER_ATTEMPT)
 }
 
 /// The next step of a snapshot that is due. A snapshot makes a state permanent, so it holds only confirmed replies.
@@ -191,7 +206,7 @@ pub(in crate::rsm) fn log_limit(config: RsmConfig, cost: SnapshotCost, jitter: f
         SnapshotCost::Snapshot(bytes) => bytes.saturating_mul(config.snapshot_ratio).max(config.snapshot_log_bytes),
         SnapshotCost::Checkpoint(bytes) => {
             // A checkpoint writes little, so it may come sooner.
-            let least = config.snapshot_log_bytes.min(CHECKPOINT_BYTES_MIN);
+            let least = config.snapshot_log_bytes.min(CHECKPOINT_BYTES);
             bytes.saturating_mul(config.snapshot_ratio).max(least)
         }
     };
@@ -221,7 +236,7 @@ mod tests {
             requests,
             is_refused_with_stale_timers: false,
             checkpoint_due: None,
-            stalled_since_attempt: None,
+            retry_in: None,
             log_bytes: 999,
             log_limit: Some(1_000),
         }
@@ -264,7 +279,7 @@ mod tests {
     fn each_measurement_has_its_reason() {
         let none = Requests::default();
         let calm = calm(&none);
-        let stalled = |ms| SnapshotInputs { stalled_since_attempt: Some(Duration::from_millis(ms)), ..calm };
+        let failed = |ms| SnapshotInputs { retry_in: Some(Duration::from_millis(ms)), log_bytes: 5_000, ..calm };
         let rows = |reason| SnapshotInputs { checkpoint_due: Some(reason), log_bytes: 5_000, ..calm };
         for (inputs, enabled, disabled) in [
             (SnapshotInputs { log_bytes: 1_000, ..calm }, Some(LogSize), None),
@@ -273,8 +288,8 @@ mod tests {
             (rows(Freezes), Some(Freezes), Some(Freezes)),
             (rows(RowsNotInBase), Some(RowsNotInBase), Some(RowsNotInBase)),
             (rows(RowsStoredTwice), Some(RowsStoredTwice), Some(RowsStoredTwice)),
-            (stalled(4_999), None, None),
-            (stalled(5_000), Some(WriteStall), Some(WriteStall)),
+            (failed(1), None, None),
+            (failed(0), Some(Retry), Some(Retry)),
         ] {
             check(inputs, enabled, disabled);
         }
@@ -343,6 +358,9 @@ mod tests {
     fn the_thresholds_are_where_the_page_says() {
         for (log, snapshot, is_slow) in [(4 * MIB, 0, false), (4 * MIB + 1, 0, true), (9 * MIB, 9 * MIB, false)] {
             assert_eq!(replay_is_slow(log, snapshot), is_slow, "{log}, {snapshot}");
+        }
+        for (failures, took_s, pause_s) in [(1, 0, 1), (2, 0, 2), (4, 0, 8), (9, 0, 8), (1, 60, 240)] {
+            assert_eq!(retry_pause(failures, Duration::from_secs(took_s)), Duration::from_secs(pause_s));
         }
         for (freeze_ms, outlasts) in [(99, false), (100, true)] {
             let timeout = Duration::from_millis(200);

@@ -34,8 +34,8 @@ pub(in crate::rsm) enum SnapshotReason {
     RowsNotInBase,
     /// The first checkpoint holds all rows, and so does the base. The next checkpoint frees that disk.
     RowsStoredTwice,
-    /// Writes are still stalled, so the last checkpoint has probably failed.
-    WriteStall,
+    /// The last snapshot, or its flush, has failed.
+    Retry,
     /// The log has reached its limit.
     LogSize,
 }
@@ -57,7 +57,7 @@ impl SnapshotReason {
             Self::Freezes => "freezes",
             Self::RowsNotInBase => "rows_not_in_base",
             Self::RowsStoredTwice => "rows_stored_twice",
-            Self::WriteStall => "write_stall",
+            Self::Retry => "retry",
             Self::LogSize => "log_size",
         }
     }

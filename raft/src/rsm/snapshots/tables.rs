@@ -2,15 +2,17 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 use traitwire::sync::Mutex;
 
-use super::dirty_rows::{DirtyRows, Sums, checkpoint_bytes};
+use super::dirty_rows::{DirtyRows, Resources, Sums};
 use super::reason::SnapshotReason;
+use crate::bugs::bounds::tiny_dirty_bytes;
 use crate::rows::meter::Meter;
 use crate::rows::{FrozenRows, RowStore, Totals};
+use crate::rsm::memory_limit;
 use crate::services::raft::Index;
 use crate::services::rsm::TableSpace;
 
@@ -21,8 +23,30 @@ pub(in crate::rsm) struct Tables {
     pub(in crate::rsm) measured_plain_bytes: Arc<AtomicUsize>,
     /// As of the last freeze or consistency check. `None` without stored tables.
     totals: Mutex<Option<Totals>>,
-    dirty_rows: Mutex<DirtyRows>,
-    flushed: Notify,
+    changes: Mutex<Changes>,
+    // The next three fields are what `changes` means for each command, which asks without the lock.
+    // `Tables::update` keeps them up to date.
+    stalls_writes: AtomicBool,
+    fills_memory: AtomicBool,
+    in_flight_max: AtomicUsize,
+    stall_ended: Notify,
+}
+
+/// The changed rows, and what bounds them.
+struct Changes {
+    dirty_rows: DirtyRows,
+    resources: Resources,
+    /// The average size of a row, as of the last freeze or restore.
+    average_row_bytes: u64,
+    /// A tiny bound on the memory of changed rows, which only a test of the simulator sets.
+    tiny_dirty_bytes: Option<u64>,
+}
+
+/// The changed rows that are in memory, on their way to a scratch tree.
+pub(in crate::rsm) struct Spill {
+    tables: Arc<Tables>,
+    rows: FrozenRows,
+    sums: Sums,
 }
 
 /// The frozen rows of a checkpoint, which move into the base once that is on the disk.
@@ -36,12 +60,21 @@ pub(in crate::rsm) struct Flush {
 /// The size of the tables.
 impl Tables {
     pub(in crate::rsm) fn new(store: Arc<RowStore>) -> Arc<Self> {
+        let changes = Changes {
+            dirty_rows: DirtyRows::default(),
+            resources: Resources { memory: memory_limit(), ..Resources::default() },
+            average_row_bytes: 0,
+            tiny_dirty_bytes: tiny_dirty_bytes(),
+        };
         Arc::new(Self {
             store,
             measured_plain_bytes: Arc::default(),
             totals: Mutex::default(),
-            dirty_rows: Mutex::default(),
-            flushed: Notify::new(),
+            changes: Mutex::new(changes),
+            stalls_writes: AtomicBool::new(false),
+            fills_memory: AtomicBool::new(false),
+            in_flight_max: AtomicUsize::new(usize::MAX),
+            stall_ended: Notify::new(),
         })
     }
 
@@ -78,86 +111,134 @@ impl Tables {
 
 /// The dirty rows.
 impl Tables {
+    /// Runs `change`, which gets the checkpoint size too. Then it publishes what follows for commands.
+    fn update<T>(&self, change: impl FnOnce(&mut Changes, u64) -> T) -> T {
+        let mut changes = self.changes.lock();
+        changes.resources.plain_bytes = self.measured_plain_bytes.load(Ordering::Relaxed) as u64;
+        let checkpoint_bytes = changes.resources.checkpoint_bytes();
+        let result = change(&mut changes, checkpoint_bytes);
+
+        let Changes { dirty_rows, resources, average_row_bytes, tiny_dirty_bytes } = &*changes;
+        let dirty_bytes_max = tiny_dirty_bytes.unwrap_or(resources.dirty_bytes_max());
+        self.fills_memory.store(dirty_rows.dirty_bytes() >= dirty_bytes_max, Ordering::Relaxed);
+        // Before the first command after a start, the size of the rows is all that is known.
+        let change_bytes = dirty_rows.largest_change().max(*average_row_bytes);
+        self.in_flight_max.store(resources.in_flight_max(change_bytes), Ordering::Relaxed);
+        let stalls_writes = dirty_rows.stalls_writes(resources.checkpoint_bytes());
+        let was_stalled = self.stalls_writes.swap(stalls_writes, Ordering::Relaxed);
+        if was_stalled && !stalls_writes {
+            self.stall_ended.notify_waiters();
+        }
+        result
+    }
+
     pub(in crate::rsm) fn note_command(&self, meter: &Meter) {
-        self.dirty_rows.lock().note_command(meter.dirty_bytes, meter.freed_bytes);
+        self.update(|changes, _| changes.dirty_rows.note_command(meter.dirty_bytes, meter.freed_bytes));
+    }
+
+    /// Notes how much of the disk is free. Returns whether a checkpoint is due with that.
+    pub(in crate::rsm) fn note_free_disk(&self, free_bytes: Option<u64>) -> bool {
+        self.update(|changes, _| changes.resources.free_disk = free_bytes);
+        self.checkpoint_due().is_some()
     }
 
     /// Notes a freeze of the state: takes over the totals of its rows, and counts it toward the next checkpoint. If the
     /// freeze is itself for a checkpoint, the caller goes on with the returned flush. Others drop it.
     pub(in crate::rsm) fn note_freeze(self: &Arc<Self>, rows: FrozenRows) -> Flush {
-        *self.totals.lock() = rows.totals();
-        let mut dirty_rows = self.dirty_rows.lock();
-        // There are no totals without stored tables, and then no checkpoint is needed.
-        if rows.totals().is_some() {
-            dirty_rows.note_freeze(self.checkpoint_bytes());
-        }
-        Flush { tables: self.clone(), rows, sums: dirty_rows.sums() }
+        self.set_totals(rows.totals());
+        let sums = self.update(|changes, checkpoint_bytes| {
+            // There are no totals without stored tables, and then no checkpoint is needed.
+            if rows.totals().is_some() {
+                changes.dirty_rows.note_freeze(checkpoint_bytes);
+            }
+            changes.dirty_rows.sums()
+        });
+        Flush { tables: self.clone(), rows, sums }
+    }
+
+    /// Notes a freeze whose only purpose is to spill the changed rows.
+    pub(in crate::rsm) fn note_freeze_for_spill(self: &Arc<Self>, rows: FrozenRows) -> Spill {
+        self.set_totals(rows.totals());
+        Spill { tables: self.clone(), rows, sums: self.changes.lock().dirty_rows.sums() }
     }
 
     /// Notes that a snapshot has replaced all rows, so that no earlier change is in memory or needs a checkpoint.
     pub(in crate::rsm) fn note_restored(&self, totals: Option<Totals>) {
-        *self.totals.lock() = totals;
+        self.set_totals(totals);
         // Everything so far counts as if a checkpoint had saved it and flushed it.
-        let sums = self.dirty_rows.lock().sums();
-        self.dirty_rows.lock().note_checkpoint(sums);
-        self.note_flushed(sums);
+        self.update(|Changes { dirty_rows, .. }, _| {
+            dirty_rows.note_checkpoint(dirty_rows.sums());
+            dirty_rows.note_flushed(dirty_rows.sums());
+        });
+    }
+
+    fn set_totals(&self, totals: Option<Totals>) {
+        *self.totals.lock() = totals;
+        let Totals { rows, bytes, .. } = totals.unwrap_or_default();
+        self.update(|changes, _| changes.average_row_bytes = bytes.checked_div(rows).unwrap_or(0));
     }
 
     pub(in crate::rsm) fn note_rows_not_in_base(&self) {
-        self.dirty_rows.lock().note_rows_not_in_base(self.checkpoint_bytes());
+        // The checkpoint size may grow before the checkpoint begins, and this must still reach it.
+        self.update(|changes, _| changes.dirty_rows.note_rows_not_in_base(changes.resources.dirty_bytes_max()));
     }
 
     pub(in crate::rsm) fn checkpoint_due(&self) -> Option<SnapshotReason> {
-        self.dirty_rows.lock().checkpoint_due(self.checkpoint_bytes())
+        self.update(|changes, checkpoint_bytes| changes.dirty_rows.checkpoint_due(checkpoint_bytes))
     }
 
+    /// Whether a leader must delay commands, because the base is too far behind.
     pub(in crate::rsm) fn stalls_writes(&self) -> bool {
-        self.dirty_rows.lock().stalls_writes(self.checkpoint_bytes())
+        self.stalls_writes.load(Ordering::Relaxed)
     }
 
-    pub(in crate::rsm) fn stops_applying(&self) -> bool {
-        self.dirty_rows.lock().stops_applying(self.checkpoint_bytes())
+    /// Whether the changed rows must leave the memory before the next entry is applied.
+    pub(in crate::rsm) fn fills_memory(&self) -> bool {
+        self.fills_memory.load(Ordering::Relaxed)
+    }
+
+    /// How many commands a leader may have in flight, so that its disk can take their changes.
+    pub(in crate::rsm) fn in_flight_max(&self) -> usize {
+        self.in_flight_max.load(Ordering::Relaxed)
     }
 
     /// Waits until writes are not stalled.
     pub(in crate::rsm) async fn wait_out_stall(&self) {
         loop {
             // This comes before the check, or a flush between the two would wake nobody.
-            let flushed = self.flushed.notified();
+            let ended = self.stall_ended.notified();
             if !self.stalls_writes() {
                 return;
             }
-            flushed.await;
+            ended.await;
         }
     }
+}
 
-    fn note_flushed(&self, sums: Sums) {
-        self.dirty_rows.lock().note_flushed(sums);
-        self.flushed.notify_waiters();
-    }
-
-    fn checkpoint_bytes(&self) -> u64 {
-        checkpoint_bytes(self.measured_plain_bytes.load(Ordering::Relaxed))
+impl Spill {
+    /// Writes the rows to a scratch tree. This blocks, and so does dropping it afterwards.
+    pub(in crate::rsm) fn run(&self, is_checkpoint_waiting: bool) -> io::Result<()> {
+        self.rows.spill(is_checkpoint_waiting)?;
+        self.tables.update(|changes, _| changes.dirty_rows.note_spilled(self.sums));
+        Ok(())
     }
 }
 
 impl Flush {
     /// Notes that its checkpoint is being saved. Returns `None` if there is nothing to write to the base.
     pub(in crate::rsm) fn begin(self) -> Option<Self> {
-        self.tables.dirty_rows.lock().note_checkpoint(self.sums);
+        self.tables.update(|changes, _| changes.dirty_rows.note_checkpoint(self.sums));
         if self.rows.needs_flush() {
             return Some(self);
         }
-        self.tables.note_flushed(self.sums);
+        self.tables.update(|changes, _| changes.dirty_rows.note_flushed(self.sums));
         None
     }
 
-    /// Whether to try again after a failure, instead of leaving the rows to the next checkpoint. A node that has
-    /// stopped applying entries waits for this flush, which bounds its memory. A damaged or closed base will never take
-    /// them.
-    pub(in crate::rsm) fn must_be_retried(&self) -> bool {
+    /// Whether another attempt could succeed. A damaged or closed base will never take the rows.
+    pub(in crate::rsm) fn can_be_retried(&self) -> bool {
         let store = &self.tables.store;
-        self.tables.stops_applying() && store.damage().is_none() && !store.is_closed()
+        store.damage().is_none() && !store.is_closed()
     }
 
     /// Writes the rows of the checkpoint at this index to the base. This blocks, and so does dropping it afterwards.
@@ -169,9 +250,9 @@ impl Flush {
             // A checkpoint without a base holds all rows, and now the base has them too. They count toward the next
             // checkpoint, which leaves them out and so frees that disk.
             let row_bytes = tables.row_bytes();
-            tables.dirty_rows.lock().note_rows_stored_twice(row_bytes);
+            tables.update(|changes, _| changes.dirty_rows.note_rows_stored_twice(row_bytes));
         }
-        tables.note_flushed(self.sums);
+        tables.update(|changes, _| changes.dirty_rows.note_flushed(self.sums));
         Ok(())
     }
 }

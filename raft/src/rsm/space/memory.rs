@@ -2,6 +2,9 @@
 
 use std::fs::read_to_string;
 use std::path::Path;
+use std::sync::LazyLock;
+
+use crate::platform;
 
 /// What `ulimit` counts beside the memory in use: the stacks of threads, and pages that the allocator has reserved.
 const RESERVED_BYTES: u64 = 64 << 20;
@@ -18,9 +21,14 @@ pub(super) fn resident_bytes() -> u64 {
     (kib("RssAnon:") + kib("VmSwap:")) << 10
 }
 
-/// The least of the machine's memory, the limits of the process and those of its control groups. `None` on systems
-/// other than Linux.
+/// The least of the machine's memory, the limits of the process and those of its control groups, as of the first call.
+/// `None` on systems other than Linux, and in the simulator, whose runs must be the same on every machine.
 pub(crate) fn memory_limit() -> Option<u64> {
+    static LIMIT: LazyLock<Option<u64>> = LazyLock::new(read_memory_limit);
+    if platform::is_simulated() { None } else { *LIMIT }
+}
+
+fn read_memory_limit() -> Option<u64> {
     let machine = number_after(&read("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
     let limits = read("/proc/self/limits");
     let data = number_after(&limits, "Max data size").map(usable_under_ulimit);

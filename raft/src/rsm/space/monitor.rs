@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::budget::Allowance;
 use super::memory::resident_bytes;
 use super::policy::{
-    Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, PlainSize, SpaceLimits, SpaceMeasurement, StateSize,
-    disk_room, early_snapshot, grant, quorum_room,
+    Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits, SpaceMeasurement,
+    StateSize, disk_room, early_snapshot, grant, quorum_room,
 };
 use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
@@ -39,7 +39,7 @@ pub(in crate::rsm) struct SpaceMonitor {
     /// Shared with the writer of the log, which keeps no spare segments while this says that the disk is low.
     signals: Arc<Signals>,
     quota: Quota,
-    /// The last estimate of the state machine, with the timers and the idempotency keys. `None` if it makes none.
+    /// The last estimate of the state machine, with the timers. `None` if it makes none.
     estimate: Option<u64>,
     /// The highest quota that each other member has reported to this leader. `None` is no limit.
     highest_quotas: BTreeMap<NodeId, Option<u64>>,
@@ -74,6 +74,11 @@ impl SpaceMonitor {
             let mut allowance = self.act_on(&measurement);
             self.protect_lone_voter(&mut allowance);
             self.rsm.budget.publish(start, allowance);
+            self.report_failing_disk();
+            // A short disk lowers the checkpoint size, and no further entry may come to notice that.
+            if self.rsm.handles.tables.note_free_disk(measurement.usage.free_bytes) {
+                self.rsm.handles.snapshot_requests.reconsider();
+            }
 
             // `room` is the free disk that is left after one more snapshot and one more segment, if that is known.
             let room = measurement.own.room.unwrap_or(u64::MAX);
@@ -134,9 +139,8 @@ impl SpaceMonitor {
             // The last checkpoint gives the size.
             self.estimate = None;
         } else if let Some(reported) = peeked {
-            // The quota also counts the idempotency keys and the timers, which the state machine does not know of.
-            let key_bytes = self.rsm.key_usage().bytes;
-            self.estimate = reported.map(|bytes| bytes + self.rsm.effects().timer_bytes() + key_bytes);
+            // The quota also counts the timers, which the state machine does not know of.
+            self.estimate = reported.map(|bytes| bytes + self.rsm.effects().timer_bytes());
         }
         peeked.is_some()
     }
@@ -148,15 +152,24 @@ impl SpaceMonitor {
         let effects = self.rsm.effects();
         let summary = self.rsm.status.summary().clone();
         let plain = if let Some(bytes) = saved_plain_bytes {
-            PlainSize::Saved { bytes: bytes + effects.timer_bytes(), unsaved_log_bytes }
+            let bytes = bytes.saturating_sub(summary.snapshots.saved_key_bytes) + effects.timer_bytes();
+            PlainSize::Saved { bytes, unsaved_log_bytes }
         } else if let Some(bytes) = self.estimate {
             PlainSize::Estimated(bytes)
         } else {
-            // The file also holds replies and events, which the quota does not count.
-            let bytes = usage.snapshot_bytes.saturating_sub(summary.snapshots.saved_extra_bytes);
-            PlainSize::Saved { bytes, unsaved_log_bytes }
+            // The file also holds replies, events and keys, which the quota does not count.
+            let uncounted = summary.snapshots.saved_extra_bytes + summary.snapshots.saved_key_bytes;
+            PlainSize::Saved { bytes: usage.snapshot_bytes.saturating_sub(uncounted), unsaved_log_bytes }
         };
-        StateSize::new(plain, tables.row_bytes(), summary.state.reply_bytes, effects.event_bytes())
+        let rows = tables.row_bytes();
+        let others = OtherSizes {
+            rows,
+            compaction_reserve: if tables.are_stored() { tables.store.reserved_bytes(rows) } else { 0 },
+            replies: summary.state.reply_bytes,
+            events: effects.event_bytes(),
+            keys: summary.state.keys.bytes,
+        };
+        StateSize::new(plain, others)
     }
 
     /// The quota of a node that has no stored tables so far, or `None` for no limit. `size` is `None` while its state
@@ -256,6 +269,18 @@ impl SpaceMonitor {
             self.rsm.handles.snapshot_requests.request(grant.snapshot_reason(), applied);
         }
         early.is_pending
+    }
+
+    /// Reports a disk whose writes keep failing, or that this is over. The node then hands over, and is not ready.
+    fn report_failing_disk(&self) {
+        let handles = &self.rsm.handles;
+        let cause = if handles.write_failures.are_lasting() {
+            Some("snapshots or changed rows cannot be written".to_owned())
+        } else {
+            handles.tables.store.compaction_failure()
+        };
+        let text = cause.map(|cause| format!("the disk keeps failing, so another node should lead ({cause})"));
+        self.rsm.raft.problems().set(self.rsm.raft.id(), MachineProblem::FailingDisk, text);
     }
 
     /// Takes the budget away from the only voter of a cluster while its files are damaged. It could not start again

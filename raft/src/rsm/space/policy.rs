@@ -35,13 +35,26 @@ const GAIN_PART_MIN: u64 = 16;
 /// A requested snapshot counts as pending for at most this long. It may be waiting for a check that never comes.
 const PENDING_MAX: Duration = Duration::from_secs(30);
 
-/// What is known of the size of the plain state, with its timers and idempotency keys.
+/// What is known of the size of the plain state, with its timers. Idempotency keys have a limit of their own, so that
+/// they never keep a command without a key out.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PlainSize {
     /// The state machine has just estimated it, so it includes all applied entries.
     Estimated(u64),
     /// It had this size in the last snapshot. All entries since then may have become state.
     Saved { bytes: u64, unsaved_log_bytes: u64 },
+}
+
+/// The sizes of all that a node saves beside its plain state, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct OtherSizes {
+    pub(super) rows: u64,
+    /// The free disk that the compactions of those rows need.
+    pub(super) compaction_reserve: u64,
+    /// The stored replies of sessions.
+    pub(super) replies: u64,
+    pub(super) events: u64,
+    pub(super) keys: u64,
 }
 
 /// The size of a state in bytes.
@@ -53,21 +66,24 @@ pub(super) struct StateSize {
     pub(super) total: SizeRange,
     /// The stored replies of sessions.
     pub(super) replies: u64,
-    /// What the next snapshot or compaction may need of the disk.
+    /// What the next snapshot and the next compaction may need of the disk.
     pub(super) on_disk: u64,
 }
 
 impl StateSize {
     /// Adds up the size of a state. If the plain size is that of the last snapshot, the total is a range, since
-    /// anything from none to all of the log after it may have become state. Replies and events count only for the disk.
-    pub(super) fn new(plain: PlainSize, row_bytes: u64, reply_bytes: u64, event_bytes: u64) -> Self {
+    /// anything from none to all of the log after it may have become state. Replies, events and idempotency keys count
+    /// only for the disk.
+    pub(super) fn new(plain: PlainSize, others: OtherSizes) -> Self {
         let (plain, unmeasured) = match plain {
             PlainSize::Estimated(bytes) => (bytes, 0),
             PlainSize::Saved { bytes, unsaved_log_bytes } => (bytes, unsaved_log_bytes),
         };
-        let least = plain + row_bytes;
+        let OtherSizes { rows, compaction_reserve, replies, events, keys } = others;
+        let least = plain + rows;
         let total = SizeRange { least, most: least + unmeasured };
-        Self { plain, total, replies: reply_bytes, on_disk: with_margin(total.most + reply_bytes + event_bytes) }
+        let next_snapshot = plain + unmeasured + replies + events + keys;
+        Self { plain, total, replies, on_disk: with_margin(next_snapshot) + compaction_reserve }
     }
 }
 

@@ -1,7 +1,5 @@
-//! Divides the memory of a node: how large the state may get, and the shares of caches and idempotency keys.
+//! How large the state of a node may get.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
-
-use crate::rsm::idempotency::KEY_BYTES_DEFAULT;
 
 /// What a node needs beside its state: its log cache, the latest events, and the messages in flight.
 const OVERHEAD_BYTES: u64 = 128 << 20;
@@ -14,19 +12,6 @@ const FLOOR_PART: u64 = 64;
 
 /// The process counts as having grown once it holds this part of the memory more. Less is the allocator's noise.
 const GROWTH_PART: u64 = 32;
-
-/// The log cache and the cache of tables each take at most this part of the memory.
-const CACHE_PART: u64 = 8;
-
-/// The cache of tables stops at this size, since the system's cache of files does the rest.
-const TABLE_CACHE_BYTES_MAX: u64 = 256 << 20;
-
-/// Idempotency keys are part of the state, and take at most this part of its quota.
-const KEYS_QUOTA_PART: u64 = 4;
-
-/// They are always in memory, and the quota of a state with tables is one of disk. So this part of the memory bounds
-/// them too.
-const KEYS_MEMORY_PART: u64 = 16;
 
 /// How a state is saved, which decides how many copies of it can be in memory at once.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +66,15 @@ impl Quota {
         match self {
             Self::Fixed(bytes) => Some(*bytes),
             Self::Unlimited | Self::Default(_) => None,
+        }
+    }
+
+    /// The quota while the process has memory to spare. `None` is no limit.
+    pub(super) fn highest(&self) -> Option<u64> {
+        match self {
+            Self::Unlimited => None,
+            Self::Fixed(bytes) => Some(*bytes),
+            Self::Default(default) => Some(default.ceiling),
         }
     }
 
@@ -140,25 +134,6 @@ impl DefaultQuota {
     }
 }
 
-/// The size of the log cache of a node with this much memory.
-pub(in crate::rsm) fn log_cache_bytes(configured: usize, memory: Option<u64>) -> usize {
-    let Some(memory) = memory else { return configured };
-    configured.min(usize::try_from(memory / CACHE_PART).unwrap_or(usize::MAX))
-}
-
-/// The size of the cache of tables of a node with this much memory.
-pub(in crate::rsm) fn table_cache_bytes(memory: Option<u64>) -> u64 {
-    let Some(memory) = memory else { return TABLE_CACHE_BYTES_MAX };
-    TABLE_CACHE_BYTES_MAX.min(memory / CACHE_PART)
-}
-
-/// How much all idempotency keys may take.
-pub(in crate::rsm) fn key_bytes_max(quota: Option<u64>, memory: Option<u64>) -> u64 {
-    let by_memory = memory.map_or(KEY_BYTES_DEFAULT, |memory| memory / KEYS_MEMORY_PART);
-    let Some(quota) = quota else { return by_memory };
-    by_memory.min(quota / KEYS_QUOTA_PART)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -203,21 +178,6 @@ mod tests {
             (0, 100, 2_000, "returned"),
         ] {
             assert_eq!(quota.in_memory(Some(SizeRange { least: state, most: state }), held), Some(expected), "{when}");
-        }
-    }
-
-    #[test]
-    fn caches_and_keys_take_their_shares() {
-        for (memory_mib, quota_mib, log_mib, tables_mib, keys_mib) in [
-            (Some(512), None, 64, 64, 32),
-            (Some(1_024), Some(100), 128, 128, 25),
-            (Some(32_768), None, 128, 256, 2_048),
-            (None, None, 128, 256, 256),
-        ] {
-            let memory = memory_mib.map(|mib| mib * MIB);
-            assert_eq!(log_cache_bytes(128 << 20, memory), log_mib << 20, "{memory_mib:?}");
-            assert_eq!(table_cache_bytes(memory), tables_mib * MIB, "{memory_mib:?}");
-            assert_eq!(key_bytes_max(quota_mib.map(|mib| mib * MIB), memory), keys_mib * MIB, "{memory_mib:?}");
         }
     }
 }

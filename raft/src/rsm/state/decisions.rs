@@ -32,7 +32,12 @@ impl AppliedState {
             // Only the first of these counts, and the versions are empty only until then.
             Decision::Begin(_) | Decision::Bootstrap { .. } if !self.versions.is_empty() => {}
             Decision::Begin(versions) => self.begin(index, versions)?,
-            Decision::Bootstrap { versions, state } => self.bootstrap(index, versions, state)?,
+            Decision::Bootstrap { versions, state, limits } => {
+                self.bootstrap(index, versions, state)?;
+                if let Some(limits) = limits {
+                    self.set_limits(limits);
+                }
+            }
             Decision::Raise { service, to } => self.raise(index, &service, to)?,
             Decision::BeginCheck { with_state } => {
                 // Hashing holds up commands, and no leader asks for the digest of a check that is only replayed.
@@ -45,6 +50,8 @@ impl AppliedState {
             Decision::ExpireReplies { index } => self.dedup.sessions.expire_replies(index),
             // This frees the memory of idempotency keys that have expired.
             Decision::FreeKeys => self.dedup.keys.free(now_ms),
+            Decision::DropKeys { caller } => self.dedup.keys.drop_keys_of(caller.as_deref(), now_ms),
+            Decision::Limits(limits) => self.set_limits(limits),
             Decision::RetryTimers => self.retry_timers(),
             Decision::ResetDate { wall } => {
                 self.handles.calendar.reset(now_ms, wall);

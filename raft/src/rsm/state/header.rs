@@ -15,6 +15,7 @@ use std::io::{self, Read};
 
 use serde::{Deserialize, Serialize};
 
+use super::limits::Limits;
 use super::panics::Panics;
 use super::sessions::Sessions;
 use crate::rows::TablesHeader;
@@ -65,6 +66,8 @@ pub(in crate::rsm) struct SnapshotHeader {
     /// The size of the idempotency keys, which precede the state machine's bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) key_bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) limits: Option<Limits>,
     pub(super) sessions: Sessions,
 }
 
@@ -121,6 +124,7 @@ impl SnapshotHeader {
             held_ms: None,
             tables: None,
             key_bytes: None,
+            limits: None,
             sessions: Sessions::default(),
         }
     }
@@ -170,7 +174,11 @@ impl SnapshotHeader {
     }
 
     fn encode(&self) -> impl Read + Send + use<> {
-        let json = serde_json::to_vec(self).expect("it has string keys and a Vec takes all");
+        // The stored replies are most of a large header, and grow a little as text within JSON. A vector that found
+        // its size by doubling would take up to three times as much.
+        let reply_bytes = self.sessions.reply_bytes() as usize;
+        let mut json = Vec::with_capacity(reply_bytes + reply_bytes / 8);
+        serde_json::to_writer(&mut json, self).expect("it has string keys and a Vec takes all");
         let length = (json.len() as u64).to_le_bytes();
         io::Cursor::new(length).chain(io::Cursor::new(json))
     }

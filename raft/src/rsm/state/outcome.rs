@@ -3,6 +3,7 @@
 use serde_json::value::RawValue;
 use traitwire::RpcError;
 
+use crate::rsm::idempotency::REPLY_DROPPED;
 use crate::rsm::waiters::Outcome;
 use crate::services::replicated::call::write_replay;
 use crate::services::rsm::ReplyErr;
@@ -26,7 +27,7 @@ impl CommandOutcome {
 
     /// The stored reply of an idempotency key, marked so that the caller can tell it from a first reply.
     pub(super) fn replay(reply: String) -> Self {
-        if reply.starts_with(NOT_RUN) {
+        if reply.starts_with(NOT_RUN) || reply == REPLY_DROPPED {
             return Self::Reply(reply);
         }
         Self::Reply(write_replay(&reply))
@@ -47,6 +48,9 @@ impl CommandOutcome {
             Self::Reply(reply) if reply.starts_with(NOT_RUN) => {
                 Err(ReplyErr::Failed(RpcError::internal(&reply[NOT_RUN.len_utf8()..]).not_executed()))
             }
+            Self::Reply(reply) if reply == REPLY_DROPPED => Err(ReplyErr::Failed(RpcError::internal(
+                "the command with this idempotency key has run, but the node had no memory to keep its reply",
+            ))),
             Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
                 let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");
                 // `submitted` tells the caller that the command may have taken effect.

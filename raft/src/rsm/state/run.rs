@@ -12,6 +12,7 @@ use super::halt::Halt;
 use super::outcome::{CommandOutcome, NOT_RUN};
 use super::sessions::SessionCheck;
 use crate::bugs::RsmBug;
+use crate::bugs::bounds::BoundBug;
 use crate::bugs::effects::EffectBug;
 use crate::bugs::keys::KeyBug;
 use crate::rows::meter::{self, Limit, Meter};
@@ -22,8 +23,17 @@ use crate::rsm::log::calendar::system_ms;
 use crate::rsm::waiters::Outcome;
 use crate::services::rsm::{ReplyErr, Ticket};
 
+/// What an entry says about the idempotency key of its command.
+#[derive(Clone, Copy)]
+pub(super) struct KeyedCommand {
+    pub(super) key: LoggedKey,
+    /// Whether the key may exceed the limit of keys a little.
+    pub(super) frees_space: bool,
+}
+
 impl AppliedState {
-    /// Runs a command, unless its idempotency key or its request id shows that it has run before.
+    /// Runs a command, unless its idempotency key or its request id shows that it has run before, or there is no memory
+    /// for what it may leave behind.
     ///
     /// If it does not run, a word for the reason enters the digest in place of its reply. Those words are stored in the
     /// results of checks, so they never change.
@@ -34,27 +44,68 @@ impl AppliedState {
         &mut self,
         cx: &ApplyContext,
         request_id: Option<&Ticket>,
-        key: Option<LoggedKey>,
+        keyed: Option<KeyedCommand>,
         command: &str,
     ) -> Result<CommandOutcome, Halt> {
-        let Some(key) = key else { return self.run_in_session(cx, request_id, command) };
-        // Keys expire by log time. Nodes apply an entry at different times, and must agree on what it does.
-        let now_ms = if KeyBug::KeysExpireByNodeClock.is_seeded() { system_ms().unwrap_or(0) } else { cx.time_ms() };
-        // This finds the stored reply of the key, if any. It fails if another command has used the key.
-        match self.dedup.keys.find(key, now_ms) {
-            Ok(None) => {
-                let outcome = self.run_in_session(cx, request_id, command)?;
-                if let CommandOutcome::Reply(reply) = &outcome {
-                    self.dedup.keys.keep(key, now_ms, reply);
-                }
-                Ok(outcome)
+        if let Some(KeyedCommand { key, .. }) = keyed
+            && let Some(outcome) = self.answer_from_key(cx, request_id, key)
+        {
+            return Ok(outcome);
+        }
+
+        let timer_bytes = self.handles.effects.timer_bytes();
+        // A copy of a command that has run only fetches its reply, and needs no memory.
+        if let Err(refusal) = self.check_memory(cx, keyed, command, timer_bytes)
+            && !request_id.is_some_and(|id| self.dedup.sessions.has_reply(id))
+        {
+            // The caller is told that the command has no effect. Only a test of the simulator switches on this bug.
+            if BoundBug::RefusedCommandRuns.is_seeded() {
+                self.run(cx, command)?;
             }
+            return Ok(self.answer_without_running(cx, "no memory", CommandOutcome::Error(refusal)));
+        }
+
+        let outcome = self.run_in_session(cx, request_id, command)?;
+        if let Some(limits) = &mut self.limits {
+            limits.note_timers(command, timer_bytes, self.handles.effects.timer_bytes());
+        }
+        if let Some(KeyedCommand { key, .. }) = keyed
+            && let CommandOutcome::Reply(reply) = &outcome
+        {
+            self.keep_reply(cx, key, reply);
+        }
+        Ok(outcome)
+    }
+
+    /// The stored reply of an idempotency key, or an error if another command has used it. `None` if the key is new.
+    fn answer_from_key(
+        &mut self,
+        cx: &ApplyContext,
+        request_id: Option<&Ticket>,
+        key: LoggedKey,
+    ) -> Option<CommandOutcome> {
+        let (reason, outcome) = match self.dedup.keys.find(key, key_time_ms(cx)).transpose()? {
             // A follower has forwarded the same call again. Its caller has not seen a reply, so this is not a replay.
-            Ok(Some(reply)) if request_id.is_some_and(|id| self.dedup.sessions.has_reply(id)) => {
-                Ok(self.answer_without_running(cx, "copy", CommandOutcome::Reply(reply)))
+            Ok(reply) if request_id.is_some_and(|id| self.dedup.sessions.has_reply(id)) => {
+                ("copy", CommandOutcome::Reply(reply))
             }
-            Ok(Some(reply)) => Ok(self.answer_without_running(cx, "replay", CommandOutcome::replay(reply))),
-            Err(error) => Ok(self.answer_without_running(cx, "key taken", CommandOutcome::Error(error))),
+            Ok(reply) => ("replay", CommandOutcome::replay(reply)),
+            Err(error) => ("key taken", CommandOutcome::Error(error)),
+        };
+        Some(self.answer_without_running(cx, reason, outcome))
+    }
+
+    /// Stores the reply to a command under its idempotency key.
+    fn keep_reply(&mut self, cx: &ApplyContext, key: LoggedKey, reply: &str) {
+        // A refusal for the panics of others passes, so it must not be the answer to every retry. An abort stays.
+        let is_refused = reply.starts_with(NOT_RUN) && !self.lookahead.aborted.contains(&cx.revision());
+        if is_refused && self.versions.rsm().frees_keys_of_refused_commands() {
+            return;
+        }
+        if self.limits.is_some() {
+            self.dedup.keys.keep(key, cx.caller(), key_time_ms(cx), reply);
+        } else {
+            self.dedup.keys.keep_uncharged(key, key_time_ms(cx), reply);
         }
     }
 
@@ -78,7 +129,8 @@ impl AppliedState {
     ) -> Result<CommandOutcome, Halt> {
         let Some(request_id) = request_id else { return self.run(cx, command).map(CommandOutcome::Reply) };
         // The revision is the entry's index. `reason` is the word that enters the digest if the command does not run.
-        let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command) {
+        let limit = self.limits.as_ref().map(|limits| limits.bytes.reply_bytes);
+        let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command, limit) {
             SessionCheck::Run => {
                 let reply = self.run(cx, command)?;
                 self.dedup.sessions.keep(request_id, command, &reply);
@@ -233,6 +285,12 @@ impl AppliedState {
         }
         None
     }
+}
+
+/// The time by which idempotency keys expire. It is log time, because nodes apply an entry at different times, and must
+/// agree on what it does.
+fn key_time_ms(cx: &ApplyContext) -> u64 {
+    if KeyBug::KeysExpireByNodeClock.is_seeded() { system_ms().unwrap_or(0) } else { cx.time_ms() }
 }
 
 /// Drops what this thread logs, until the guard is dropped.

@@ -2,6 +2,8 @@
 //! The sessions are a part of the replicated state: they are the same on all nodes at the same index.
 
 mod replies;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
@@ -17,8 +19,11 @@ use crate::services::rsm::input::REPLIES_MAX;
 /// The greatest number of sessions. Opening more ends others; see [`Sessions::evict_one`].
 const SESSIONS_MAX: usize = 10_000;
 
-/// The greatest size of all kept replies; see [`KeptReply::bytes`].
+/// The greatest size of all kept replies while the log has no limits; see [`KeptReply::bytes`].
 const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// A session's share is this part of the limit in the log. So four followers can forward commands at once.
+const SHARE_PART: usize = 4;
 
 /// A client with at most this many sessions is protected from clients that open many; see [`Sessions::evict_one`].
 const PROTECTED_PER_CLIENT: usize = 32;
@@ -69,7 +74,7 @@ impl SessionNames {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(from = "SavedSession")]
+#[serde(from = "SavedSession<Box<str>>")]
 struct Session {
     /// The index of the last entry that used the session, or of the entry that opened it.
     last_used: Index,
@@ -84,12 +89,12 @@ struct Session {
     name: Option<u64>,
 }
 
-/// A session in a snapshot.
+/// A session in a snapshot. It borrows the texts of its replies while it is written.
 #[derive(Serialize, Deserialize)]
-struct SavedSession {
+struct SavedSession<Text> {
     last_used: Index,
     answered_below: u64,
-    replies: BTreeMap<u64, Box<str>>,
+    replies: BTreeMap<u64, Text>,
     /// The CRC-32 of each command in `replies`. These fields have short names because a snapshot contains thousands of
     /// them.
     #[serde(default, rename = "c", skip_serializing_if = "BTreeMap::is_empty")]
@@ -100,22 +105,22 @@ struct SavedSession {
     name: Option<u64>,
 }
 
-impl From<SavedSession> for Session {
-    fn from(saved: SavedSession) -> Self {
+impl From<SavedSession<Box<str>>> for Session {
+    fn from(saved: SavedSession<Box<str>>) -> Self {
         let SavedSession { last_used, answered_below, commands, owner, name, .. } = saved;
         let mut replies = Replies::default();
         for (number, reply) in saved.replies {
-            replies.add(KeptReply { number, reply, command_crc: commands.get(&number).copied() });
+            replies.add(KeptReply { number, reply: reply.into(), command_crc: commands.get(&number).copied() });
         }
         Self { last_used, ranked_at: last_used, answered_below, replies, owner, name }
     }
 }
 
-impl From<&Session> for SavedSession {
-    fn from(session: &Session) -> Self {
+impl<'a> From<&'a Session> for SavedSession<&'a str> {
+    fn from(session: &'a Session) -> Self {
         let Session { last_used, answered_below, ref replies, owner, name, .. } = *session;
         let commands = replies.iter().filter_map(|kept| Some((kept.number, kept.command_crc?))).collect();
-        let replies = replies.iter().map(|kept| (kept.number, kept.reply.clone())).collect();
+        let replies = replies.iter().map(|kept| (kept.number, &*kept.reply)).collect();
         Self { last_used, answered_below, replies, commands, owner, name }
     }
 }
@@ -281,7 +286,15 @@ impl Sessions {
 
     /// Decides whether the command with this request id runs, in the entry at `index`. This counts as a use of its
     /// session, and drops the replies that the client acknowledges. If the command runs, call [`Sessions::keep`] next.
-    pub(in crate::rsm) fn check(&mut self, ticket: &Ticket, index: Index, command: &str) -> SessionCheck {
+    ///
+    /// `limit` is what the log allows for the replies of all sessions, if it has limits.
+    pub(in crate::rsm) fn check(
+        &mut self,
+        ticket: &Ticket,
+        index: Index,
+        command: &str,
+        limit: Option<u64>,
+    ) -> SessionCheck {
         let id = ticket.session;
         let Some(session) = self.by_id.get_mut(&id) else { return SessionCheck::NoSession };
         // Until its first command, `last_used` is the index of the entry that opened the session, which is its id.
@@ -300,13 +313,40 @@ impl Sessions {
         if checked != SessionCheck::Run {
             return checked;
         }
-        let has_room = self.make_room_for_reply(id);
+        let has_room = match limit {
+            Some(limit) => self.make_room_within(usize::try_from(limit).unwrap_or(usize::MAX), ticket),
+            None => self.make_room_without_limits(id),
+        };
         if has_room { SessionCheck::Run } else { SessionCheck::TooManyUnanswered }
     }
 
-    /// Ends the session with the most bytes of replies for as long as all replies together are too large. Returns
-    /// whether there is room then for another reply of session `id`. There is none if its own replies are the largest.
-    fn make_room_for_reply(&mut self, id: Index) -> bool {
+    /// Returns whether there is room for the reply to a command, and ends idle sessions to make it.
+    ///
+    /// A session that holds its share must wait until its client has fetched some replies. Its oldest unanswered
+    /// command still runs, because no later reply can be dropped before that one is answered.
+    fn make_room_within(&mut self, limit: usize, ticket: &Ticket) -> bool {
+        let share = limit / SHARE_PART;
+        let own = &self.by_id[&ticket.session];
+        let is_oldest = ticket.number <= own.answered_below;
+        if own.replies.bytes() >= share && !is_oldest {
+            return false;
+        }
+        // The last replies of a session may take it beyond its share. That excess ends no other session, whose client
+        // may be just as busy.
+        let counted = |session: &Session| session.replies.bytes().min(share);
+        while self.reply_bytes > limit && self.by_id.values().map(counted).sum::<usize>() > limit {
+            // The session of this command was used last, and its share alone is within the limit. So it never ends.
+            let holders = self.by_id.iter().filter(|(_, session)| session.replies.bytes() > 0);
+            let Some((&idlest, _)) = holders.min_by_key(|(_, session)| session.last_used) else { break };
+            self.end(idlest);
+        }
+        true
+    }
+
+    /// The rule while the log has no limits: ends the session with the most bytes of replies for as long as all replies
+    /// together are too large. Returns whether there is room then for another reply of session `id`. There is none if
+    /// its own replies are the largest.
+    fn make_room_without_limits(&mut self, id: Index) -> bool {
         while self.reply_bytes >= REPLY_BYTES_MAX {
             let largest = self.by_id.iter().max_by_key(|(_, session)| session.replies.bytes());
             match largest {
@@ -373,231 +413,5 @@ impl<'de> Deserialize<'de> for Sessions {
             sessions.add(id, session);
         }
         Ok(sessions)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Equality compares the replicated state only. It ignores the names, which follow from the rest, and ranks that
-    /// are out of date.
-    impl PartialEq for Sessions {
-        fn eq(&self, other: &Self) -> bool {
-            let parts = |sessions: &Self| {
-                let mut all = sessions.clone();
-                sessions.by_id.keys().for_each(|id| all.rank(*id));
-                (all.by_id, all.owners, all.protected, all.exposed, all.reply_bytes)
-            };
-            parts(self) == parts(other)
-        }
-    }
-
-    fn ticket(session: u64, number: u64, answered_below: u64) -> Ticket {
-        Ticket { session, number, answered_below }
-    }
-
-    fn by(owner: u64) -> NewSession {
-        NewSession { owner, name: None }
-    }
-
-    /// Runs a command of a session, as a replica does.
-    fn run(sessions: &mut Sessions, ticket: &Ticket, index: Index, command: &str) -> SessionCheck {
-        let checked = sessions.check(ticket, index, command);
-        if checked == SessionCheck::Run {
-            sessions.keep(ticket, command, command);
-        }
-        checked
-    }
-
-    fn copy(sessions: &Sessions) -> Sessions {
-        serde_json::from_str(&serde_json::to_string(sessions).unwrap()).unwrap()
-    }
-
-    #[test]
-    fn a_command_is_run_once_and_its_reply_kept_until_the_client_has_it() {
-        let mut sessions = Sessions::default();
-        sessions.open(5, by(1));
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 6, "a"), SessionCheck::Run);
-        sessions.keep(&ticket(5, 1, 1), "a", "one");
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "a"), SessionCheck::Done("one".into()));
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "b"), SessionCheck::NumberTaken);
-        assert_eq!(sessions.check(&ticket(5, 2, 2), 8, "c"), SessionCheck::Run);
-        // A copy that comes after the client said that it has the reply is not run again.
-        assert_eq!(sessions.check(&ticket(5, 1, 1), 9, "a"), SessionCheck::NoSession);
-        assert_eq!(sessions.check(&ticket(4, 1, 1), 9, "a"), SessionCheck::NoSession);
-    }
-
-    #[test]
-    fn what_is_kept_of_a_session_is_bounded() {
-        let mut sessions = Sessions::default();
-        sessions.open(1, by(1));
-        for number in 1..=REPLIES_MAX as u64 {
-            assert_eq!(run(&mut sessions, &ticket(1, number, 1), 2, ""), SessionCheck::Run);
-        }
-        let next = REPLIES_MAX as u64 + 1;
-        assert_eq!(sessions.check(&ticket(1, next, 1), 3, ""), SessionCheck::TooManyUnanswered);
-        assert_eq!(sessions.check(&ticket(1, next, next), 4, ""), SessionCheck::Run);
-        assert_eq!(sessions.reply_bytes, 0);
-    }
-
-    /// However many clients there are, their replies take a bounded number of bytes, and the session that has most of
-    /// them pays.
-    #[test]
-    fn what_is_kept_of_all_sessions_is_bounded() {
-        let mut sessions = Sessions::default();
-        let long = "x".repeat(1 << 20);
-        sessions.open(1, by(1));
-        assert_eq!(run(&mut sessions, &ticket(1, 1, 1), 2, "small"), SessionCheck::Run);
-        sessions.open(3, by(2));
-        for number in 1..200 {
-            let _ = run(&mut sessions, &ticket(3, number, 1), 3 + number, &long);
-            assert!(sessions.reply_bytes < REPLY_BYTES_MAX + 2 * long.len());
-        }
-        assert_eq!(sessions.check(&ticket(3, 500, 1), 900, "more"), SessionCheck::TooManyUnanswered);
-        // Another client still gets space: the session that has most ends.
-        sessions.open(1_000, by(3));
-        assert_eq!(run(&mut sessions, &ticket(1_000, 1, 1), 1_001, &long), SessionCheck::Run);
-        assert_eq!(sessions.check(&ticket(3, 1, 1), 1_002, &long), SessionCheck::NoSession);
-        assert_eq!(sessions.check(&ticket(1, 1, 1), 1_003, "small"), SessionCheck::Done("small".into()));
-    }
-
-    #[test]
-    fn of_too_many_sessions_the_one_unused_for_longest_ends() {
-        let mut sessions = Sessions::default();
-        let count = SESSIONS_MAX as u64;
-        for index in 1..=count {
-            sessions.open(index, by(1));
-            let _ = run(&mut sessions, &ticket(index, 1, 1), count + index, "");
-        }
-        // The first one is used, so the second one is the oldest.
-        assert_eq!(run(&mut sessions, &ticket(1, 2, 1), 3 * count, ""), SessionCheck::Run);
-        sessions.open(3 * count + 1, by(2));
-        assert_eq!(run(&mut sessions, &ticket(1, 3, 1), 3 * count + 2, ""), SessionCheck::Run);
-        assert_eq!(sessions.check(&ticket(2, 1, 1), 3 * count + 3, ""), SessionCheck::NoSession);
-        assert_eq!(sessions.by_id.len(), SESSIONS_MAX);
-        assert_eq!(copy(&sessions), sessions);
-    }
-
-    /// A client that opens many sessions does not evict those that others use, even if it changes its name each time or
-    /// uses the sessions that it opens.
-    #[test]
-    fn a_flood_of_sessions_does_not_end_those_of_others() {
-        for (owners, uses) in [(1, false), (1, true), (7, true), (u64::MAX, false)] {
-            let mut sessions = Sessions::default();
-            for client in 0..50 {
-                sessions.open(1 + client, by(1_000_000_000 + client));
-                assert_eq!(run(&mut sessions, &ticket(1 + client, 1, 1), 100 + client, "put"), SessionCheck::Run);
-            }
-            for index in 1_000..41_000 {
-                sessions.open(index, by(index % owners));
-                if uses {
-                    let _ = run(&mut sessions, &ticket(index, 1, 1), 100_000 + index, "put");
-                }
-            }
-            for client in 0..50 {
-                let again = sessions.check(&ticket(1 + client, 1, 1), 200_000 + client, "put");
-                assert_eq!(again, SessionCheck::Done("put".into()), "{owners} owners, {uses}");
-            }
-            assert!(sessions.by_id.len() <= SESSIONS_MAX);
-        }
-    }
-
-    /// A replica that was restored from a snapshot ends the same sessions as one that has seen every use of them.
-    #[test]
-    fn replicas_end_the_same_sessions() {
-        let mut random = fastrand::Rng::with_seed(1);
-        let mut one = Sessions::default();
-        let count = SESSIONS_MAX as u64;
-        let mut index = 0;
-        for _ in 0..count {
-            index += 1;
-            one.open(index, by(random.u64(..600)));
-        }
-        let mut two = Sessions::default();
-        for round in 0..3 {
-            for _ in 0..count {
-                index += 1;
-                let ticket = ticket(random.u64(1..index), index, index);
-                let checkeds = [run(&mut one, &ticket, index, ""), run(&mut two, &ticket, index, "")];
-                assert!(round == 0 || checkeds[0] == checkeds[1]);
-            }
-            copy(&one).install_into(&mut two);
-            for _ in 0..1_000 {
-                index += 1;
-                let opening = by(random.u64(..600));
-                assert_eq!(one.open(index, opening), two.open(index, opening));
-            }
-            assert!(one.by_id.keys().eq(two.by_id.keys()), "round {round}");
-            assert_eq!(one, two, "round {round}");
-        }
-    }
-
-    /// A live session is found by its random name, or by its index if it predates names.
-    #[test]
-    fn a_session_has_a_name() {
-        let mut sessions = Sessions::default();
-        let names = sessions.names();
-        assert_eq!(sessions.open(7, NewSession { owner: 1, name: Some(u64::MAX - 3) }), u64::MAX - 3);
-        assert_eq!(sessions.open(8, by(1)), 8);
-        assert_eq!((names.find(u64::MAX - 3), names.find(7), names.find(8)), (Some(7), None, Some(8)));
-        let mut restored = Sessions::default();
-        let shared = restored.names();
-        restored.open(1, by(3));
-        copy(&sessions).install_into(&mut restored);
-        assert_eq!((shared.find(u64::MAX - 3), shared.find(8), shared.find(1)), (Some(7), Some(8), None));
-        sessions.end(7);
-        assert_eq!(names.find(u64::MAX - 3), None);
-    }
-
-    /// A snapshot from a version that had neither names nor owners.
-    #[test]
-    fn sessions_of_before_are_read() {
-        let text = r#"[[3,{"last_used":9,"answered_below":2,"replies":{"2":"\"ok\""}}]]"#;
-        let mut sessions: Sessions = serde_json::from_str(text).unwrap();
-        assert_eq!(sessions.names().find(3), Some(3));
-        assert_eq!(sessions.check(&ticket(3, 2, 1), 10, "any"), SessionCheck::Done("\"ok\"".into()));
-        assert_eq!(sessions.check(&ticket(3, 3, 1), 11, "any"), SessionCheck::Run);
-    }
-
-    /// Random work on two replicas, one of which is restored from a snapshot now and then, against what each client
-    /// knows: a command runs once, an acknowledged one was run, and both replicas say the same.
-    #[test]
-    fn random_clients_agree_with_a_model() {
-        for seed in 0..20 {
-            let mut rng = fastrand::Rng::with_seed(seed);
-            let (mut one, mut two) = (Sessions::default(), Sessions::default());
-            // The commands that ran, by session and number.
-            let mut ran: BTreeMap<(u64, u64), String> = BTreeMap::new();
-            let mut opened: Vec<u64> = Vec::new();
-            for index in 1..3_000 {
-                if opened.is_empty() || rng.u8(..8) == 0 {
-                    let opening = by(rng.u64(..4));
-                    assert_eq!(one.open(index, opening), two.open(index, opening));
-                    opened.push(index);
-                    continue;
-                }
-                let session = if rng.u8(..20) == 0 { rng.u64(..) } else { opened[rng.usize(..opened.len())] };
-                let number = rng.u64(1..20);
-                let ticket = ticket(session, number, rng.u64(1..=number));
-                let command = format!("{}", rng.u8(..3));
-                let checked = run(&mut one, &ticket, index, &command);
-                assert_eq!(run(&mut two, &ticket, index, &command), checked, "seed {seed}");
-                match checked {
-                    SessionCheck::Run => {
-                        assert_eq!(ran.insert((session, number), command), None, "seed {seed}: ran twice");
-                    }
-                    SessionCheck::Done(reply) => assert_eq!(ran.get(&(session, number)), Some(&reply)),
-                    SessionCheck::NumberTaken => assert_ne!(ran[&(session, number)], command),
-                    SessionCheck::NoSession | SessionCheck::TooManyUnanswered => {}
-                }
-                if rng.u8(..200) == 0 {
-                    copy(&one).install_into(&mut two);
-                }
-                if index % 100 == 0 {
-                    assert_eq!(one, two, "seed {seed}");
-                }
-            }
-        }
     }
 }

@@ -11,12 +11,13 @@ use super::dyn_machine::invalid;
 use super::header::{Reader, SnapshotBody, SnapshotHeader};
 use super::{AppliedState, Position};
 use crate::bugs::RsmBug;
+use crate::bugs::bounds::BoundBug;
 use crate::bugs::versions::VersionBug;
 use crate::rows::serde_context::{self, RestoredTables};
 use crate::rows::{FrozenRows, TablesHeader};
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::machine::snapshot::measured;
-use crate::rsm::snapshots::tables::Flush;
+use crate::rsm::snapshots::tables::{Flush, Spill};
 use crate::rsm::{Snapshot, effects};
 use crate::services::raft::{Index, Term};
 use crate::services::rsm::TimerCount;
@@ -39,6 +40,8 @@ pub(in crate::rsm) struct SnapshotExtras {
     pub(in crate::rsm) timers: Vec<TimerCount>,
     /// About the size of its stored replies and its events.
     pub(in crate::rsm) bytes: u64,
+    /// The size of its idempotency keys.
+    pub(in crate::rsm) key_bytes: u64,
 }
 
 impl AppliedState {
@@ -52,6 +55,13 @@ impl AppliedState {
     /// the base once the checkpoint is saved.
     pub(in crate::rsm) fn checkpoint(&self) -> (impl Read + Send + use<>, Flush) {
         self.freeze(FrozenRows::checkpoint)
+    }
+
+    /// Freezes the changed rows, to move them out of memory. Only saving the plain state finds the tables, so this does
+    /// that too, and drops the result.
+    pub(in crate::rsm) fn freeze_for_spill(&self) -> Spill {
+        let (_plain_state, frozen_rows) = self.freeze_machine();
+        self.handles.tables.note_freeze_for_spill(frozen_rows)
     }
 
     /// About the size of [`AppliedState::snapshot`], if that is known.
@@ -69,6 +79,7 @@ impl AppliedState {
         SnapshotExtras {
             timers: effects.timer_counts(),
             bytes: self.dedup.sessions.reply_bytes() + effects.event_bytes(),
+            key_bytes: self.dedup.keys.saved_bytes(),
         }
     }
 
@@ -81,20 +92,7 @@ impl AppliedState {
         // The effects are the timers, and also the events if this is given the index of the snapshot.
         let (effects_header, effects) = self.handles.effects.save(saves_events.then_some(self.position.index));
         let mut header = self.header(effects_header);
-
-        // The first release reads only JSON, so the compact form (CBOR) waits until no member can run it.
-        let encode = if self.versions.needs_first_formats() {
-            <dyn Snapshot>::snapshot
-        } else {
-            <dyn Snapshot>::compact_snapshot
-        };
-        // Tables that are still in memory move to the disk only once the log has reached all versions of this binary.
-        let stores_new_tables = self.supported.stores_tables(&self.versions);
-        let began = Instant::now();
-        // Within this call, a stored table serializes as a reference, and its rows are frozen separately.
-        let (machine, frozen_rows) =
-            serde_context::freeze(&tables.store, stores_new_tables, || self.parts.save(&*self.machine, encode));
-        self.handles.freeze_time.note_freeze(began.elapsed());
+        let (machine, frozen_rows) = self.freeze_machine();
 
         let (key_bytes, keys) = self.dedup.keys.save();
         if key_bytes > 0 {
@@ -105,6 +103,24 @@ impl AppliedState {
         let has_tables = frozen_rows.totals().is_some();
         let rows = has_tables.then(|| read_rows(&frozen_rows));
         (header.into_snapshot(Box::new(plain), rows), tables.note_freeze(frozen_rows))
+    }
+
+    /// Takes a view of the user's state: a reader of its plain part, and the rows of its tables.
+    fn freeze_machine(&self) -> (Reader, FrozenRows) {
+        // The first release reads only JSON, so the compact form (CBOR) waits until no member can run it.
+        let encode = if self.versions.needs_first_formats() {
+            <dyn Snapshot>::snapshot
+        } else {
+            <dyn Snapshot>::compact_snapshot
+        };
+        // Tables that are still in memory move to the disk only once the upgrade that brings them is complete.
+        let stores_new_tables = self.supported.stores_tables(&self.versions);
+        let store = &self.handles.tables.store;
+        let began = Instant::now();
+        // Within this call, a stored table serializes as a reference, and its rows are frozen separately.
+        let frozen = serde_context::freeze(store, stores_new_tables, || self.parts.save(&*self.machine, encode));
+        self.handles.freeze_time.note_freeze(began.elapsed());
+        frozen
     }
 
     /// The header of a snapshot of the present state. `freeze` adds what it says about idempotency keys and tables.
@@ -119,6 +135,10 @@ impl AppliedState {
         // A node that restores the snapshot must still recognize repeated commands.
         if !RsmBug::SnapshotWithoutSessions.is_seeded() {
             header.sessions = self.dedup.sessions.clone();
+        }
+        // It must also refuse the same commands as the others.
+        if !BoundBug::SnapshotForgetsLimits.is_seeded() {
+            header.limits.clone_from(&self.limits);
         }
         header.time_ms = self.handles.clock.applied_ms();
         header.held_ms = self.held_time_ms(header.time_ms);
@@ -170,6 +190,8 @@ impl AppliedState {
     /// Restores the idempotency keys and the state machine from `plain`, whose timers and events must have been read.
     /// The time that this takes also serves as a guess of how long a freeze will take.
     fn restore_keys_and_machine(&mut self, header: &SnapshotHeader, plain: &mut dyn Read) -> io::Result<()> {
+        // The old keys go first, so that the node never holds both.
+        self.dedup.keys = IdempotencyCache::default();
         self.dedup.keys = IdempotencyCache::read(plain, header.key_bytes.unwrap_or(0), header.time_ms)?;
         let began = Instant::now();
         let (result, restored_tables) =
@@ -199,6 +221,7 @@ impl AppliedState {
         header.sessions.install_into(&mut self.dedup.sessions);
         self.handles.commands.restore(header.commands);
         self.versions = header.versions;
+        self.limits = header.limits;
         self.panics = header.panics;
     }
 }

@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::ApplyStatus;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::space::budget::Budget;
-use crate::services::raft::NodeReport;
+use crate::services::raft::{MemoryLimits, NodeReport};
 
 pub(in crate::rsm) struct Reporter {
     pub(in crate::rsm) status: Arc<ApplyStatus>,
     pub(in crate::rsm) budget: Arc<Budget>,
+    /// What this node asks its leader to write into the log.
+    pub(in crate::rsm) limits: MemoryLimits,
     pub(in crate::rsm) supported: SupportedVersions,
     /// Whether an operator keeps the cluster from raising its versions, so that the previous release can return.
     pub(in crate::rsm) holds_version: AtomicBool,
@@ -25,14 +27,15 @@ impl Reporter {
         let summary = self.status.summary().clone();
         let offers =
             if self.holds_version.load(Ordering::Relaxed) { summary.state.versions } else { self.supported.newest() };
-        let limits = self.budget.allowance().own_limits;
+        let space = self.budget.allowance().own_limits;
         NodeReport {
             applied,
             offers: offers.into(),
             panicked: summary.checks.panicked,
             digests: summary.checks.open_check.as_deref().cloned(),
-            quota_bytes: limits.quota,
-            room_bytes: limits.room,
+            limits: Some(self.limits),
+            quota_bytes: space.quota,
+            room_bytes: space.room,
         }
     }
 }

@@ -21,12 +21,41 @@ pub struct NodeReport {
     /// Its digests for the last consistency check, until the leader has compared them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<MarkDigests>,
+    /// How much memory it has for what commands leave behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<MemoryLimits>,
     /// The size of the largest state that it can hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
     /// How many bytes its disk can take, beside the space that it keeps for a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room_bytes: Option<u64>,
+}
+
+/// How much memory the nodes give to what commands leave behind. The leader writes the lowest limits of all members
+/// into the log, and each node enforces those.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct MemoryLimits {
+    /// For all idempotency keys, with their replies.
+    pub key_bytes: u64,
+    /// For the replies that sessions keep.
+    pub reply_bytes: u64,
+    /// For all timers. They have no limit if this is absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timer_bytes: Option<u64>,
+}
+
+impl MemoryLimits {
+    /// The lower of each pair of limits.
+    pub(crate) fn lowered_to(self, other: Option<Self>) -> Self {
+        let Some(other) = other else { return self };
+        Self {
+            key_bytes: self.key_bytes.min(other.key_bytes),
+            reply_bytes: self.reply_bytes.min(other.reply_bytes),
+            timer_bytes: [self.timer_bytes, other.timer_bytes].into_iter().flatten().min(),
+        }
+    }
 }
 
 /// The digests of a node for one consistency check. Each has a checksum for each field.

@@ -9,7 +9,7 @@ use traitwire_raft::bugs::effects::{self, EffectBug};
 use traitwire_sim::stack::Simulation;
 
 #[traitwire::service(prefix = "holds", replicated, events = (u8, Option<String>))]
-trait Holds {
+pub(crate) trait Holds {
     fn hold(&mut self, cx: &HoldsContext, seat: u8, ms: u64) -> bool;
     fn release(&mut self, cx: &HoldsContext, seat: u8) -> Option<u64>;
     #[rpc(timer)]
@@ -20,7 +20,7 @@ trait Holds {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Hall {
+pub(crate) struct Hall {
     /// Since when each seat is held, by the calendar.
     held: BTreeMap<u8, u64>,
     expired: u64,
@@ -60,7 +60,7 @@ impl Holds for Hall {
     }
 }
 
-fn simulation() -> Simulation<HoldsCalls<Hall>> {
+pub(crate) fn simulation() -> Simulation<HoldsCalls<Hall>> {
     let simulation = traitwire_sim::simulate::<HoldsCalls<Hall>>(Hall::default, async |client, mut random| {
         let (holds, seat) = (HoldsStub::new(client), random.u8(..30));
         match random.u8(..12) {

@@ -2,6 +2,7 @@
 //! these tests run only if they are named: `cargo test --test services`.
 #![allow(clippy::unwrap_used)]
 
+mod bounds;
 mod effects;
 mod keys;
 mod simulate;

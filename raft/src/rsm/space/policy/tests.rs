@@ -11,7 +11,7 @@ fn limits(quota: Option<u64>, room: Option<u64>) -> SpaceLimits {
 /// A lone node whose state has exactly 10,000 bytes, and that has no limits.
 fn unlimited() -> SpaceMeasurement {
     SpaceMeasurement {
-        size: StateSize::new(PlainSize::Estimated(10_000), 0, 0, 0),
+        size: StateSize::new(PlainSize::Estimated(10_000), OtherSizes::default()),
         usage: Usage::default(),
         segment_bytes: SEGMENT,
         own: SpaceLimits::default(),
@@ -28,13 +28,15 @@ fn demand(bytes: u64, seconds: u64) -> Option<Demand> {
 #[test]
 fn the_size_of_a_state_is_a_range_unless_it_is_estimated() {
     let saved = PlainSize::Saved { bytes: 100, unsaved_log_bytes: 60 };
-    for (plain, rows, replies, events, least, most, on_disk) in [
-        (PlainSize::Estimated(100), 0, 0, 0, 100, 100, 125),
-        (saved, 0, 0, 0, 100, 160, 200),
-        (saved, 1_000, 0, 0, 1_100, 1_160, 1_450),
-        (saved, 0, 30, 10, 100, 160, 250),
+    let none = OtherSizes::default();
+    for (plain, others, least, most, on_disk) in [
+        (PlainSize::Estimated(100), none, 100, 100, 125),
+        (saved, none, 100, 160, 200),
+        (saved, OtherSizes { rows: 1_000, compaction_reserve: 1_125, ..none }, 1_100, 1_160, 1_325),
+        (saved, OtherSizes { replies: 30, events: 10, ..none }, 100, 160, 250),
+        (saved, OtherSizes { keys: 40, ..none }, 100, 160, 250),
     ] {
-        let size = StateSize::new(plain, rows, replies, events);
+        let (size, replies) = (StateSize::new(plain, others), others.replies);
         assert_eq!(size, StateSize { plain: 100, total: SizeRange { least, most }, replies, on_disk });
     }
 }
@@ -104,7 +106,7 @@ fn a_node_is_full_only_if_little_is_left_and_commands_do_not_fit() {
 fn a_snapshot_gains_the_old_files_on_a_low_disk_and_the_uncertainty_at_the_quota() {
     use SnapshotReason::{LowDisk, Quota};
     // This takes 12,500 bytes on the disk.
-    let size = StateSize::new(PlainSize::Saved { bytes: 7_000, unsaved_log_bytes: 3_000 }, 0, 0, 0);
+    let size = StateSize::new(PlainSize::Saved { bytes: 7_000, unsaved_log_bytes: 3_000 }, OtherSizes::default());
     for (room, old_log_bytes, snapshot_bytes, demand, gain, reason) in [
         (8_001, 8_000, 0, None, 0, Quota),
         (8_000, 8_000, 0, None, 8_000, LowDisk),
@@ -124,7 +126,7 @@ fn stored_replies_expire_sooner_once_they_exceed_the_budget() {
     for (quota, replies, expected) in
         [(15_000, 5_000, false), (15_000, 5_001, true), (1, 1_000, false), (1, 1_001, true)]
     {
-        let size = StateSize::new(PlainSize::Estimated(10_000), 0, replies, 0);
+        let size = StateSize::new(PlainSize::Estimated(10_000), OtherSizes { replies, ..OtherSizes::default() });
         let grant = grant(&SpaceMeasurement { size, own: limits(Some(quota), None), ..unlimited() });
         assert_eq!(grant.is_filled_by_replies, expected, "{quota}, {replies}");
     }

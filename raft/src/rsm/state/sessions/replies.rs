@@ -1,6 +1,7 @@
 //! The replies that one session keeps until its client has them.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The approximate memory that a reply takes beside its text. It decides when sessions end, so it never changes.
 const REPLY_OVERHEAD: usize = 64;
@@ -13,7 +14,8 @@ const SPARE_FACTOR_MAX: usize = 4;
 pub(super) struct KeptReply {
     /// The serial number of the command in its session.
     pub(super) number: u64,
-    pub(super) reply: Box<str>,
+    /// A snapshot shares the text.
+    pub(super) reply: Arc<str>,
     /// The CRC-32 of the command. Snapshots of earlier versions lack it.
     pub(super) command_crc: Option<u32>,
 }
