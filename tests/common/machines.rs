@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -16,7 +16,7 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::rsm::{NodeRole, Rsm, RsmStub, StatusReply};
 
 use super::permit::Permit;
-use super::process::{ServerProcess, example, free_ports, new_command, traitwire};
+use super::process::{Process, ServerProcess, example, free_ports, new_command, traitwire};
 use super::wait::{promised, until, within};
 
 /// How long anything may take before a test fails instead of hanging.
@@ -298,6 +298,18 @@ impl Machines {
         let output = within(PATIENCE, "a start to be refused", command.output()).await;
         let Output { status, stderr, .. } = output.unwrap();
         (status.code().unwrap(), String::from_utf8(stderr).unwrap())
+    }
+
+    /// Starts all nodes, and returns how the first of them ends, whether it has listened or not. The others are killed.
+    pub(crate) async fn run_until_one_ends(&self) -> ExitStatus {
+        let commands = self.ids().into_iter().map(|id| self.command(id, self.membership(id)));
+        let mut nodes = Vec::from_iter(commands.map(|it| Process::start(new_command(it.0).args(it.1)).unwrap()));
+        loop {
+            if let Some(ended) = nodes.iter_mut().position(|node| !node.is_running()) {
+                return nodes[ended].ended().await;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     pub(crate) async fn kill(&mut self, id: u64) {

@@ -3,6 +3,7 @@
 
 #![allow(dead_code, reason = "each test binary uses a part of this")]
 
+pub(crate) mod burst;
 pub(crate) mod contention;
 pub(crate) mod credentials;
 pub(crate) mod harness;

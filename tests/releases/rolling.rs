@@ -1,5 +1,7 @@
 //! A cluster under load goes from the program of a release to today's, node by node.
 
+mod overloaded;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -106,9 +108,10 @@ async fn upgrade_cluster(old: &Path) {
         workers.spawn(put_and_get(recorder.client(worker, client.clone()), worker, stop.clone()));
     }
     let failing = tokio::spawn(run_failing_commands(client.clone(), stop.clone()));
+    let has_keys = old_versions.iter().flatten().any(|it| it.name == MACHINERY && it.newest >= KEYS_VERSION);
+    let keyed = has_keys.then(|| tokio::spawn(put_with_keys(machines.urls(), stop.clone())));
 
     stage(&mut machines, "old nodes", &[1, 2, 3]).await;
-    let has_keys = old_versions.iter().flatten().any(|it| it.name == MACHINERY && it.newest >= KEYS_VERSION);
     let old_lease = if has_keys { Some(grant_once(&machines, 1).await.unwrap()) } else { None };
     upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
@@ -138,6 +141,9 @@ async fn upgrade_cluster(old: &Path) {
     let longest = workers.join_all().await.into_iter().max();
     println!("the longest round of a get and two puts took {longest:?}");
     assert!(failing.await.unwrap() > 0, "no command has failed with an error");
+    if let Some(keyed) = keyed {
+        assert!(keyed.await.unwrap() > 20, "hardly any put had a key");
+    }
     machines.settled().await;
     machines.kill_all().await;
     // These are old nodes on the directories of new ones if the old program has returned.
@@ -307,6 +313,29 @@ async fn put_and_get(client: Arc<RecordedClient>, worker: u64, stop: Arc<AtomicB
         longest = longest.max(began.elapsed());
     }
     longest
+}
+
+/// Creates entries with idempotency keys at each node in turn, and repeats earlier calls. A put that ran twice would
+/// find its entry, and fail. Returns how many entries it has created.
+async fn put_with_keys(urls: Vec<String>, stop: Arc<AtomicBool>) -> usize {
+    let nodes: Vec<_> = urls.into_iter().map(|url| RpcClient::new(url, 0)).collect();
+    let mut turns = nodes.iter().cycle();
+    let mut count = 0;
+    while !stop.load(Ordering::Relaxed) {
+        for number in [count, count / 2, count] {
+            let key = format!("keyed-{number}");
+            let put = serde_json::json!({ "key": key, "value": "", "version": 0 });
+            let reply: serde_json::Value = until(STAGE_TIME_MAX, "a put with a key", || {
+                let options = CallOptions::new().timeout(Duration::from_secs(1)).idempotency_key(&key);
+                let (node, put) = (turns.next().unwrap().with(options), &put);
+                async move { node.try_call("put", put).await.ok() }
+            })
+            .await;
+            promised!(reply["version"] == 1 && reply["err"].is_null(), "`{key}` has run twice: {reply}");
+        }
+        count += 1;
+    }
+    count
 }
 
 /// Runs commands that are in the log although they end with an error, and returns how many did.

@@ -303,7 +303,7 @@ async fn a_command_that_panics_is_void_on_a_single_node() {
 #[tokio::test]
 async fn an_entry_that_no_program_can_run_ends_the_node_until_it_is_passed_over() {
     for (entry, said) in [
-        (r#"{"format":5,"something":"new"}"#, "format 5, and this binary reads up to format 4"),
+        (r#"{"format":6,"something":"new"}"#, "format 6, and this binary reads up to format 5"),
         (r#"{"format":2,"term":2,"at":0,"decision":"new"}"#, "unknown variant `new`"),
         (r#"{"id":1,"action":"new"}"#, "unknown variant `new`"),
         (r#"{"id":1,"action":"open_session","caller":"ada"}"#, "the field `caller`"),

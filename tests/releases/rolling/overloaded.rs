@@ -1,0 +1,68 @@
+//! Data on which b6070811 runs out of memory at each start opens with today's binary and the same memory.
+
+use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::common::burst::{
+    BURST_PATIENCE, Call, MEMORY_BYTES, binary, burst, catch_up, finish_large_jobs, put_document, restart_all,
+    small_cluster, take_large_jobs,
+};
+use crate::common::machines::{Machines, Program};
+use crate::common::process::traitwire;
+use crate::common::wait::{until, within};
+
+const RELEASE: &str = "b6070811";
+
+fn old_binary(variable: &str, name: &str) -> PathBuf {
+    let mut binaries = super::binaries(variable, name).into_iter();
+    let found = binaries.find(|path| path.to_string_lossy().contains(RELEASE));
+    found.unwrap_or_else(|| panic!("{variable} has no path that contains {RELEASE}"))
+}
+
+/// Checks that the old binary has aborted and does so again, and starts the new one on its data.
+async fn replace(machines: &mut Machines, new: PathBuf) {
+    let has_ended = async || machines.running.values().any(|node| node.resident_bytes().is_none()).then_some(());
+    until(BURST_PATIENCE, "an old node to abort", has_ended).await;
+    machines.kill_all().await;
+    let status = within(BURST_PATIENCE, "an old node to abort again", machines.run_until_one_ends()).await;
+    assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()), "{status}");
+    machines.program = Program::Small(new, MEMORY_BYTES);
+    machines.start_all(&[]).await;
+    catch_up(machines).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the programs of the releases"]
+async fn a_store_that_keyed_reads_have_ended_starts_again() {
+    let mut machines = small_cluster(3, old_binary("TRAITWIRE_RELEASE", "traitwire")).await;
+    machines.write(&[1, 2, 3], "before").await;
+    put_document(&machines).await;
+    let leader = machines.leader().await;
+    let read = |number: u64| {
+        let then = json!([{ "get": { "key": "doc" } }, { "put": { "key": format!("read-{number}"), "value": "" } }]);
+        Call::new(&machines, leader, "txn", json!({ "then": then })).with_key(number)
+    };
+    let outcomes = burst((0..400).map(read).collect()).await;
+    replace(&mut machines, traitwire()).await;
+    machines.write(&[1, 2, 3], "after").await;
+    restart_all(&mut machines).await;
+    machines.check(&[1, 2, 3]).await;
+    let get = async |key: String| Call::new(&machines, 1, "get", json!({ "key": key })).json().await;
+    assert_eq!(get("doc".to_owned()).await["value"].as_str().map(str::len), Some(1_000_000));
+    for (number, _) in outcomes.iter().enumerate().filter(|(_, outcome)| outcome.is_done()) {
+        assert_eq!(get(format!("read-{number}")).await["version"], 1, "transaction {number} was acknowledged");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the programs of the releases"]
+async fn a_queue_that_its_workers_have_ended_starts_again() {
+    let mut machines = small_cluster(1, old_binary("TRAITWIRE_RELEASE_JOBS", "jobs")).await;
+    let takes = take_large_jobs(&machines).await;
+    replace(&mut machines, binary("jobs")).await;
+    finish_large_jobs(&machines, &takes).await;
+    restart_all(&mut machines).await;
+}

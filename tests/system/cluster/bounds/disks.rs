@@ -1,0 +1,173 @@
+//! A slow or failing disk costs one node, which stays within its memory and gets well afterwards.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use super::model::{Caller, Keys, Work};
+use crate::common::burst::{BURST_PATIENCE, TOO_MANY_MEGABYTES, binary, catch_up, small_cluster};
+use crate::common::http_client;
+use crate::common::machines::{Machines, PATIENCE};
+use crate::common::process::{Process, new_command};
+use crate::common::wait::{promised, within};
+
+const WRITES: &str = "write,writev,pwrite64,pwritev,fsync,fdatasync";
+const SYNCS: &str = "fsync,fdatasync";
+
+/// strace takes whole paths, so it gets each name that a numbered file may have during a test.
+const FILE_NUMBERS: u64 = 1_000;
+
+/// The load at a failing leader rewrites this many rows of 500 kB, which is more than three checkpoints hold.
+const RING_ROWS: u64 = 128;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    Log,
+    Snapshots,
+    Tables,
+    SmallFiles,
+    /// No file gets its final name, and no directory is created. So rows reach neither a snapshot, nor `tables-*`, nor
+    /// `scratch-*`, while the log still grows.
+    AllButLog,
+    SlowSnapshots,
+    SlowSyncs,
+}
+
+impl Fault {
+    /// The paths that it strikes; none for all paths.
+    fn paths(self, data: &Path) -> Vec<PathBuf> {
+        let numbered = |name: &dyn Fn(u64) -> String| Vec::from_iter((0..FILE_NUMBERS).map(|it| data.join(name(it))));
+        match self {
+            Self::Log => numbered(&|number| format!("wal-{number:016}.log")),
+            Self::Snapshots | Self::SlowSnapshots => numbered(&|number| format!("snapshot-{number}.tmp")),
+            Self::Tables => {
+                let mut names =
+                    std::fs::read_dir(data).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
+                let tables = names.find(|name| name.starts_with("tables-")).expect("the node has tables");
+                [vec![data.join(&tables)], numbered(&|number| format!("{tables}/tables/{number}"))].concat()
+            }
+            Self::SmallFiles => ["answers.json", "identity.tmp", "reserve.tmp"].map(|name| data.join(name)).into(),
+            Self::AllButLog | Self::SlowSyncs => Vec::new(),
+        }
+    }
+
+    /// Returns the `strace` that causes it.
+    async fn begin(self, machines: &Machines, id: u64) -> Process {
+        let (calls, effect) = match self {
+            Self::Log | Self::Snapshots | Self::Tables | Self::SmallFiles => (WRITES, "error=EIO"),
+            Self::AllButLog => ("/^(mkdir|rename)", "error=ENOSPC"),
+            Self::SlowSnapshots => (SYNCS, "delay_enter=5s"),
+            Self::SlowSyncs => (SYNCS, "delay_enter=300ms"),
+        };
+        let mut command = new_command("strace");
+        command.args(["-f", "-s0", &format!("-etrace={calls}"), &format!("-einject={calls}:{effect}")]);
+        for path in self.paths(&machines.data(id)) {
+            command.arg("-P").arg(path);
+        }
+        command.args(["-p", &machines.process(id).pid().to_string()]);
+        let mut strace = Process::start(&mut command).expect("strace is installed");
+        strace.logged(&["attached"]).await;
+        strace
+    }
+
+    /// Ends the fault, which must have struck, and waits until the node is well. It may exit, but not abort.
+    async fn end(self, mut strace: Process, machines: &mut Machines, id: u64) {
+        let is_slow = matches!(self, Self::SlowSnapshots | Self::SlowSyncs);
+        strace.logged(&[if is_slow { "(DELAYED)" } else { "(INJECTED)" }]).await;
+        strace.kill().await;
+        let began = Instant::now();
+        within(BURST_PATIENCE, format!("node {id} to get well"), async {
+            while !is_ready(machines, id).await || machines.status(id).await.is_none_or(|it| it.problem.is_some()) {
+                if !machines.running.get_mut(&id).unwrap().is_running() {
+                    let (code, log) = machines.ended(id).await;
+                    promised!(code == Some(1) && !is_slow, "node {id} has ended with {code:?}:\n{log}");
+                    machines.start_together(&[id], |_| Vec::new()).await;
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        })
+        .await;
+        catch_up(machines).await;
+        println!("{self:?}: node {id} was well {:?} after the fault", began.elapsed());
+    }
+}
+
+async fn is_ready(machines: &Machines, id: u64) -> bool {
+    http_client().get(machines.url(id) + "/readyz").send().await.is_ok_and(|response| response.status().is_success())
+}
+
+async fn at_a_follower(fault: Fault) {
+    let mut machines = small_cluster(3, binary("model")).await;
+    let (caller, work) = (Caller::default(), Work::rows(1, 1_000_000));
+    let leader = machines.leader().await;
+    let follower = leader % 3 + 1;
+    let strace = fault.begin(&machines, follower).await;
+    // The follower may exit, so the burst does not look at it.
+    let process = machines.running.remove(&follower).unwrap();
+    let done = caller.burst(&mut machines, &[leader], &work, TOO_MANY_MEGABYTES, Keys::Without).await;
+    // However many the leader has refused, the follower gets more rows than fit in its memory.
+    let rest = TOO_MANY_MEGABYTES..2 * TOO_MANY_MEGABYTES - done;
+    caller.insist(&machines, leader, &work, rest, Keys::With).await;
+    println!("{fault:?}: the follower holds {:?} bytes", process.resident_bytes());
+    machines.running.insert(follower, process);
+    fault.end(strace, &mut machines, follower).await;
+    caller.check(&machines).await;
+}
+
+async fn at_the_leader(fault: Fault) {
+    let mut machines = small_cluster(3, binary("model")).await;
+    let (caller, work) = (Caller::default(), Work::rows(1, 500_000));
+    caller.insist(&machines, 1, &work, 0..RING_ROWS / 2, Keys::With).await;
+    super::super::jobs::tables(&machines, machines.leader().await).await;
+    let failing = machines.leader().await;
+    let healthy = failing % 3 + 1;
+    let strace = fault.begin(&machines, failing).await;
+    let began = Instant::now();
+    let mut longest = Duration::ZERO;
+    let mut rows = (0..RING_ROWS).step_by(8).cycle();
+    let mut write = async || {
+        let (first, began) = (rows.next().unwrap(), Instant::now());
+        caller.insist(&machines, healthy, &work, first..first + 8, Keys::With).await;
+        longest = longest.max(began.elapsed());
+    };
+    let has_made_way = async || {
+        let leader = machines.status_of(healthy).await.leader;
+        leader.is_some_and(|leader| leader != failing) && !is_ready(&machines, failing).await
+    };
+    // No command waits for a small file, so its errors are no reason to hand over.
+    if fault != Fault::SmallFiles {
+        while !has_made_way().await {
+            promised!(began.elapsed() < 2 * PATIENCE, "node {failing} still leads, or is ready");
+            write().await;
+        }
+        println!("{fault:?}: the leader had made way after {:?}", began.elapsed());
+    }
+    for _ in 0..RING_ROWS / 8 {
+        write().await;
+    }
+    println!("{fault:?}: writes have waited for at most {longest:?}");
+    promised!(fault == Fault::SmallFiles || has_made_way().await, "node {failing} leads again, or is ready again");
+    fault.end(strace, &mut machines, failing).await;
+    caller.insist(&machines, failing, &work, 0..8, Keys::With).await;
+    caller.check(&machines).await;
+}
+
+macro_rules! faults {
+    ($($name:ident: $test:ident, $fault:ident;)*) => {$(
+        #[tokio::test(flavor = "multi_thread")]
+        #[ignore = "slow: long load, and needs strace"]
+        async fn $name() {
+            $test(Fault::$fault).await;
+        }
+    )*};
+}
+
+faults! {
+    a_follower_with_slow_syncs_stays_within_its_memory: at_a_follower, SlowSyncs;
+    a_follower_with_slow_snapshots_stays_within_its_memory: at_a_follower, SlowSnapshots;
+    a_follower_that_cannot_write_snapshots_stays_within_its_memory: at_a_follower, Snapshots;
+    a_follower_that_can_write_only_its_log_stays_within_its_memory: at_a_follower, AllButLog;
+    a_leader_that_cannot_write_its_log_makes_way: at_the_leader, Log;
+    a_leader_that_cannot_write_snapshots_makes_way: at_the_leader, Snapshots;
+    a_leader_that_cannot_write_its_tables_makes_way: at_the_leader, Tables;
+    a_leader_that_cannot_write_its_small_files_stops_no_write: at_the_leader, SmallFiles;
+}

@@ -1,0 +1,7 @@
+//! Nodes of 256 MiB with default options outlive whatever is in flight, and a failing disk costs one node.
+
+mod bursts;
+mod callers;
+mod disks;
+mod model;
+mod services;
