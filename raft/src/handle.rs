@@ -201,6 +201,11 @@ impl RaftHandle {
         &self.problems
     }
 
+    /// The problems, for a callback that this node owns, and that therefore cannot hold the node.
+    pub(crate) fn shared_problems(&self) -> Arc<Problems> {
+        self.problems.clone()
+    }
+
     /// The metrics of this node.
     pub fn metrics(&self) -> &RaftMetrics {
         &self.metrics

@@ -162,7 +162,9 @@ impl DynRsm {
         let handles = applier.handles.clone();
         let status = applier.status.clone();
         let budget = Arc::new(Budget::new());
-        let reporter = Arc::new(Reporter { status: status.clone(), budget: budget.clone(), supported, holds_version });
+        let problems = raft.shared_problems();
+        let reporter =
+            Arc::new(Reporter { status: status.clone(), budget: budget.clone(), problems, supported, holds_version });
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
         // full snapshots for followers, and one answers the leader's polls.

@@ -46,6 +46,9 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("disk_full", "Whether writes are refused because the disk is full", |node| {
         truth(node.status().disk == DiskSpace::Full)
     });
+    gauge("disk_fault", "Whether the disk keeps failing, or rows are damaged", |node| {
+        truth(node.rsm.raft().problems().has_disk_fault())
+    });
     gauge("cannot_take_part", "Whether the node cannot take part in its cluster; `status` says why", |node| {
         truth(node.rsm.raft().problems().own().is_some())
     });

@@ -59,6 +59,7 @@ impl DynNode {
             .health_check(Probe::Ready, "log", check(Self::check_log))
             .health_check(Probe::Ready, "member", check(Self::check_member))
             .health_check(Probe::Ready, "shutdown", check(Self::check_shutdown))
+            .health_check(Probe::Ready, "storage", check(Self::check_storage))
     }
 
     /// Serves until `shutdown` completes, and stops the node before the server. Returns at once if the node fails.
@@ -125,6 +126,14 @@ impl DynNode {
     /// Checks that nothing keeps the node from taking part in its cluster.
     fn check_member(&self) -> Result<(), String> {
         match self.rsm.raft().problems().own() {
+            Some(problem) => Err(problem),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the node can write its state, or only lacks the space for it.
+    fn check_storage(&self) -> Result<(), String> {
+        match self.rsm.raft().problems().failing_disk_unless_full() {
             Some(problem) => Err(problem),
             None => Ok(()),
         }

@@ -10,7 +10,7 @@
 
 mod checks;
 mod expiry;
-mod handover;
+pub(super) mod handover;
 mod poll;
 mod timers;
 mod versions;
@@ -85,7 +85,7 @@ impl LeaderTasks {
             self.reporter.budget.request_measurement();
             // `tick` keeps reading the log's clock, so that a pause of this process does not count as log time.
             let work = async {
-                tokio::join!(self.lead(term), self.hand_over_while_behind(), self.handles.clock.tick(term));
+                tokio::join!(self.lead(term), self.hand_over_while_unfit(), self.handles.clock.tick(term));
             };
             tokio::select! {
                 biased;

@@ -138,6 +138,21 @@ impl Problems {
         self.current.lock().contains_key(&Kind::Machine(kind))
     }
 
+    /// Whether the node cannot write its state, or cannot read its rows. It should not lead then, and no other node may
+    /// rely on its data.
+    pub(crate) fn has_disk_fault(&self) -> bool {
+        self.has(MachineProblem::FailingDisk) || self.has(MachineProblem::Rows)
+    }
+
+    /// The problem of a disk that keeps failing, unless the node is also short of space. Callers must still reach a
+    /// full cluster, to delete data.
+    pub(crate) fn failing_disk_unless_full(&self) -> Option<String> {
+        if self.has(MachineProblem::Space) || self.has(MachineProblem::Disk) {
+            return None;
+        }
+        self.texts(|kind| kind == Kind::Machine(MachineProblem::FailingDisk))
+    }
+
     /// Reports a file that cannot be read, and wakes the task that repairs it. Does nothing and returns `false` if the
     /// error is not damage, or if nobody will repair it.
     pub(crate) fn note_damage(&self, id: NodeId, error: &StorageError) -> bool {
@@ -234,7 +249,25 @@ impl Problems {
 
 #[cfg(test)]
 mod tests {
-    use super::{ProblemKind, Problems};
+    use super::{MachineProblem, ProblemKind, Problems};
+
+    #[test]
+    fn a_failing_disk_is_a_fault_and_a_full_one_keeps_the_node_ready() {
+        use MachineProblem::{Disk, FailingDisk, Rows, Snapshot, Space};
+        for (kinds, has_fault, is_ready) in [
+            (&[Snapshot][..], false, true),
+            (&[Space, Disk], false, true),
+            (&[Rows], true, true),
+            (&[FailingDisk, Snapshot], true, false),
+            (&[FailingDisk, Space], true, true),
+            (&[FailingDisk, Disk], true, true),
+        ] {
+            let problems = Problems::default();
+            kinds.iter().for_each(|kind| problems.set(1, *kind, Some("why".to_owned())));
+            let found = (problems.has_disk_fault(), problems.failing_disk_unless_full().is_none());
+            assert_eq!(found, (has_fault, is_ready), "{kinds:?}");
+        }
+    }
 
     #[test]
     fn a_problem_is_there_until_it_is_resolved() {

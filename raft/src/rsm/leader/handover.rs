@@ -1,12 +1,12 @@
 //! Finds the node that should lead instead of this one. The log alone does not say: a node that has all of it may still
-//! be applying it, and serves nothing until then.
+//! be applying it, and serves nothing until then. And one whose disk is failing would soon have to hand over again.
 
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
 use super::LeaderTasks;
-use crate::services::raft::{Index, NodeId};
+use crate::services::raft::{Index, NodeId, NodeReport};
 
 /// How long a leader waits for a voter that is ready to take over.
 const SEARCH_TIME: Duration = Duration::from_millis(200);
@@ -14,20 +14,48 @@ const SEARCH_TIME: Duration = Duration::from_millis(200);
 /// A new leader that takes longer than this to apply what is committed looks for another one.
 const APPLY_TIME: Duration = Duration::from_millis(500);
 
+/// How often a leader checks whether its disk has a fault.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long such a leader waits for a voter. Nobody waits for this search, so it can allow for a slow link.
+const DISK_FAULT_SEARCH_TIME: Duration = Duration::from_secs(2);
+
 impl LeaderTasks {
-    /// Hands the leadership over, if possible to a voter that has applied the log. Otherwise Raft chooses one.
+    /// Hands the leadership over, if possible to a healthy voter that has applied the log. Otherwise Raft chooses one.
     pub(in crate::rsm) async fn hand_over(&self) {
         let has_others = self.raft.membership().borrow().membership.nodes().len() > 1;
         let mut successor = None;
         if has_others && self.raft.is_leader() {
-            successor = self.voter_that_has_applied(self.status.applied.get()).await;
+            successor = self.find_successor(self.status.applied.get(), SEARCH_TIME).await;
         }
         self.raft.transfer(successor).await;
     }
 
+    /// Hands over whenever another voter would serve better. Never returns.
+    pub(super) async fn hand_over_while_unfit(&self) {
+        tokio::join!(self.hand_over_while_behind(), self.hand_over_while_disk_fails());
+    }
+
+    /// Keeps trying to hand over while this node's disk has a fault. Only a healthy voter may take over, so the
+    /// leadership stays where it is if all disks fail. Never returns.
+    async fn hand_over_while_disk_fails(&self) {
+        loop {
+            sleep(DISK_CHECK_INTERVAL).await;
+            if !self.raft.problems().has_disk_fault() {
+                continue;
+            }
+            // This node may have stopped applying, so its own applied index would ask too little.
+            let committed = self.raft.status().commit_index;
+            if let Some(successor) = self.find_successor(committed, DISK_FAULT_SEARCH_TIME).await {
+                tracing::warn!(to = successor, "hands the leadership over, because its disk has a fault");
+                self.raft.transfer(Some(successor)).await;
+            }
+        }
+    }
+
     /// Hands over if this new leader is slow to apply the entries of earlier ones, and another voter has them applied.
     /// Slow means that it has not reached what was committed [`APPLY_TIME`] ago. Returns once it has caught up.
-    pub(super) async fn hand_over_while_behind(&self) {
+    async fn hand_over_while_behind(&self) {
         // This is the applied index, except that it does not stop at a command that has panicked.
         let progress = &self.status.seen;
         let inherited = self.raft.status().last_index;
@@ -38,7 +66,7 @@ impl LeaderTasks {
             if !is_behind() {
                 continue;
             }
-            let successor = self.voter_that_has_applied(committed).await;
+            let successor = self.find_successor(committed, SEARCH_TIME).await;
             // This node may have caught up during the search.
             if let Some(successor) = successor
                 && is_behind()
@@ -56,7 +84,7 @@ impl LeaderTasks {
         if !freeze_time.needs_successor(&self.raft) {
             return;
         }
-        if let Some(successor) = self.voter_that_has_applied(self.status.applied.get()).await {
+        if let Some(successor) = self.find_successor(self.status.applied.get(), SEARCH_TIME).await {
             tracing::info!(to = successor, "hands the leadership over, because freezing its state takes long");
             self.raft.transfer(Some(successor)).await;
         }
@@ -68,8 +96,8 @@ impl LeaderTasks {
         self.handles.snapshot_requests.reconsider();
     }
 
-    /// Another voter that reports within [`SEARCH_TIME`] that it has applied the log up to an index.
-    async fn voter_that_has_applied(&self, index: Index) -> Option<NodeId> {
+    /// Another voter that reports within `time` that it is healthy, and has applied the log up to `index`.
+    async fn find_successor(&self, index: Index, time: Duration) -> Option<NodeId> {
         let mut voters = self.raft.membership().borrow().membership.voters.clone();
         voters.retain(|voter| *voter != self.raft.id());
         // The poll keeps asking all members for their reports. `next` waits for one more answer, and `has_failed` says
@@ -80,13 +108,31 @@ impl LeaderTasks {
                 poll.next().await;
                 let reports = poll.reports();
                 for voter in &voters {
-                    if reports.get(voter).is_some_and(|report| report.applied >= index) {
+                    if reports.get(voter).is_some_and(|report| can_stand_in(report, index)) {
                         return Some(*voter);
                     }
                 }
             }
             None
         };
-        timeout(SEARCH_TIME, search).await.unwrap_or(None)
+        timeout(time, search).await.unwrap_or(None)
+    }
+}
+
+/// Whether a node can stand in for one that has applied the log up to `index`: as the leader, or as a copy of the data.
+pub(in crate::rsm) fn can_stand_in(report: &NodeReport, index: Index) -> bool {
+    report.applied >= index && !report.has_disk_fault
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_healthy_node_that_has_applied_the_log_stands_in() {
+        for (applied, has_disk_fault, expected) in [(7, false, true), (6, false, false), (8, true, false)] {
+            let report = NodeReport { applied, has_disk_fault, ..NodeReport::default() };
+            assert_eq!(can_stand_in(&report, 7), expected, "{report:?}");
+        }
     }
 }

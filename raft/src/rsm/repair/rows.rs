@@ -9,13 +9,14 @@ use super::pace::{MEGABYTE_PAUSE, PAUSE_FIRST, next_pause};
 use crate::rows::FileVerifier;
 use crate::rsm::DynRsm;
 use crate::rsm::apply::StopRequest;
+use crate::rsm::leader::handover::can_stand_in;
 use crate::shared::problems::MachineProblem;
 use crate::storage::StorageError;
 
 /// How often a node checks that the files exist, or that it may exit.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long the others get to elect a leader and apply the log, before they are asked whether they have.
+/// How long a leader gets to hand over, and the others to apply the log, before they are asked whether they have.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 /// Never returns. The row store notes the damage that either loop finds.
@@ -60,8 +61,8 @@ async fn list_files(rsm: &DynRsm) -> Vec<FileVerifier> {
     rsm.raft.with_disk(move || store.file_verifiers()).await.unwrap_or_default()
 }
 
-/// Reports damaged rows as a problem of the node, or clears that problem if there are none. With damage, a leader hands
-/// over, and the node exits if a quorum of the others has applied as much as it has.
+/// Reports damaged rows as a problem of the node, which makes a leader hand over, or clears that problem if there are
+/// none. With damage, the node exits if a quorum of the others is healthy and has applied as much as it has.
 async fn act_on_damage(rsm: &DynRsm) {
     let raft = &rsm.raft;
     let store = &rsm.handles.tables.store;
@@ -70,21 +71,20 @@ async fn act_on_damage(rsm: &DynRsm) {
         return;
     };
     let text = format!(
-        "{} is damaged ({what}). This node exits once the others have a quorum without it, and fetches their data at \
-         its next start. If it is the only one, save what queries still return, and restore a backup",
+        "{} is damaged ({what}). This node exits once the healthy nodes have a quorum, and fetches their data at its \
+         next start. If too many nodes are damaged for that, restart one at a time. If it is the only node, do not \
+         stop it yet: try `backup`, or else save what queries still return, and then restore a backup",
         path.display()
     );
     raft.problems().set_damage(raft.id(), MachineProblem::Rows, text);
 
     let applied = rsm.applied_index();
-    if raft.is_leader() {
-        rsm.hand_over().await;
-    }
-    // The others need a moment to elect a leader and to apply the log.
     sleep(SETTLE_TIME).await;
-    // This polls the members for how far they have applied the log.
+    // Each node reports its damage before it polls the others. So of two damaged nodes, at least one sees the damage of
+    // the other, and stays. If both left, no leader could commit the entry that each needs to fetch the data again.
     let reports = rsm.leader.reports().await;
-    let has_all_data = |node| node != raft.id() && reports.get(&node).is_some_and(|report| report.applied >= applied);
+    let has_all_data =
+        |node| node != raft.id() && reports.get(&node).is_some_and(|report| can_stand_in(report, applied));
     let can_be_spared = raft.membership().borrow().membership.has_quorum(has_all_data);
     if can_be_spared {
         // This makes the node exit. If the channel is full, it is about to stop anyway, or the next round asks again.

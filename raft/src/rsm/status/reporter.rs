@@ -7,10 +7,12 @@ use super::ApplyStatus;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::space::budget::Budget;
 use crate::services::raft::NodeReport;
+use crate::shared::problems::Problems;
 
 pub(in crate::rsm) struct Reporter {
     pub(in crate::rsm) status: Arc<ApplyStatus>,
     pub(in crate::rsm) budget: Arc<Budget>,
+    pub(in crate::rsm) problems: Arc<Problems>,
     pub(in crate::rsm) supported: SupportedVersions,
     /// Whether an operator keeps the cluster from raising its versions, so that the previous release can return.
     pub(in crate::rsm) holds_version: AtomicBool,
@@ -33,6 +35,7 @@ impl Reporter {
             digests: summary.checks.open_check.as_deref().cloned(),
             quota_bytes: limits.quota,
             room_bytes: limits.room,
+            has_disk_fault: self.problems.has_disk_fault(),
         }
     }
 }

@@ -27,6 +27,9 @@ pub struct NodeReport {
     /// How many bytes its disk can take, beside the space that it keeps for a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room_bytes: Option<u64>,
+    /// Whether its disk keeps failing, or its rows are damaged. Such a node is not chosen as the next leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_disk_fault: bool,
 }
 
 /// The digests of a node for one consistency check. Each has a checksum for each field.
