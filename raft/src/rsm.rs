@@ -81,7 +81,7 @@ pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
-pub(crate) use calls::limits::{deadline, deadline_within};
+pub(crate) use calls::limits::{commit_deadline, deadline, deadline_within};
 pub(crate) use calls::submit::Submission;
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};

@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The time that must be left to repeat a call for which there was no room. An attempt that the deadline cuts short
 /// would turn that refusal into an unknown outcome.
-const REFUSAL_TIME: Duration = Duration::from_millis(100);
+pub(crate) const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
 /// How often a command with an idempotency key is repeated. It needs a limit, because the method itself may have
 /// returned `unavailable`, and then every copy gets that stored reply.

@@ -98,8 +98,11 @@ impl Tries {
     }
 
     /// The stub for the next attempt. Once its time has grown, it replaces the timeouts of the methods.
+    ///
+    /// A node gives up shortly before its deadline, so it gets twice the time of the attempt. Otherwise no attempt at a
+    /// busy leader would use up its time, and the next one would not get more.
     fn with_timeout(&self, stub: RsmStub) -> RsmStub {
-        if self.doublings > 0 { stub.with(CallOptions::new().timeout(self.time())) } else { stub }
+        if self.doublings > 0 { stub.with(CallOptions::new().timeout(2 * self.time())) } else { stub }
     }
 
     /// Notes that an attempt has used up its time. If the previous such attempt went to the same endpoint, the next

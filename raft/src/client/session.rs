@@ -1,11 +1,11 @@
 //! The session of a client, which knows the commands that are under way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, MutexGuard};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use traitwire::sync::Mutex;
 
 use crate::bugs::RsmBug;
@@ -60,6 +60,9 @@ struct Numbers {
     next: u64,
     /// The numbers of the commands without a reply.
     unanswered: BTreeSet<u64>,
+    /// The commands in [`OpenRequestId::wait_for_older`], by the `answered_below` that they wait for. Dropping a sender
+    /// wakes its command.
+    waiting: BTreeMap<u64, Vec<oneshot::Sender<()>>>,
 }
 
 impl Numbers {
@@ -71,7 +74,7 @@ impl Numbers {
 
 impl Session {
     pub fn new(id: u64) -> Arc<Self> {
-        let numbers = Numbers { next: 1, unanswered: BTreeSet::new() };
+        let numbers = Numbers { next: 1, unanswered: BTreeSet::new(), waiting: BTreeMap::new() };
         Arc::new(Self { id, numbers: Mutex::new(numbers), window: Semaphore::new(REPLIES_MAX) })
     }
 
@@ -113,6 +116,41 @@ pub struct OpenRequestId {
     session: Arc<Session>,
 }
 
+/// A session keeps only so many bytes of replies. Beyond that, the nodes refuse all its commands but the oldest
+/// unanswered one, with `TooManyUnanswered`. A refused command waits for older ones, and is then sent again.
+///
+/// It keeps its number. With a new one it could run twice, because a proxy may still deliver a copy of the old request.
+impl OpenRequestId {
+    /// Lets the next copy acknowledge all replies that have arrived by now. Otherwise a command that has become the
+    /// oldest would not say so, and could be refused forever.
+    pub(crate) fn refresh(&mut self) {
+        self.ticket.answered_below = self.session.numbers().answered_below();
+    }
+
+    /// Whether an older command was unanswered when this request id was issued or last refreshed.
+    pub(crate) fn has_older(&self) -> bool {
+        self.ticket.answered_below < self.ticket.number
+    }
+
+    /// Waits until the distance to the oldest unanswered command has halved since then: number 101 of a session at 1
+    /// waits for 51, then for 76, and so on. So a command is the oldest after at most 12 refusals, and those behind a
+    /// few large replies need not run one by one.
+    pub(crate) async fn wait_for_older(&self) {
+        let Ticket { number, answered_below, .. } = self.ticket;
+        let wanted = number - number.saturating_sub(answered_below) / 2;
+        let (sender, woken) = oneshot::channel();
+        {
+            let mut numbers = self.session.numbers();
+            if numbers.answered_below() >= wanted {
+                return;
+            }
+            numbers.waiting.entry(wanted).or_default().push(sender);
+        }
+        // The sender is dropped without a message.
+        let _ = woken.await;
+    }
+}
+
 impl Deref for OpenRequestId {
     type Target = Ticket;
 
@@ -128,8 +166,13 @@ impl Drop for OpenRequestId {
         numbers.unanswered.remove(&self.ticket.number);
         // The window moves only with its oldest command. If 3 and 5 are unanswered, the reply to 5 frees nothing, and
         // the reply to 3 frees 3 and 4.
-        let freed = numbers.answered_below() - before;
-        self.session.window.add_permits(freed as usize);
+        let answered_below = numbers.answered_below();
+        self.session.window.add_permits((answered_below - before) as usize);
+        while let Some(waiting) = numbers.waiting.first_entry()
+            && *waiting.key() <= answered_below
+        {
+            waiting.remove();
+        }
     }
 }
 
@@ -147,6 +190,30 @@ mod tests {
             let (next, ()) = tokio::join!(biased; session.ticket(), async { drop(oldest) });
             assert_eq!(next.answered_below, next.number);
         }
+    }
+
+    /// The nodes accept only the oldest command, as when each reply fills the session.
+    #[tokio::test(start_paused = true)]
+    async fn refused_commands_all_get_their_turn_after_a_few_copies() {
+        let session = Session::new(9);
+        let tickets: Vec<_> = std::iter::from_fn(|| session.try_ticket()).collect();
+        let commands = tickets.into_iter().rev().map(|mut ticket| {
+            tokio::spawn(async move {
+                for refusals in 0.. {
+                    tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+                    if !ticket.has_older() {
+                        return refusals;
+                    }
+                    ticket.wait_for_older().await;
+                    ticket.refresh();
+                }
+                unreachable!()
+            })
+        });
+        let all = futures_util::future::try_join_all(commands);
+        let refusals = tokio::time::timeout(std::time::Duration::from_secs(60), all).await.unwrap().unwrap();
+        assert_eq!((refusals.len(), refusals.into_iter().max()), (REPLIES_MAX, Some(12)));
+        assert!(session.numbers().waiting.is_empty());
     }
 
     #[test]

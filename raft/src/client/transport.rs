@@ -16,7 +16,7 @@ use traitwire::{
     Transport,
 };
 
-use super::attempts::{repeat_with_key, split_node_failure, within};
+use super::attempts::{REFUSAL_TIME, repeat_with_key, split_node_failure, within};
 use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
@@ -227,7 +227,11 @@ impl ClusterTransport {
             }
             // Permits limit how many retries are under way. A command without a request id takes none: to get an id, it
             // may have to wait for older commands, and those need permits to finish.
-            let permit = if sent.is_some() { self.retry_permit(call.deadline).await } else { None };
+            let mut permit = None;
+            if let Some(sent) = &mut sent {
+                permit = self.retry_permit(call.deadline).await;
+                sent.ticket.refresh();
+            }
             let (endpoint, route) = self.router.route(call, options, &mut tries);
             // The inner result is that of the method. The outer error says that the node has given none.
             let replied = match route {
@@ -281,10 +285,17 @@ impl ClusterTransport {
                     Err(late) => error = late,
                 }
             }
+            let is_crowded_out = error == ReplyErr::TooManyUnanswered;
             // `reason` picks the error to report. `pause` fails with it if it is permanent, or if the time is up.
             let error = RpcError::from(tries.reason(error, call.deadline));
             let error = if may_be_executed(&sent) { error.maybe_executed() } else { error };
-            tries.pause(error, call.deadline).await?;
+            match &sent {
+                // The wait replaces the pause, which would hold up all younger commands of the session.
+                Some(sent) if is_crowded_out && sent.ticket.has_older() => {
+                    Box::pin(wait_for_older(&sent.ticket, error, call.deadline)).await?;
+                }
+                Some(_) | None => tries.pause(error, call.deadline).await?,
+            }
         }
     }
 
@@ -351,6 +362,20 @@ impl ClusterTransport {
         }
         replied
     }
+}
+
+/// Waits until a command for whose reply the session had no room may be sent again. Fails with `refusal` if that leaves
+/// too little time, because an attempt that the deadline cuts short has an unknown outcome.
+async fn wait_for_older(ticket: &OpenRequestId, refusal: RpcError, deadline: Option<Instant>) -> RpcResult<()> {
+    let Some(deadline) = deadline else {
+        ticket.wait_for_older().await;
+        return Ok(());
+    };
+    let time = deadline.saturating_duration_since(Instant::now() + REFUSAL_TIME);
+    if time.is_zero() {
+        return Err(refusal);
+    }
+    tokio::time::timeout(time, ticket.wait_for_older()).await.map_err(|_| refusal)
 }
 
 /// Whether an attempt may share a batch. One with `options` may not, because a batch cannot carry its headers.

@@ -77,11 +77,16 @@ impl Freshness {
         if let Some(problem) = rsm.raft().problems().own() {
             return Err(problem);
         }
-        // The flag is as old as the monitor's last check, and a leader may have been elected since.
-        if self.is_leaderless.load(Ordering::Relaxed) && rsm.raft().status().leader.is_none() {
+        if self.is_leaderless(rsm) {
             return Err("the node knows no leader".to_owned());
         }
         self.check_lag(rsm)
+    }
+
+    /// Whether the node has known no leader for longer than an election takes.
+    pub(super) fn is_leaderless(&self, rsm: &DynRsm) -> bool {
+        // The flag is as old as the monitor's last check, and a leader may have been elected since.
+        self.is_leaderless.load(Ordering::Relaxed) && rsm.raft().status().leader.is_none()
     }
 
     /// Fails once the node has begun to stop.

@@ -20,7 +20,7 @@ use super::freshness::Freshness;
 use super::others::Others;
 use crate::access::caller_name;
 use crate::bugs::RsmBug;
-use crate::rsm::{DynRsm, RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
+use crate::rsm::{DynRsm, RawStateMachine, RsmHandle, StateMachine, commit_deadline, deadline, undecodable};
 use crate::services::raft::Index;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 
@@ -68,8 +68,8 @@ impl<M: RawStateMachine> LeaderClient<M> {
     }
 
     /// Calls the leader. Repeats the call while it has certainly had no effect: this node cannot know whether the
-    /// caller would accept a second execution. A command of `command_bytes` gets more time the
-    /// longer it is; reads are 0 bytes long.
+    /// caller would accept a second execution. Reads are 0 bytes long, and get [`WAIT_MAX`](crate::rsm::WAIT_MAX). A
+    /// command of `command_bytes` waits for its reply until the caller's deadline, or for 30 s without one.
     ///
     /// # Errors
     /// The error of the last call, or that no leader is known.
@@ -165,21 +165,28 @@ impl DynLeaderClient {
     }
 
     /// Runs `call` with the route to the leader, and again after a pause while it has certainly had no effect. Gives up
-    /// with the last error at a deadline, which is later the greater `command_bytes` is.
+    /// with the last error at a deadline, which is later the greater `command_bytes` is. A command that is under way
+    /// may take longer than that.
     pub(crate) async fn call<T, F: Future<Output = Result<T, ReplyErr>>>(
         &self,
         command_bytes: usize,
         call: impl Fn(Route<RsmStub>) -> F,
     ) -> Result<T, ReplyErr> {
         let end = deadline(command_bytes);
+        let answer_by = commit_deadline(command_bytes);
         let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(route) = self.route_for_caller() {
-                last_error = match tokio::time::timeout_at(end, call(route)).await {
-                    Ok(Ok(reply)) => return Ok(reply),
+                let answer = if command_bytes == 0 {
+                    tokio::time::timeout_at(end, call(route)).await.unwrap_or_else(|_| Err(no_answer_in_time()))
+                } else {
+                    let term = self.rsm.raft().status().term;
+                    Box::pin(self.while_leader_lasts(term, answer_by, call(route))).await
+                };
+                last_error = match answer {
+                    Ok(reply) => return Ok(reply),
                     // A failed call to one node becomes `unavailable`, because another node may answer.
-                    Ok(Err(error)) => error.for_cluster(),
-                    Err(_) => no_answer_in_time(),
+                    Err(error) => error.for_cluster(),
                 };
                 if !is_safe_to_retry(&last_error) {
                     return Err(last_error);

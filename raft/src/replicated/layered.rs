@@ -266,7 +266,9 @@ fn batch_reply(results: Vec<Result<Box<RawValue>, ReplyErr>>) -> BatchReply {
     let mut bytes = 0;
     let mut outcomes = Vec::with_capacity(results.len());
     for result in results {
-        let outcome = if bytes >= BATCH_REPLY_BYTES { BatchOutcome::Omitted } else { result.into() };
+        // A refusal is short, and its caller could not tell from `Omitted` that the command has not run.
+        let is_refusal = matches!(result, Err(ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered));
+        let outcome = if bytes >= BATCH_REPLY_BYTES && !is_refusal { BatchOutcome::Omitted } else { result.into() };
         bytes += outcome.bytes();
         outcomes.push(outcome);
     }

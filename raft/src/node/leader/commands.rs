@@ -18,14 +18,15 @@ use traitwire::{CallContext, RpcError};
 use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_safe_to_retry, no_answer_in_time};
 use crate::access::caller_name;
 use crate::bugs::RsmBug;
+use crate::client::attempts::REFUSAL_TIME;
 use crate::client::batch::{Attempt, Batcher};
 use crate::client::session::{OpenRequestId, Session, Sessions};
 use crate::rsm::idempotency::LoggedKey;
-use crate::rsm::{Submission, WAIT_MAX, deadline, deadline_within, time_for};
+use crate::rsm::{Submission, WAIT_MAX, commit_deadline, deadline, deadline_within, time_for};
 use crate::services::replicated::key_header;
 use crate::services::rsm::{CommandKey, CommandOrigin, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
-/// How long a node tries to learn an unknown outcome for a caller without a deadline.
+/// How long a node without a leader tries to learn an unknown outcome for a caller without a deadline.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// The same for a caller with a deadline, unless that comes earlier.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -68,6 +69,20 @@ struct Pending<'a> {
     own: Option<OwnRequestId>,
     /// Whether an earlier copy may have taken effect.
     is_uncertain: bool,
+    limits: TimeLimits,
+}
+
+/// When a node gives up on a command.
+#[derive(Clone, Copy)]
+struct TimeLimits {
+    /// The end of the search for a leader that takes the command. Giving up early costs little while no copy has run.
+    submit_by: Instant,
+    /// The end of the wait for the reply to a copy.
+    answer_by: Instant,
+    /// The last moment for another copy, while there is a leader.
+    repeat_by: Instant,
+    /// The same for a node that has lost its leader.
+    settle_by: Instant,
 }
 
 /// A request id from the session of this node. It counts as unanswered until it is dropped.
@@ -81,11 +96,9 @@ impl DynLeaderClient {
     /// says whether any of the copies may have taken effect.
     pub(crate) async fn submit(&self, request: Request<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let Request { command, method, ticket, key, mut announce } = request;
-        let end = deadline(command.get().len());
-        // Once a copy may have run, this deadline replaces `end`, so that the caller learns the outcome.
-        let settled_by = settled_by(command, key.as_ref());
+        let limits = TimeLimits::new(command.get().len(), key.as_ref());
         let origin = CommandOrigin { caller: caller_name::current(self.rsm.raft().cluster()), key };
-        let mut pending = Pending { command, method, origin, ticket, own: None, is_uncertain: false };
+        let mut pending = Pending { command, method, origin, ticket, own: None, is_uncertain: false, limits };
         let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(route) = self.route() {
@@ -94,11 +107,11 @@ impl DynLeaderClient {
                 if let Some(context) = announce.take() {
                     context.send_reply_headers().await;
                 }
-                let until = if pending.is_uncertain { settled_by } else { end };
+                pending.refresh_own_request_id();
                 let replied = match route {
                     // This needs no deadline, because each of its waits has a time limit.
                     Route::Local => self.rsm.submit(pending.submission()).await,
-                    Route::Remote(stub) => Box::pin(self.forward(stub, &mut pending, until)).await,
+                    Route::Remote(stub) => Box::pin(self.forward(stub, &mut pending)).await,
                 };
                 last_error = match replied {
                     Ok(reply) => return Ok(reply),
@@ -109,12 +122,9 @@ impl DynLeaderClient {
                     break;
                 }
             }
-            // A node that is stopping does not take the extra time to learn the outcome.
-            let until = if pending.is_uncertain && self.freshness.check_running().is_ok() { settled_by } else { end };
-            if Instant::now() + LEADER_PAUSE >= until {
+            if !Box::pin(self.wait_to_repeat(&pending, &last_error)).await {
                 break;
             }
-            Box::pin(sleep(LEADER_PAUSE)).await;
         }
         if matches!(last_error, ReplyErr::NoAnswer { .. }) && self.rsm.raft().status().leader.is_none() {
             // "No leader is known" says more than a broken connection to the previous leader.
@@ -140,15 +150,42 @@ impl DynLeaderClient {
             }
             // The leader recognizes a second copy by its key or its request id.
             ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. } if has_key || pending.ticket.is_some() => true,
+            // This node's session is full of the replies to other callers, which this one can do nothing about.
+            ReplyErr::TooManyUnanswered if pending.own.is_some() => true,
             // A refusal is a clear answer for the caller, unless an earlier copy may have run.
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => pending.is_uncertain,
             other => is_safe_to_retry(other),
         }
     }
 
-    /// Sends the command once to the leader, which is another node. Waits for the reply at most until `end`, or until
-    /// that leader is replaced. A request id that it issues stays in `pending` for later copies.
-    async fn forward(&self, stub: RsmStub, pending: &mut Pending<'_>, end: Instant) -> Result<Box<RawValue>, ReplyErr> {
+    /// Waits before the next copy of a command whose last one has failed with `error`. Returns false if the time is up.
+    async fn wait_to_repeat(&self, pending: &Pending<'_>, error: &ReplyErr) -> bool {
+        let crowded_out = if *error == ReplyErr::TooManyUnanswered { pending.own.as_ref() } else { None };
+        let deserves_more_time = pending.is_uncertain || crowded_out.is_some();
+        let until = if !deserves_more_time || self.freshness.check_running().is_err() {
+            pending.limits.submit_by
+        } else if self.freshness.is_leaderless(&self.rsm) {
+            pending.limits.settle_by
+        } else {
+            pending.limits.repeat_by
+        };
+        if let Some(own) = crowded_out
+            && own.ticket.has_older()
+        {
+            let has_turn = timeout_at(until, own.ticket.wait_for_older()).await.is_ok();
+            // A copy that the deadline cuts short would turn the refusal into an unknown outcome.
+            return has_turn && Instant::now() + REFUSAL_TIME < until;
+        }
+        if Instant::now() + LEADER_PAUSE >= until {
+            return false;
+        }
+        sleep(LEADER_PAUSE).await;
+        true
+    }
+
+    /// Sends the command once to the leader, which is another node. Waits for the reply until its time is up, or that
+    /// leader is gone. A request id that it issues stays in `pending` for later copies.
+    async fn forward(&self, stub: RsmStub, pending: &mut Pending<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let term = self.rsm.raft().status().term;
         // The leader recognizes a second copy by its request id. A command without one gets one from this node's
         // session. If the leader refuses to open that session, the command is forwarded without one.
@@ -156,14 +193,14 @@ impl DynLeaderClient {
         if pending.ticket.is_none() && !omits_request_id {
             pending.own = self.try_request_id();
             if pending.own.is_none() {
+                let end = if pending.is_uncertain { pending.limits.repeat_by } else { pending.limits.submit_by };
                 let issued = Box::pin(self.while_leader_lasts(term, end, self.request_id(&stub))).await;
                 // Only the session was requested so far, so this copy of the command cannot have run.
                 pending.own = issued.map_err(ReplyErr::not_submitted)?;
             }
             pending.ticket = pending.own.as_ref().map(|own| *own.ticket);
         }
-        // One copy gets only the usual time for a command of its size, which may leave time for another.
-        let end = end.min(Instant::now() + WAIT_MAX + time_for(pending.command.get().len()));
+        let end = pending.end_of_copy();
         self.while_leader_lasts(term, end, pin!(self.send(stub, pending))).await
     }
 
@@ -195,7 +232,7 @@ impl DynLeaderClient {
     /// Sends a command to the leader. That of a replicated service, which has a `method`, goes in `rsm.forward`. Any
     /// other goes in `rsm.submit`, which is also the fallback if the leader does not accept `rsm.forward`.
     async fn send(&self, stub: RsmStub, pending: &mut Pending<'_>) -> Result<Box<RawValue>, ReplyErr> {
-        let Pending { command, method, ref origin, ticket, ref own, ref mut is_uncertain } = *pending;
+        let Pending { command, method, ref origin, ticket, ref own, ref mut is_uncertain, .. } = *pending;
         if method.is_some() {
             let attempt = self.attempt(&stub, own.as_ref());
             let has_origin = origin.caller.is_some() || origin.key.is_some();
@@ -231,13 +268,15 @@ impl DynLeaderClient {
     }
 
     /// Waits for a call to the leader of `term` until `end`, or until a later term has a leader. A leader that was
-    /// replaced may never answer. In both cases the error says that the call may have run.
+    /// replaced may never answer. A node that is stopping or has lost its leader waits only for [`WAIT_MAX`]. In all
+    /// these cases the error says that the call may have run.
     pub(super) async fn while_leader_lasts<T>(
         &self,
         term: u64,
         end: Instant,
         call: impl Future<Output = Result<T, ReplyErr>>,
     ) -> Result<T, ReplyErr> {
+        let began = Instant::now();
         let mut call = pin!(call);
         loop {
             let next_check = end.min(Instant::now() + LEADER_CHECK_INTERVAL);
@@ -246,7 +285,9 @@ impl DynLeaderClient {
             }
             let status = self.rsm.raft().status();
             let is_replaced = status.term > term && status.leader.is_some();
-            if Instant::now() >= end || is_replaced {
+            let is_in_a_hurry = self.freshness.check_running().is_err() || self.freshness.is_leaderless(&self.rsm);
+            let is_time_up = Instant::now() >= end || (is_in_a_hurry && began.elapsed() >= WAIT_MAX);
+            if is_time_up || is_replaced {
                 return Err(no_answer_in_time());
             }
         }
@@ -261,6 +302,31 @@ impl Pending<'_> {
         Submission { command: self.command, checked: self.method, ticket: self.ticket, caller, key }
     }
 
+    /// Lets the next copy acknowledge all replies that this node has received, if the request id is its own.
+    fn refresh_own_request_id(&mut self) {
+        if let Some(own) = &mut self.own {
+            own.ticket.refresh();
+            self.ticket = Some(*own.ticket);
+        }
+    }
+
+    /// When to stop waiting for a copy that is forwarded now.
+    ///
+    /// More copies would only slow down a busy leader, but a copy can also get lost without a sign. So one that can be
+    /// repeated gets half of the time for repeating, or the usual time for its size if that is more.
+    fn end_of_copy(&self) -> Instant {
+        let can_be_repeated = self.ticket.is_some() || self.origin.key.is_some();
+        if !can_be_repeated {
+            return self.limits.answer_by;
+        }
+        let now = Instant::now();
+        let usual = WAIT_MAX + time_for(self.command.get().len());
+        let half = self.limits.repeat_by.saturating_duration_since(now) / 2;
+        let end = now + usual.max(half);
+        // Giving up on this copy helps only if another may follow.
+        if end < self.limits.repeat_by { end } else { self.limits.answer_by }
+    }
+
     /// Turns the error of the last copy into one for the whole command. If an earlier copy may have run, the outcome is
     /// unknown even if the last one was refused.
     fn after_all_copies(&self, error: ReplyErr) -> ReplyErr {
@@ -272,10 +338,53 @@ impl Pending<'_> {
     }
 }
 
-/// The instant at which a node stops repeating a command whose outcome it does not know. With an idempotency key, it
-/// takes at most half of the key's lifetime, because a copy that arrived after the key has expired would run again.
-fn settled_by(command: &RawValue, key: Option<&CommandKey>) -> Instant {
-    let time = if CallContext::current_deadline().is_some() { SETTLE_TIME_MAX } else { SETTLE_TIME };
-    let lifetime = key.map_or(Duration::MAX, |key| Duration::from_secs(key.lifetime_s));
-    deadline_within((time + time_for(command.get().len())).min(lifetime / 2))
+impl TimeLimits {
+    /// The limits for a command of the current caller.
+    fn new(command_bytes: usize, key: Option<&CommandKey>) -> Self {
+        let answer_by = commit_deadline(command_bytes);
+        let mut repeat_by = answer_by;
+        if let Some(key) = key {
+            // A copy that arrived after its key has expired would run again.
+            let half_lifetime = Duration::from_secs(key.lifetime_s) / 2;
+            let now = Instant::now();
+            repeat_by = now + half_lifetime.min(answer_by.saturating_duration_since(now));
+        }
+        let settle_time = if CallContext::current_deadline().is_some() { SETTLE_TIME_MAX } else { SETTLE_TIME };
+        let settle_by = repeat_by.min(deadline_within(settle_time + time_for(command_bytes)));
+        Self { submit_by: deadline(command_bytes), answer_by, repeat_by, settle_by }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use traitwire::Call;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_forwarded_copy_waits_long_and_leaves_time_for_another() {
+        // The ends of the search for a leader, of the first copy, of repeating, and of repeating without a leader.
+        for (callers_ms, lifetime_s, has_ticket, expected_ms) in [
+            (None, None, true, [2_000, 15_000, 30_000, 5_000]),
+            (None, None, false, [2_000, 30_000, 30_000, 5_000]),
+            (None, Some(20), false, [2_000, 5_000, 10_000, 5_000]),
+            (None, Some(2), true, [2_000, 30_000, 1_000, 1_000]),
+            (Some(2_000), None, true, [1_800, 1_800, 1_800, 1_800]),
+            (Some(100_000), Some(u64::MAX), true, [2_000, 45_000, 90_000, 60_000]),
+        ] {
+            let mut call = Call::new("jobs.take", "{}");
+            call.deadline = callers_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
+            let key = lifetime_s.map(|lifetime_s| CommandKey { text: "k".to_owned(), fingerprint: 0, lifetime_s });
+            let limits = CallContext::from(&call).scope(async { TimeLimits::new(0, key.as_ref()) }).await;
+            let ticket = has_ticket.then_some(Ticket { session: 1, number: 1, answered_below: 1 });
+            let (command, origin) = (RawValue::NULL, CommandOrigin { caller: None, key });
+            let pending = Pending { command, method: None, origin, ticket, own: None, is_uncertain: false, limits };
+            let ends = [limits.submit_by, pending.end_of_copy(), limits.repeat_by, limits.settle_by];
+            assert_eq!(
+                ends.map(|end| (end - Instant::now()).as_millis()),
+                expected_ms,
+                "{callers_ms:?} {lifetime_s:?}"
+            );
+        }
+    }
 }

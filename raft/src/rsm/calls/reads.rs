@@ -198,6 +198,7 @@ impl DynRsm {
     ///
     /// Each seeded bug leaves out a step. Only tests of the simulator switch them on.
     pub(super) async fn confirm_read_by(&self, deadline: Instant) -> Result<(), ReplyErr> {
+        let mut reason_for_timeout = "no quorum has answered in time";
         let confirmation = async {
             if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.is_leader() {
                 return Ok(());
@@ -207,6 +208,7 @@ impl DynRsm {
             if RsmBug::ReadTooEarly.is_seeded() {
                 return Ok(());
             }
+            reason_for_timeout = "the leader is busy, and has not applied the log in time";
             // Until it has applied that index, the state may lack acknowledged commands.
             if !self.status.applied.reach(index).await {
                 return Err(not_submitted("the node is stopping"));
@@ -215,7 +217,7 @@ impl DynRsm {
         };
         match timeout_at(deadline, confirmation).await {
             Ok(confirmed) => confirmed,
-            Err(_) => Err(not_submitted("no quorum has answered in time")),
+            Err(_) => Err(not_submitted(reason_for_timeout)),
         }
     }
 

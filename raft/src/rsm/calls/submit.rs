@@ -236,7 +236,7 @@ impl DynRsm {
     /// entries may still be committed.
     async fn propose_and_wait(&self, proposal: Proposal) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let Proposal { ids, entries, unwritten } = proposal;
-        let deadline = deadline(entries.iter().map(Command::bytes).sum());
+        let deadline = super::limits::commit_deadline(entries.iter().map(Command::bytes).sum());
         // The waiters know a caller by the id of its first entry.
         let first_id = ids[0];
         let count = ids.len() as u64;
