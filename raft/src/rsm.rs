@@ -354,6 +354,11 @@ impl DynRsm {
         Some(Duration::from_millis(due_ms).saturating_sub(now))
     }
 
+    /// The timer that runs next, if this node leads and that timer should have run.
+    pub(crate) fn overdue_timer(&self) -> Option<effects::OverdueTimer> {
+        self.effects().first_overdue(self.log_time()?.as_millis() as u64)
+    }
+
     /// How far the date that commands see is ahead of the leader's clock.
     pub(crate) fn date_ahead(&self) -> Duration {
         Duration::from_millis(self.handles.calendar.ahead_ms(self.handles.clock.applied_ms()))

@@ -40,6 +40,9 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("proposals_pending", "Commands that wait for their replies", |node| count(node.rsm.waiting() as u64));
     gauge("timers_pending", "Timers that have not run yet", |node| count(node.rsm.effects().timer_count() as u64));
     gauge("timers_failed", "Timers that have panicked", |node| count(node.rsm.effects().failed_count() as u64));
+    gauge("timers_overdue_seconds", "How long ago the next timer was due; 0 unless the node leads", |node| {
+        node.rsm.overdue_timer().map_or(0.0, |timer| timer.late_by.as_secs_f64())
+    });
     gauge("behind_seconds", "For how long the node has lacked entries that its leader had committed", |node| {
         node.freshness.lag.behind(Instant::now(), node.rsm.applied_index()).as_secs_f64()
     });

@@ -3,6 +3,7 @@
 //! understand.
 
 mod commands;
+mod overdue;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use traitwire::RpcError;
 use traitwire::log::Excerpt;
 
+use self::overdue::OverdueWatch;
 use super::freshness::Freshness;
 use super::observations::{ContactChange, LeaderChange, LeaderWatch, PeerContact};
 use super::others::Others;
@@ -52,6 +54,7 @@ pub(super) struct Monitor {
     /// The index of the membership that was logged last.
     logged_index: Index,
     leader_watch: LeaderWatch,
+    overdue_watch: OverdueWatch,
     freshness: Arc<Freshness>,
     /// When this node asks for the commands of the voters, if it leads.
     asks_at: Instant,
@@ -72,6 +75,7 @@ impl Monitor {
             voters: 0,
             logged_index: 0,
             leader_watch: LeaderWatch::new(now),
+            overdue_watch: OverdueWatch::default(),
             freshness,
             asks_at: now,
             notes_at: now,
@@ -112,7 +116,7 @@ impl Monitor {
         self.freshness.lag.entries_left_to_start(status.newest_index(), applied, status.leader.is_some());
         self.observe_peers(now);
         self.observe_disk();
-        self.observe_time();
+        self.observe_time(now);
         // A node that has a leader is a member after all, even if a peer has refused it.
         if status.leader.is_some() {
             self.rsm.raft().problems().resolve(ProblemKind::Refused);
@@ -177,10 +181,12 @@ impl Monitor {
         }
     }
 
-    /// Reports timers that have failed, and a date that stands still. The date that commands see never goes back, so it
-    /// stands still while it is ahead of the leader's clock.
-    fn observe_time(&self) {
+    /// Reports timers that are overdue or have failed, and a date that stands still. The date that commands see never
+    /// goes back, so it stands still while it is ahead of the leader's clock.
+    fn observe_time(&mut self, now: Instant) {
         let problems = self.rsm.raft().problems();
+        let overdue = self.overdue_watch.observe(now, self.rsm.overdue_timer());
+        problems.set(self.id, MachineProblem::OverdueTimers, overdue);
         let failed = self.rsm.effects().failed_count();
         let ahead = self.rsm.date_ahead();
         let text = || format!("timers have panicked ({failed}): release a new version, or run `debug retry-timers`");

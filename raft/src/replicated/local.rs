@@ -21,7 +21,7 @@ use super::follow::{Emits, Emitted, LiveQueries, QueryAnswer, StreamSource, foll
 use super::methods::Methods;
 use super::undo::{DynState, TypedState, Undo};
 use crate::rsm::ApplyContext;
-use crate::rsm::effects::{Effects, Queue};
+use crate::rsm::effects::{Effects, Queue, Timer};
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::services::replicated::call::LoggedCall;
 use crate::services::replicated::key_header::KeyRules;
@@ -219,6 +219,14 @@ struct LockedState {
     taken_revision: u64,
 }
 
+/// Why a method runs.
+#[derive(Clone, Copy)]
+enum Cause<'a> {
+    /// The current call is a command.
+    Call,
+    Timer(&'a Timer),
+}
+
 impl DynLocalServer {
     fn new(state: Box<dyn DynState>, methods: &'static Methods) -> Self {
         let began_at = Instant::now();
@@ -318,7 +326,7 @@ impl LocalNode {
             };
             locked.time_ms = time_ms;
             let Ok((method, arguments)) = LoggedCall::parts(timer.call()) else { continue };
-            let result = self.run(&mut locked, None, method, arguments);
+            let result = self.run(&mut locked, Cause::Timer(&timer), method, arguments);
             if result.is_err() {
                 // The timer is kept among the failed ones, as at a node.
                 self.effects.put_back(&timer, Queue::Failed, time_ms);
@@ -345,16 +353,16 @@ impl LocalNode {
     }
 
     /// Runs a command or a timer as the next revision, and carries out its effects. One that panics has none.
-    /// `cluster` serves to recognize the caller of a command. A timer has no caller, and passes `None`.
-    fn run(
-        &self,
-        locked: &mut LockedState,
-        cluster: Option<&Arc<str>>,
-        method: &str,
-        arguments: &str,
-    ) -> RpcResult<String> {
+    fn run(&self, locked: &mut LockedState, cause: Cause<'_>, method: &str, arguments: &str) -> RpcResult<String> {
         locked.revision += 1;
-        let cx = self.context(locked, cluster);
+        let cx = match cause {
+            Cause::Call => self.context(locked, Some(&self.cluster)),
+            Cause::Timer(timer) => {
+                let mut cx = self.context(locked, None);
+                cx.set_timer_turn(self.effects.turn_of(timer, locked.time_ms));
+                cx
+            }
+        };
         // The outer error, such as a panic, returns here. `reply` may be the method's own error, which has effects.
         let reply = locked.undo.run(&mut *locked.state, &cx, method, arguments)?;
         self.effects.carry_out(&cx);

@@ -13,6 +13,9 @@ use crate::services::replicated::call::member;
 /// The timer with a key. `Methods` is generated, and has the methods with `#[rpc(timer)]`.
 ///
 /// Setting a timer replaces any with the same key. Each service has its own keys.
+///
+/// Timers run in the order of their times. But if a timer sets one that is not later than itself, or more than ten
+/// years ago, that one runs after all that are due. So a wrong date cannot keep the other timers from running.
 #[must_use = "this does nothing without `after`, `at`, `at_date` or `cancel`"]
 pub struct Timer<'a, Methods> {
     cx: &'a ApplyContext,

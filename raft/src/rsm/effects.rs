@@ -8,6 +8,7 @@ mod events;
 mod log;
 mod saved;
 mod timers;
+mod turn;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,8 +23,9 @@ use self::events::Events;
 pub use self::log::{EventLog, events_gone};
 pub(super) use self::saved::{EffectsHeader, RecordReader};
 pub use self::timers::TIMERS_MAX;
-pub(crate) use self::timers::{Queue, Timer};
+pub(crate) use self::timers::{OverdueTimer, Queue, Timer};
 use self::timers::{Timers, UnrunnableTimers};
+pub(crate) use self::turn::TimerTurn;
 use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
 use crate::services::raft::Index;
@@ -103,6 +105,16 @@ impl Effects {
             return None;
         }
         self.change_timers(|timers| timers.take_due(now_ms))
+    }
+
+    /// The turn of a timer that runs at this log time.
+    pub(crate) fn turn_of(&self, timer: &Timer, now_ms: u64) -> TimerTurn {
+        self.0.timers.lock().turn_of(timer, now_ms)
+    }
+
+    /// The timer that runs next, if it was due before this log time.
+    pub(crate) fn first_overdue(&self, now_ms: u64) -> Option<OverdueTimer> {
+        self.0.timers.lock().first_overdue(now_ms)
     }
 
     /// Sets a timer again that [`Effects::take_due`] has removed.

@@ -80,6 +80,8 @@ pub(crate) enum MachineProblem {
     Space,
     /// Timers have panicked.
     FailedTimers,
+    /// The leader does not keep up with the timers.
+    OverdueTimers,
     /// The date stands still, because a clock was ahead.
     Date,
 }

@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 use traitwire::{Bytes, CallContext, Idempotency, MethodDescriptor, OrInternal, RpcError, RpcResult};
 
-use super::LocalNode;
+use super::{Cause, LocalNode};
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
 use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey};
@@ -47,7 +47,7 @@ impl LocalNode {
             return Err(RpcError::resource_exhausted(message).not_executed());
         }
         locked.recent.note(arguments, now_ms);
-        let result = self.run(&mut locked, Some(&self.cluster), method, arguments);
+        let result = self.run(&mut locked, Cause::Call, method, arguments);
         if let Some(key) = key {
             locked.keys.keep(key, now_ms, &write_outcome(method, result.clone()));
         }

@@ -4,9 +4,11 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use traitwire::log::Excerpt;
 
+use super::turn::TimerTurn;
 use crate::rsm::InvalidInput;
 use crate::services::replicated::call::first_member;
 use crate::services::rsm::TimerCount;
@@ -54,6 +56,14 @@ impl Timer {
     fn bytes(&self) -> u64 {
         OVERHEAD_BYTES + self.text.len() as u64
     }
+}
+
+/// A timer that should have run.
+#[derive(Debug, PartialEq)]
+pub(crate) struct OverdueTimer {
+    pub(crate) method: String,
+    /// How long ago it was due.
+    pub(crate) late_by: Duration,
 }
 
 /// The method of a call: `jobs.expire` for `{"jobs.expire":{"id":7}}`. Empty if the call has another form.
@@ -170,6 +180,27 @@ impl Timers {
         due_in(Queue::Time).chain(due_in(Queue::Date)).take(limit).count()
     }
 
+    /// The turn of a timer that runs at this log time.
+    pub(super) fn turn_of(&self, timer: &Timer, now_ms: u64) -> TimerTurn {
+        // This is not the date that commands see, which may stand still far ahead of the one by which timers run.
+        let date_ms = now_ms.saturating_add(self.date_offset_ms);
+        let late_ms = match timer.queue {
+            Queue::Date => date_ms.saturating_sub(timer.due_ms),
+            Queue::Time | Queue::Failed => now_ms.saturating_sub(timer.due_ms),
+        };
+        TimerTurn { time_ms: now_ms, date_ms, late_ms }
+    }
+
+    /// The timer that runs next, if it was due before this log time.
+    pub(super) fn first_overdue(&self, now_ms: u64) -> Option<OverdueTimer> {
+        let first = self.first()?;
+        let late_ms = self.turn_of(first, now_ms).late_ms;
+        if late_ms == 0 {
+            return None;
+        }
+        Some(OverdueTimer { method: method_of(first.call()).to_owned(), late_by: Duration::from_millis(late_ms) })
+    }
+
     /// The timer that runs next. In a tie, one with a log time comes before one with a date.
     fn first(&self) -> Option<&Arc<Timer>> {
         let first_of_each = [Queue::Time, Queue::Date].into_iter().filter_map(|queue| self.queue(queue).next());
@@ -267,6 +298,18 @@ impl Borrow<str> for ByKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_timer_is_overdue_by_its_own_clock() {
+        let mut timers = Timers { date_offset_ms: 50_000, ..Timers::default() };
+        let overdue =
+            |method: &str, ms| Some(OverdueTimer { method: method.into(), late_by: Duration::from_millis(ms) });
+        timers.set("failed", Queue::Failed, 0, r#"{"a.fail":{}}"#);
+        timers.set("hold", Queue::Time, 100, r#"{"a.expire":{}}"#);
+        assert_eq!([100, 130].map(|now| timers.first_overdue(now)), [None, overdue("a.expire", 30)]);
+        timers.set("fee", Queue::Date, 20_000, r#"{"a.charge":{}}"#);
+        assert_eq!(timers.first_overdue(130), overdue("a.charge", 30_130));
+    }
 
     #[test]
     fn timers_run_in_the_order_of_a_sorted_list() {

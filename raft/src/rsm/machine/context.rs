@@ -14,6 +14,7 @@ use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 use super::digest::{Digest, mix};
 use super::version::Versions;
 use crate::access::caller_name;
+use crate::rsm::effects::TimerTurn;
 use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.
@@ -38,6 +39,8 @@ pub struct ApplyContext {
     lag_ms: u64,
     /// The key of the timer that runs, if there is a lag.
     running_timer: Option<Box<str>>,
+    /// Set while a timer runs, if that must not starve the others.
+    timer_turn: Option<TimerTurn>,
     has_read_time: Cell<bool>,
     /// The state of the random number generator.
     random: Cell<u64>,
@@ -108,6 +111,7 @@ impl ApplyContext {
             time,
             lag_ms: 0,
             running_timer: None,
+            timer_turn: None,
             has_read_time: Cell::new(false),
             random: Cell::new(seed),
             version: Cell::new(1),
@@ -296,6 +300,11 @@ impl ApplyContext {
         self.running_timer = if self.lag_ms > 0 { Some(key.into()) } else { None };
     }
 
+    /// Notes that a timer runs, so that those which it sets cannot stay ahead of all others.
+    pub(crate) fn set_timer_turn(&mut self, turn: TimerTurn) {
+        self.timer_turn = Some(turn);
+    }
+
     /// Whether a query has asked for the time or the date.
     pub(crate) fn has_read_time(&self) -> bool {
         self.has_read_time.get()
@@ -322,6 +331,7 @@ impl ApplyContext {
         // setting themselves within the lag would hold each other's time back forever.
         let sets_itself = self.running_timer.as_deref() == Some(key.as_str());
         let due_ms = if sets_itself { due_ms.max(self.time_ms()) } else { due_ms };
+        let due_ms = self.timer_turn.map_or(due_ms, |turn| turn.queued_time_ms(due_ms));
         self.record(Effect::Set { key: key.clone(), due_ms, call }, method, &(key, due_ms));
     }
 
@@ -333,6 +343,7 @@ impl ApplyContext {
             self.set_timer(method, key, self.time_ms().saturating_add(wait_ms), call);
             return;
         }
+        let date_ms = self.timer_turn.map_or(date_ms, |turn| turn.queued_date_ms(date_ms));
         // The key and the date also enter the digest, under the name of the timer's method, so that nodes compare them.
         self.record(Effect::SetDate { key: key.clone(), date_ms, call }, method, &(key, date_ms));
     }

@@ -167,4 +167,9 @@ impl RsmVersion {
     pub(crate) fn has_limits_in_log(self) -> bool {
         self.0 >= 5
     }
+
+    /// A timer that sets one which is not later than itself makes that one due now, behind all that are due.
+    pub(crate) fn queues_backdated_timers_last(self) -> bool {
+        self.0 >= 5
+    }
 }

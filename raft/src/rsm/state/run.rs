@@ -130,6 +130,9 @@ impl AppliedState {
         // This timer no longer holds the time back.
         self.set_command_time(cx, now_ms);
         cx.set_running_timer(timer.key());
+        if self.versions.rsm().queues_backdated_timers_last() {
+            cx.set_timer_turn(self.handles.effects.turn_of(&timer, now_ms));
+        }
         let is_aborted = self.run(cx, timer.call())?.starts_with(NOT_RUN);
         if is_aborted && !self.lookahead.is_replayed(index) {
             tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
