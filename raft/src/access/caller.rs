@@ -108,7 +108,9 @@ fn is_for_nodes(method: &str) -> bool {
 /// Whether only admins and nodes may call a method.
 fn is_for_admins(method: &str) -> bool {
     match method {
-        "rsm.retry_timers" | "rsm.reset_date" => true,
+        "rsm.retry_timers" | "rsm.reset_date" | "rsm.drop_keys" => true,
+        // Its reply names other callers.
+        "rsm.key_holders" => true,
         // Clients find the nodes by the list of members.
         "member.list" | "member.watch" => false,
         _ => method.starts_with("member.") || method.starts_with("backup."),
@@ -254,7 +256,7 @@ mod tests {
                 assert_eq!(refusal(Some(uri), method), expected, "{uri} calls {method}");
             }
         }
-        for method in ["rsm.retry_timers", "rsm.reset_date"] {
+        for method in ["rsm.retry_timers", "rsm.reset_date", "rsm.drop_keys", "rsm.key_holders"] {
             let refusals = ["spiffe://c/admin/ada", "spiffe://c/client/ada"].map(|uri| refusal(Some(uri), method));
             assert_eq!(refusals, [None, Some(Code::PermissionDenied)]);
         }

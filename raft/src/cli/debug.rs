@@ -1,5 +1,6 @@
 //! `debug`: examines the files of a node. `debug wal`, which reads the log, is in this file.
 
+mod keys;
 mod recover;
 mod request;
 mod snapshot;
@@ -18,7 +19,7 @@ use crate::storage::directory::{SnapshotScan, newest_state};
 use crate::storage::wal::{Inspection, Line, Verdict, inspect_to_last_entry, remains};
 use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 
-/// Examine and recover the files of a node, its timers and its date.
+/// Examine and recover the files of a node, its timers, its date and its idempotency keys.
 ///
 /// `wal` and `snapshot` change nothing.
 ///
@@ -55,6 +56,8 @@ pub(super) enum Debug {
     ///
     /// Exit codes: 0 the date is set; 1 the cluster has refused, or has not answered; 2 wrong usage.
     ResetDate(Request),
+    #[command(subcommand)]
+    Keys(keys::Keys),
 }
 
 impl Debug {
@@ -65,6 +68,7 @@ impl Debug {
             Self::Recover(command) => command.run(service),
             Self::RetryTimers(request) => request.send(async |node| node.retry_timers().await).await,
             Self::ResetDate(request) => request.send(async |node| node.reset_date().await).await,
+            Self::Keys(command) => command.run().await,
         }
     }
 }

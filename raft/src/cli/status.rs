@@ -13,16 +13,17 @@ use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
 use super::output::{note, print_line, readable};
 use crate::services::rsm::{
-    Agreement, LoadStep, OverviewReply, SnapshotLoad, SpaceReply, StateCheck, StatusReply, TimerCount, UnreachablePeer,
-    VersionInfo, VersionsReply,
+    Agreement, KeyHolder, KeySpace, LoadStep, OverviewReply, SnapshotLoad, SpaceReply, StateCheck, StatusReply,
+    TimerCount, UnreachablePeer, VersionInfo, VersionsReply,
 };
 
 /// Show the role and the progress of each node.
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. If a node needs attention, its line ends with
 /// the reason. A server that has its state in memory belongs to no cluster and has the role `memory`. The last lines,
-/// on standard error, have the release, the version of each service, the timers of each method, the size of the state
-/// and the free disk. See also `traitwire member list`.
+/// on standard error, have the release, the version of each service, the timers of each method, the size of the state,
+/// the free disk, and how much idempotency keys take. Admins also see the callers that hold the most of those. See also
+/// `traitwire member list`.
 ///
 /// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
 /// the leader refuses writes for lack of space, or the nodes belong to several clusters; 2 wrong usage. With --json,
@@ -58,6 +59,11 @@ impl Status {
             }
             if let Some(space) = survey.leader().and_then(|leader| leader.space.as_ref()) {
                 note(sizes(space));
+            }
+            if let Some(space) = survey.leader().and_then(|leader| leader.idempotency_keys)
+                && space.keys > 0
+            {
+                note(idempotency_keys(space, &survey.key_holders));
             }
         }
         // Partial means that nodes have answered, but none has listed the members.
@@ -148,7 +154,7 @@ fn print_json(survey: &Survey) -> Result<(), Failure> {
 
 /// The status of a node, with a further field for each thing that is known about it.
 fn node_json(url: &str, node: &OverviewReply, survey: &Survey) -> Result<serde_json::Value, Failure> {
-    let OverviewReply { status, versions, space, unreachable, snapshot } = node;
+    let OverviewReply { status, versions, space, unreachable, snapshot, idempotency_keys } = node;
     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
     line["url"] = json!(url);
     line["lag"] = json!(lag(status, survey));
@@ -169,6 +175,13 @@ fn node_json(url: &str, node: &OverviewReply, survey: &Survey) -> Result<serde_j
     }
     if let Some(snapshot) = snapshot {
         line["snapshot"] = json!(snapshot);
+    }
+    if let Some(space) = idempotency_keys {
+        line["idempotency_keys"] = json!(space);
+        let is_leader = survey.leader().is_some_and(|leader| leader.status.id == status.id);
+        if is_leader && !survey.key_holders.is_empty() {
+            line["idempotency_keys"]["holders"] = json!(survey.key_holders);
+        }
     }
     Ok(line)
 }
@@ -207,6 +220,21 @@ fn sizes(space: &SpaceReply) -> String {
         None => "unknown".to_owned(),
     };
     format!("state: {state}{tables}, with {quota}; free on the leader's disk: {free}")
+}
+
+/// The lines with the size of all idempotency keys, and of those of the largest holders.
+fn idempotency_keys(KeySpace { keys, bytes, limit_bytes }: KeySpace, holders: &[KeyHolder]) -> String {
+    let mut lines =
+        vec![format!("idempotency keys: {keys} in {}, with a limit of {}", HumanBytes(bytes), HumanBytes(limit_bytes))];
+    for KeyHolder { caller, keys, bytes } in holders {
+        let name = match caller {
+            // The quotes and escapes keep a name from passing for another line, or for the anonymous callers.
+            Some(name) => format!("{name:?}"),
+            None => "anonymous callers".to_owned(),
+        };
+        lines.push(format!("idempotency keys of {name}: {keys} in {}", HumanBytes(*bytes)));
+    }
+    lines.join("\n")
 }
 
 /// The lines with the releases of the nodes, the versions of the cluster and its timers. The latter two come from the

@@ -10,7 +10,7 @@ use super::others::check_id;
 use super::service::{NodeService, status};
 use crate::core::MEMBERS_MAX;
 use crate::services::raft::{Member, NodeId};
-use crate::services::rsm::{OverviewArgs, OverviewReply, UnreachablePeer};
+use crate::services::rsm::{KeySpace, OverviewArgs, OverviewReply, UnreachablePeer};
 use crate::shared::contacts::reason;
 
 /// The longest wait for the answer to a probe.
@@ -33,7 +33,10 @@ impl NodeService {
         let space = Some(self.rsm.space());
         // The progress of a snapshot that the node is loading, unless its state has passed that one.
         let snapshot = self.rsm.raft().loading.beyond(self.rsm.applied_index());
-        Ok(OverviewReply { status: status(&self.rsm), versions, space, unreachable, snapshot })
+        let usage = self.rsm.key_usage();
+        let idempotency_keys =
+            Some(KeySpace { keys: usage.count, bytes: usage.bytes, limit_bytes: self.rsm.key_bytes_max() });
+        Ok(OverviewReply { status: status(&self.rsm), versions, space, unreachable, snapshot, idempotency_keys })
     }
 
     /// Calls all peers at once, and returns those that have not answered within `time`.

@@ -3,18 +3,19 @@
 
 use std::sync::Arc;
 
-use traitwire::RpcResult;
+use traitwire::{RpcError, RpcResult};
 
 use super::backups::Backups;
 use super::leader::{DynLeaderClient, Route};
 use super::others::Others;
+use crate::access::caller_name::CALLER_BYTES_MAX;
 use crate::core::RaftRole;
 use crate::rsm::DynRsm;
 use crate::services::raft::Member;
 use crate::services::rsm::{
-    BatchReply, NodeRole, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr,
-    Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, UnreachablePeer,
-    VersionsReply,
+    BatchReply, DropKeysArgs, KeyHoldersReply, NodeRole, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs,
+    QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs,
+    SubmitBatchArgs, SubmitReply, UnreachablePeer, VersionsReply,
 };
 
 /// Serves the state machine and its backups.
@@ -119,6 +120,29 @@ impl Rsm for NodeService {
 
     async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
         self.probe_members(members).await
+    }
+
+    async fn key_holders(&self) -> RpcResult<KeyHoldersReply> {
+        Ok(KeyHoldersReply { holders: self.rsm.key_holders() })
+    }
+
+    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<()> {
+        if args.anonymous == args.caller.is_some() {
+            return Err(RpcError::invalid_argument("set either `caller` or `anonymous`"));
+        }
+        // The name goes into the log.
+        if args.caller.as_ref().is_some_and(|name| name.len() > CALLER_BYTES_MAX) {
+            return Err(RpcError::invalid_argument(format!("a caller's name has at most {CALLER_BYTES_MAX} bytes")));
+        }
+        let args = &args;
+        let ask = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.drop_keys(args.caller.clone()).await,
+                Route::Remote(stub) => Ok(stub.drop_keys(args.clone()).await?),
+            }
+        };
+        // The 0 is the size of the command, by which the time limit grows.
+        Ok(self.leader.call(0, ask).await?)
     }
 
     async fn retry_timers(&self) -> RpcResult<()> {

@@ -25,10 +25,10 @@ use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read
 use crate::services::replicated::forward_header::FORWARD;
 use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
 use crate::services::rsm::{
-    BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, ForwardArgs, ForwardedCommand, NumberedCommand,
-    OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub,
-    SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket, UnreachablePeer,
-    VersionsReply,
+    BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand,
+    KeyHoldersReply, NumberedCommand, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply,
+    ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs,
+    SubmitReply, Ticket, UnreachablePeer, VersionsReply,
 };
 
 /// How many queries of a batch are answered at the same time.
@@ -393,6 +393,14 @@ impl<S: Rsm> Rsm for Layered<S> {
 
     async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
         self.inner.probe(members).await
+    }
+
+    async fn key_holders(&self) -> RpcResult<KeyHoldersReply> {
+        self.inner.key_holders().await
+    }
+
+    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<()> {
+        self.inner.drop_keys(args).await
     }
 
     async fn retry_timers(&self) -> RpcResult<()> {

@@ -3,6 +3,7 @@
 mod batch;
 mod forward;
 pub(crate) mod input;
+mod keys;
 mod overview;
 mod space;
 mod versions;
@@ -19,6 +20,7 @@ pub use batch::{
 };
 pub use forward::ForwardArgs;
 pub(crate) use forward::{CommandKey, CommandOrigin, ForwardedCommand};
+pub use keys::{DropKeysArgs, KeyHolder, KeyHoldersReply, KeySpace};
 pub use overview::{LoadStep, OverviewArgs, OverviewReply, SnapshotLoad, UnreachablePeer};
 pub use space::{SpaceReply, TableSpace};
 pub use versions::{TimerCount, VersionInfo, VersionsReply};
@@ -99,6 +101,19 @@ pub trait Rsm: Send + Sync {
     async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
         drop(members);
         Err(RpcError::unimplemented("this node probes no members"))
+    }
+
+    /// Returns the callers whose idempotency keys take the most. Only for admins.
+    #[rpc(read_only, timeout = "2s")]
+    async fn key_holders(&self) -> RpcResult<KeyHoldersReply> {
+        Err(RpcError::unimplemented("this node does not know who holds idempotency keys"))
+    }
+
+    /// Drops the idempotency keys of one caller, so that retries of its commands run again. Only for admins.
+    #[rpc(timeout = "2s")]
+    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<()> {
+        drop(args);
+        Err(RpcError::unimplemented("this node cannot drop idempotency keys"))
     }
 }
 

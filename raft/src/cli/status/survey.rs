@@ -15,7 +15,7 @@ use crate::cli::application::application;
 use crate::client::routing::closing;
 use crate::services::member::{MemberList, Members as _, MembersStub};
 use crate::services::raft::NodeId;
-use crate::services::rsm::{OverviewArgs, OverviewReply, Rsm as _, RsmStub, StatusReply};
+use crate::services::rsm::{KeyHolder, OverviewArgs, OverviewReply, Rsm as _, RsmStub, StatusReply};
 
 /// How often the only URL is asked while it gives no good answer, and the time between the requests.
 const ATTEMPTS_MAX: u32 = 6;
@@ -33,6 +33,8 @@ pub(super) struct Survey {
     pub(super) answers: Vec<(String, RpcResult<Answer>)>,
     /// `None` if no node has listed the members.
     pub(super) list: Option<MemberList>,
+    /// The callers whose idempotency keys take the most. Only admins learn them.
+    pub(super) key_holders: Vec<KeyHolder>,
 }
 
 impl Survey {
@@ -101,7 +103,9 @@ impl Status {
             }
         }
         // `relay` is the server that has listed the members. It can ask those that are out of reach from here.
-        let Some((relay, list)) = self.list(nodes).await else { return Survey { answers, list: None } };
+        let Some((relay, list)) = self.list(nodes).await else {
+            return Survey { answers, list: None, key_holders: Vec::new() };
+        };
 
         let mut asked = Vec::new();
         for member in &list.members {
@@ -113,7 +117,13 @@ impl Status {
             }
         }
         answers.extend(join_all(asked).await);
-        Survey { answers, list: Some(list) }
+        let mut survey = Survey { answers, list: Some(list), key_holders: Vec::new() };
+        let has_keys = survey.leader().and_then(|leader| leader.idempotency_keys).is_some_and(|space| space.keys > 0);
+        // Every node has all keys. The call fails for a caller that is not an admin, who still sees the rest.
+        if has_keys && let Ok(reply) = self.in_time(relay.key_holders()).await {
+            survey.key_holders = reply.holders;
+        }
+        survey
     }
 
     /// The members, and the server that has listed them. Nodes that know a leader are asked first, and an empty list is

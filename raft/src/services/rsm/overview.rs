@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire::{Code, RpcResult};
 
-use super::{Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
+use super::{KeySpace, Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
 use crate::services::raft::{Index, NodeId};
 
 /// Which node to describe.
@@ -35,6 +35,9 @@ pub struct OverviewReply {
     /// The snapshot that it needs before it can apply entries, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotLoad>,
+    /// How much its idempotency keys take. Absent if it does not report that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idempotency_keys: Option<KeySpace>,
 }
 
 /// How far a node has come with a snapshot.
@@ -82,7 +85,14 @@ impl OverviewReply {
             Err(error) if matches!(error.code(), Code::Unimplemented | Code::PermissionDenied) => {
                 let status = node.status().await?;
                 let (versions, space) = tokio::join!(biased; node.versions(), node.space());
-                Ok(Self { status, versions: versions.ok(), space: space.ok(), unreachable: Vec::new(), snapshot: None })
+                Ok(Self {
+                    status,
+                    versions: versions.ok(),
+                    space: space.ok(),
+                    unreachable: Vec::new(),
+                    snapshot: None,
+                    idempotency_keys: None,
+                })
             }
             answer => answer,
         }

@@ -68,6 +68,8 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["debug", "recover"], &["--force-new-cluster", "never reached this node"]),
     (&["debug", "retry-timers"], &["when a version rises"]),
     (&["debug", "reset-date"], &["Correct all clocks first"]),
+    (&["debug", "keys"], &["callers that hold the most"]),
+    (&["debug", "keys", "drop"], &["will run again", "--anonymous"]),
     (&["token"], &["Authorization: Bearer"]),
     (&["token", "add"], &["not shown again"]),
     (&["token", "list"], &["what their tokens allow"]),
