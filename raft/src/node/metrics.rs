@@ -61,6 +61,24 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("has_problem", "Whether anything limits the node; `status` says what", |node| {
         truth(node.rsm.raft().problems().all().is_some())
     });
+    gauge("states_differ", "Whether the last comparison has found different replies or states", |node| {
+        truth(node.rsm.raft().problems().has(MachineProblem::ConsistencyCheck))
+    });
+    gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |node| {
+        truth(node.rsm.versions().holds_version)
+    });
+    let rsm = node.rsm.clone();
+    registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
+    register_sizes(node, registry);
+    register_counters(node, registry);
+}
+
+/// Adds the sizes of the state and of its parts, and their limits.
+fn register_sizes(node: &Arc<DynNode>, registry: &mut Registry) {
+    let mut gauge = |name: &str, help: &str, read: fn(&DynNode) -> f64| {
+        let node = node.clone();
+        registry.register(name, help, Reading::gauge(move || read(&node)));
+    };
     gauge("state_bytes", "The size of the state, as the quota counts it", |node| count(node.rsm.space().state_bytes));
     gauge("table_rows", "The rows of all tables", |node| count(node.rsm.space().tables.unwrap_or_default().rows));
     gauge("table_file_bytes", "The size of the files of tables", |node| {
@@ -82,15 +100,6 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("refuses_growth", "Whether the quota or the disk allows only commands that free space", |node| {
         truth(node.rsm.space().refuses_growth)
     });
-    gauge("states_differ", "Whether the last comparison has found different replies or states", |node| {
-        truth(node.rsm.raft().problems().has(MachineProblem::ConsistencyCheck))
-    });
-    gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |node| {
-        truth(node.rsm.versions().holds_version)
-    });
-    let rsm = node.rsm.clone();
-    registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
-    register_counters(node, registry);
 }
 
 fn register_counters(node: &Arc<DynNode>, registry: &mut Registry) {

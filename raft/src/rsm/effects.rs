@@ -8,7 +8,6 @@ mod events;
 mod log;
 mod saved;
 mod timers;
-mod turn;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,9 +24,9 @@ pub(super) use self::saved::{EffectsHeader, RecordReader};
 pub use self::timers::TIMERS_MAX;
 pub(crate) use self::timers::{OverdueTimer, Queue, Timer};
 use self::timers::{Timers, UnrunnableTimers};
-pub(crate) use self::turn::TimerTurn;
 use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
+use super::machine::timer_turn::TimerTurn;
 use crate::services::raft::Index;
 use crate::services::rsm::TimerCount;
 

@@ -10,4 +10,5 @@ pub(crate) mod pieces;
 pub(crate) mod snapshot;
 pub(super) mod state_machine;
 pub(crate) mod supported;
+pub(super) mod timer_turn;
 pub(crate) mod version;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use traitwire::log::Excerpt;
 
-use super::turn::TimerTurn;
 use crate::rsm::InvalidInput;
+use crate::rsm::machine::timer_turn::TimerTurn;
 use crate::services::replicated::call::first_member;
 use crate::services::rsm::TimerCount;
 

@@ -12,9 +12,9 @@ use traitwire::codegen::encode_message;
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use super::digest::{Digest, mix};
+use super::timer_turn::TimerTurn;
 use super::version::Versions;
 use crate::access::caller_name;
-use crate::rsm::effects::TimerTurn;
 use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.

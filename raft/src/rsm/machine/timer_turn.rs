@@ -8,21 +8,21 @@ const CATCH_UP_MAX_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TimerTurn {
     /// Log time.
-    pub(super) time_ms: u64,
+    pub(in crate::rsm) time_ms: u64,
     /// The same moment as a date, in milliseconds since 1970.
-    pub(super) date_ms: u64,
+    pub(in crate::rsm) date_ms: u64,
     /// How long ago the timer was due.
-    pub(super) late_ms: u64,
+    pub(in crate::rsm) late_ms: u64,
 }
 
 impl TimerTurn {
     /// The log time at which to queue a timer that the running one sets for the log time `due_ms`.
-    pub(crate) fn queued_time_ms(self, due_ms: u64) -> u64 {
+    pub(super) fn queued_time_ms(self, due_ms: u64) -> u64 {
         self.queued_ms(due_ms, self.time_ms)
     }
 
     /// The date at which to queue a timer that the running one sets for the date `due_ms`.
-    pub(crate) fn queued_date_ms(self, due_ms: u64) -> u64 {
+    pub(super) fn queued_date_ms(self, due_ms: u64) -> u64 {
         self.queued_ms(due_ms, self.date_ms)
     }
 
