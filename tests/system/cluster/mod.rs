@@ -13,3 +13,4 @@ mod synced;
 mod tables;
 mod threads;
 mod unwell;
+mod waits;

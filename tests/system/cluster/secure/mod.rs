@@ -1,5 +1,6 @@
 //! A cluster with certificates: which calls they allow, and how they are renewed while clients write.
 
+mod keys;
 mod names;
 mod problems;
 mod quotas;

@@ -5,6 +5,7 @@ mod consistency;
 mod effects;
 mod forms;
 mod layers;
+mod overdue;
 mod processes;
 mod queries;
 mod queue;

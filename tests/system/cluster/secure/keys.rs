@@ -1,0 +1,45 @@
+//! Only admins learn who holds idempotency keys, and only they can drop them.
+
+use serde_json::{Value, json};
+use traitwire::{CallOptions, Code};
+
+use super::Secured;
+use crate::common::wait::{PATIENCE, until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_sees_the_holders_of_keys_and_drops_those_of_one() {
+    let secured = Secured::start().await;
+    secured.credentials.cert(&["client", "ada"]).await;
+    secured.credentials.cert(&["client", "bob"]).await;
+    secured.credentials.cert(&["client", "grace", "--admin"]).await;
+    let grant = async |name: &str, key: &str| {
+        let rpc = secured.rpc(name).with(CallOptions::new().idempotency_key(key));
+        let arguments = json!({ "ttl_ms": 600_000 });
+        until(PATIENCE, "a lease", async || rpc.try_call::<_, Value>("lease.grant", &arguments).await.ok()).await
+    };
+    let (of_ada, _, of_bob) = (grant("ada", "a").await, grant("ada", "b").await, grant("bob", "a").await);
+    let status_with = async |name: &str, more: &[&str], text: &str| {
+        let arguments = [&["status", "--timeout", "20"], more].concat();
+        until(PATIENCE, text, async || Some(secured.run(name, &arguments).await.1).filter(|it| it.contains(text))).await
+    };
+    let shown = status_with("grace", &[], "idempotency keys of \"bob\": 1 in").await;
+    assert!(shown.contains("idempotency keys: 3 in") && shown.contains("keys of \"ada\": 2 in"), "{shown}");
+    status_with("grace", &["--json"], r#""caller":"ada""#).await;
+    assert!(!status_with("bob", &[], "idempotency keys: 3 in").await.contains("\"ada\""));
+    assert!(!status_with("bob", &["--json"], "limit_bytes").await.contains("\"ada\""));
+
+    let (code, refused) = secured.run("bob", &["debug", "keys", "drop", "ada"]).await;
+    assert!(code == Some(1) && refused.contains("only admins may"), "{refused}");
+    for unclear in [&["debug", "keys", "drop"][..], &["debug", "keys", "drop", "ada", "--anonymous"]] {
+        assert_eq!(secured.run("grace", unclear).await.0, Some(2));
+    }
+    let unclear = secured.rpc("grace").try_call::<_, ()>("rsm.drop_keys", &json!({})).await;
+    assert_eq!(unclear.unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(secured.run("grace", &["debug", "keys", "drop", "--anonymous"]).await.0, Some(0));
+    assert_eq!(grant("ada", "a").await, of_ada);
+
+    let (code, warning) = secured.run("grace", &["debug", "keys", "drop", "ada"]).await;
+    assert!(code == Some(0) && warning.contains("will run again"), "{warning}");
+    assert_ne!(grant("ada", "a").await, of_ada);
+    assert_eq!(grant("bob", "a").await, of_bob);
+}
