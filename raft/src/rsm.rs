@@ -81,7 +81,7 @@ pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
-pub(crate) use calls::limits::{deadline, deadline_within};
+pub(crate) use calls::limits::{commit_deadline, deadline, deadline_within};
 pub(crate) use calls::submit::Submission;
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
@@ -165,8 +165,15 @@ impl DynRsm {
         let handles = applier.handles.clone();
         let status = applier.status.clone();
         let budget = Arc::new(Budget::new());
-        let reporter =
-            Arc::new(Reporter { status: status.clone(), budget: budget.clone(), limits, supported, holds_version });
+        let problems = raft.shared_problems();
+        let reporter = Arc::new(Reporter {
+            status: status.clone(),
+            budget: budget.clone(),
+            limits,
+            problems,
+            supported,
+            holds_version,
+        });
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
         // full snapshots for followers, and one answers the leader's polls.
@@ -355,6 +362,11 @@ impl DynRsm {
         let now = self.log_time().unwrap_or(Duration::from_millis(self.handles.clock.applied_ms()));
         let due_ms = (*self.effects().next_due_ms().borrow())?;
         Some(Duration::from_millis(due_ms).saturating_sub(now))
+    }
+
+    /// The timer that runs next, if this node leads and that timer should have run.
+    pub(crate) fn overdue_timer(&self) -> Option<effects::OverdueTimer> {
+        self.effects().first_overdue(self.log_time()?.as_millis() as u64)
     }
 
     /// How far the date that commands see is ahead of the leader's clock.

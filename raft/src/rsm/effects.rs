@@ -22,10 +22,11 @@ use self::events::Events;
 pub use self::log::{EventLog, events_gone};
 pub(super) use self::saved::{EffectsHeader, RecordReader};
 pub use self::timers::TIMERS_MAX;
-pub(crate) use self::timers::{Queue, Timer};
+pub(crate) use self::timers::{OverdueTimer, Queue, Timer};
 use self::timers::{Timers, UnrunnableTimers};
 use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
+use super::machine::timer_turn::TimerTurn;
 use crate::services::raft::Index;
 use crate::services::rsm::TimerCount;
 
@@ -103,6 +104,16 @@ impl Effects {
             return None;
         }
         self.change_timers(|timers| timers.take_due(now_ms))
+    }
+
+    /// The turn of a timer that runs at this log time.
+    pub(crate) fn turn_of(&self, timer: &Timer, now_ms: u64) -> TimerTurn {
+        self.0.timers.lock().turn_of(timer, now_ms)
+    }
+
+    /// The timer that runs next, if it was due before this log time.
+    pub(crate) fn first_overdue(&self, now_ms: u64) -> Option<OverdueTimer> {
+        self.0.timers.lock().first_overdue(now_ms)
     }
 
     /// Sets a timer again that [`Effects::take_due`] has removed.

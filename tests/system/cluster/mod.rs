@@ -14,3 +14,4 @@ mod synced;
 mod tables;
 mod threads;
 mod unwell;
+mod waits;

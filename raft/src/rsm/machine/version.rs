@@ -177,4 +177,9 @@ impl RsmVersion {
     pub(crate) fn frees_keys_of_refused_commands(self) -> bool {
         self.0 >= 5
     }
+
+    /// A timer that sets one which is not later than itself makes that one due now, behind all that are due.
+    pub(crate) fn queues_backdated_timers_last(self) -> bool {
+        self.0 >= 5
+    }
 }

@@ -7,12 +7,14 @@ use super::ApplyStatus;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::space::budget::Budget;
 use crate::services::raft::{MemoryLimits, NodeReport};
+use crate::shared::problems::Problems;
 
 pub(in crate::rsm) struct Reporter {
     pub(in crate::rsm) status: Arc<ApplyStatus>,
     pub(in crate::rsm) budget: Arc<Budget>,
     /// What this node asks its leader to write into the log.
     pub(in crate::rsm) limits: MemoryLimits,
+    pub(in crate::rsm) problems: Arc<Problems>,
     pub(in crate::rsm) supported: SupportedVersions,
     /// Whether an operator keeps the cluster from raising its versions, so that the previous release can return.
     pub(in crate::rsm) holds_version: AtomicBool,
@@ -36,6 +38,7 @@ impl Reporter {
             limits: Some(self.limits),
             quota_bytes: space.quota,
             room_bytes: space.room,
+            has_disk_fault: self.problems.has_disk_fault(),
         }
     }
 }

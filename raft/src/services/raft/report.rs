@@ -30,6 +30,9 @@ pub struct NodeReport {
     /// How many bytes its disk can take, beside the space that it keeps for a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room_bytes: Option<u64>,
+    /// Whether its disk keeps failing, or its rows are damaged. Such a node is not chosen as the next leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_disk_fault: bool,
 }
 
 /// How much memory the nodes give to what commands leave behind. The leader writes the lowest limits of all members
