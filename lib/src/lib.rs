@@ -180,6 +180,9 @@ pub use persister::Persister;
 pub use prometheus_client;
 pub use retry::Retry;
 pub use rpc::{RpcClient, RpcClientBuilder, Server};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use server::HeldDescriptors;
 #[cfg(feature = "metrics")]
 pub use server::Reading;
 #[cfg(feature = "server")]

@@ -43,5 +43,5 @@ pub use pages::health::Probe;
 #[cfg(feature = "metrics")]
 pub use pages::metrics::Reading;
 pub use service::HttpService;
-pub use sockets::descriptors::raise_descriptor_limit;
+pub use sockets::descriptors::{HeldDescriptors, raise_descriptor_limit};
 pub use sockets::listener::{ClientCertificate, ConnectionInfo, Listener};

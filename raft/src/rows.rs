@@ -16,6 +16,7 @@
 mod backend;
 mod base;
 mod damage;
+mod disk;
 #[cfg(feature = "tables")]
 mod engine;
 mod frozen;

@@ -31,12 +31,13 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
     let pending = listener.max_pending();
     // What the limit of the process on open files leaves for established connections.
     let available = descriptors::for_connections(reserved).saturating_sub(pending).max(1);
-    let max_connections = limits.connections.min(available);
+    // The files of tables come and go, so this is asked for each new connection.
+    let max_connections = || limits.connections.min(descriptors::without_held(available));
     // The kernel's table of descriptors grows now, because growing it under load would stall the server.
-    descriptors::preallocate(max_connections.saturating_add(pending).saturating_add(reserved));
+    descriptors::preallocate(max_connections().saturating_add(pending).saturating_add(reserved));
     loop {
         match listener.accept().await {
-            Ok((socket, info)) => match state.connections().add(max_connections) {
+            Ok((socket, info)) => match state.connections().add(max_connections()) {
                 Some(open) => {
                     // `register_here` is how the socket follows its task to another runtime.
                     let socket =

@@ -150,7 +150,8 @@ fn check_rows(disk: &RealDisk) -> Result<(), StorageError> {
     // The header of the newest snapshot lists the tables, and names the base whose files are checked.
     let tables = newest_state(disk)?.and_then(crate::rsm::read_tables_header).unwrap_or_default();
     let backend = crate::rows::Backend::Directory { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 };
-    backend.check(&tables)
+    let index = SnapshotScan::begin(disk)?.map_or(0, |scan| scan.index());
+    backend.check(index, &tables)
 }
 
 fn print_identity(out: &mut dyn Write, identity: &NodeIdentity) -> io::Result<()> {

@@ -4,16 +4,16 @@
 //! base of another history.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::base::Base;
+use super::base::{Base, require_index};
 use super::damage::{Damage, damaged, is_damage};
 #[cfg(feature = "tables")]
 use super::engine::Engine;
-use super::header::NeededBase;
+use super::header::{NeededBase, TablesHeader};
 use super::memory::MemoryBase;
-use super::stream::require;
 use crate::services::raft::Index;
 use crate::storage::{Disk, StorageError};
 
@@ -67,50 +67,51 @@ impl Backend {
 
     /// Opens the base that the checkpoint at `index` needs. The checkpoint holds the changes from `needed.after` to
     /// `index`, so this fails unless the base is at an index in that range.
-    pub(super) fn open(&self, needed: NeededBase, index: Index) -> Result<OpenBase, StorageError> {
+    pub(super) fn open(
+        &self,
+        needed: NeededBase,
+        index: Index,
+        header: &TablesHeader,
+    ) -> Result<OpenBase, StorageError> {
         let to_storage_error = |error| self.storage_error(needed.number, error);
-        let opened = self.open_by_number(needed.number).map_err(to_storage_error)?;
-        // An older base lacks changes that the checkpoint lacks too, and a newer one has changes from after it.
-        // `require` reports either as damage.
-        let base_index = opened.base.view().index();
-        require(
-            (needed.after..=index).contains(&base_index),
-            &format!("they are those at index {base_index}, and the snapshot needs {} to {index}", needed.after),
-        )
-        .map_err(to_storage_error)?;
+        let opened = self.open_by_number(needed.number, &(needed.after..=index)).map_err(to_storage_error)?;
+        opened.base.resume(index, header).map_err(to_storage_error)?;
         Ok(opened)
     }
 
-    /// Opens the existing base with this number in its name, whatever its index. A base that was only in memory cannot
-    /// be opened.
-    fn open_by_number(&self, number: u32) -> io::Result<OpenBase> {
+    /// Opens the existing base with this number in its name, whose index must be in `needed`. A base that was only in
+    /// memory cannot be opened.
+    fn open_by_number(&self, number: u32, needed: &RangeInclusive<Index>) -> io::Result<OpenBase> {
         let damage = self.new_damage(number);
         let base: Box<dyn Base> = match self {
             #[cfg(feature = "tables")]
             Self::Directory { cache_bytes, .. } => {
-                Box::new(Engine::open(&self.path(number), *cache_bytes, damage.clone())?)
+                Box::new(Engine::open(&self.path(number), *cache_bytes, damage.clone(), needed)?)
             }
             #[cfg(not(feature = "tables"))]
             Self::Directory { .. } => return Err(no_engine()),
             Self::Simulated(disk) => {
                 let name = base_name(number);
-                Box::new(MemoryBase::read(&**disk, &name)?.with_file(disk.clone(), name))
+                let base = MemoryBase::read(&**disk, &name)?;
+                require_index(base.view().index(), needed)?;
+                Box::new(base.with_file(disk.clone(), name))
             }
             Self::Memory => return Err(io::Error::other("the snapshot lacks the rows of its tables: use a backup")),
         };
         Ok(OpenBase { number: Some(number), base, damage })
     }
 
-    /// Checks every byte of the base that a snapshot needs, and changes nothing. A full snapshot needs none, and
-    /// passes.
+    /// Checks every byte of the base that a start with the snapshot at `index` would open, and changes nothing. A full
+    /// snapshot needs none, and passes.
     #[cfg(feature = "cli")]
-    pub(crate) fn check(&self, header: &super::TablesHeader) -> Result<(), StorageError> {
-        let Some(NeededBase { number, .. }) = header.base else { return Ok(()) };
+    #[cfg_attr(not(feature = "tables"), expect(unused_variables, reason = "only the engine has an index to check"))]
+    pub(crate) fn check(&self, index: Index, header: &TablesHeader) -> Result<(), StorageError> {
+        let Some(needed) = header.base else { return Ok(()) };
         #[cfg(feature = "tables")]
-        let checked = super::engine::check(&self.path(number));
+        let checked = super::engine::check(&self.path(needed.number), &(needed.after..=index));
         #[cfg(not(feature = "tables"))]
         let checked = Err(no_engine());
-        checked.map_err(|error| self.storage_error(number, error))
+        checked.map_err(|error| self.storage_error(needed.number, error))
     }
 
     /// Removes all bases. None may be open for writing.

@@ -1,13 +1,14 @@
 //! The lowest layer: all rows at the index of one snapshot. `engine` keeps it in a directory, and `memory` in maps.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::damage::FileVerifier;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::merge::LayerIter;
-use super::stream::TableChange;
+use super::stream::{TableChange, require};
 use crate::services::raft::Index;
 
 /// Changes that are sorted by table and key.
@@ -22,6 +23,21 @@ pub(super) trait Base: Send + Sync {
     /// that the header lacks.
     fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()>;
 
+    /// Starts the work in the background, on a base that was just opened for the checkpoint at `index`.
+    fn resume(&self, _index: Index, _header: &TablesHeader) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// The free disk that the base needs for rows of this total size. By default, that is one more copy of them.
+    fn reserved_bytes(&self, row_bytes: u64) -> u64 {
+        row_bytes + row_bytes / 4
+    }
+
+    /// The last error of the compactions, while they keep failing.
+    fn compaction_failure(&self) -> Option<String> {
+        None
+    }
+
     /// Checks that no file is missing, and returns a verifier for the content of each.
     fn file_verifiers(&self) -> io::Result<Vec<FileVerifier>> {
         Ok(Vec::new())
@@ -29,6 +45,14 @@ pub(super) trait Base: Send + Sync {
 
     /// Stops all work in the background. Views stay readable.
     fn close(&self) {}
+}
+
+/// Reports damage unless a base is at an index in `needed`, the range whose changes a checkpoint holds. An older base
+/// lacks changes that the checkpoint lacks too, and a newer one has changes from after it.
+pub(super) fn require_index(index: Index, needed: &RangeInclusive<Index>) -> io::Result<()> {
+    let message =
+        format!("they are those at index {index}, and the snapshot needs {} to {}", needed.start(), needed.end());
+    require(needed.contains(&index), &message)
 }
 
 /// The base at one moment. Later writes and compactions do not change it.

@@ -53,10 +53,16 @@ pub(super) fn damaged(path: PathBuf, cause: &dyn std::fmt::Display) -> StorageEr
     StorageError::Damaged { path, offset: 0, what: format!("its rows cannot be read: {cause}"), advice: ADVICE }
 }
 
-/// Whether an error means that bytes are lost, and not that space, permissions or file descriptors are lacking.
+/// Whether an error in reading means that bytes are lost, and not that space, permissions or file descriptors are
+/// lacking.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
     matches!(error.kind(), InvalidData | InvalidInput | NotFound | UnexpectedEof) || error.raw_os_error() == Some(EIO)
+}
+
+/// Marks an error as one in writing or syncing. That loses no row, so even `EIO` then does not count as damage.
+pub(super) fn write_error(error: io::Error) -> io::Error {
+    if error.raw_os_error() == Some(EIO) { io::Error::other(error) } else { error }
 }
 
 /// Checks one file of a base against its checksum, in steps.
@@ -70,6 +76,7 @@ pub(crate) struct FileVerifier {
 
 struct OpenFile {
     file: File,
+    read_bytes: u64,
     /// Has hashed all bytes that were read so far.
     hasher: Xxh3,
 }
@@ -84,27 +91,37 @@ impl FileVerifier {
         match self.verify_piece() {
             Ok(true) => Some(self),
             Ok(false) => None,
-            Err(error) => {
+            // A compaction has replaced the file. One that is missing otherwise shows when the files are listed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) if is_damage(&error) => {
                 self.damage.note(&error);
+                None
+            }
+            // A lack of permissions or file descriptors says nothing about the content. The next round tries again.
+            Err(error) => {
+                tracing::warn!(%error, "cannot verify {}", self.path.display());
                 None
             }
         }
     }
 
-    /// Hashes the next piece, or compares the checksum at the end of the file. Returns whether to call this again, and
-    /// fails if the file is damaged. A file that cannot be opened is skipped, unless the disk reports an I/O error.
-    pub(super) fn verify_piece(&mut self) -> io::Result<bool> {
+    /// Verifies the whole file. Fails if it is damaged, or cannot be opened.
+    pub(super) fn verify_all(mut self) -> io::Result<()> {
+        while self.verify_piece()? {}
+        Ok(())
+    }
+
+    /// Hashes the next piece, or compares the checksum at the end of the file. Returns whether to call this again.
+    fn verify_piece(&mut self) -> io::Result<bool> {
         let open_file = match &mut self.open_file {
             Some(open_file) => open_file,
-            None => match File::open(&self.path) {
-                Ok(file) => self.open_file.insert(Box::new(OpenFile { file, hasher: Xxh3::new() })),
-                Err(error) if error.raw_os_error() == Some(EIO) => return Err(error),
-                // A compaction may have replaced the file, and a lack of file descriptors says nothing about it.
-                Err(_) => return Ok(false),
-            },
+            None => {
+                let file = File::open(&self.path)?;
+                self.open_file.insert(Box::new(OpenFile { file, read_bytes: 0, hasher: Xxh3::new() }))
+            }
         };
-        let mut piece = Vec::with_capacity(VERIFY_STEP_BYTES as usize);
-        (&mut open_file.file).take(VERIFY_STEP_BYTES).read_to_end(&mut piece)?;
+        // File systems report lost bytes with many codes.
+        let piece = open_file.read_piece().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         if !piece.is_empty() {
             open_file.hasher.update(&piece);
             return Ok(true);
@@ -113,5 +130,22 @@ impl FileVerifier {
         let is_intact = open_file.hasher.digest128() == self.checksum;
         require(is_intact, &format!("the checksum of file {name} does not match"))?;
         Ok(false)
+    }
+}
+
+impl OpenFile {
+    /// Reads the next piece from the disk. A copy in the system's cache would hide damage.
+    fn read_piece(&mut self) -> io::Result<Vec<u8>> {
+        // Evicting the whole file would slow the reads of rows for seconds. But the cache has pages of up to 2 MiB, and
+        // drops only whole ones.
+        #[cfg(target_os = "linux")]
+        {
+            let evicted_bytes = std::num::NonZero::new(2 * VERIFY_STEP_BYTES);
+            // This is only advice.
+            let _ = rustix::fs::fadvise(&self.file, self.read_bytes, evicted_bytes, rustix::fs::Advice::DontNeed);
+        }
+        let mut piece = Vec::with_capacity(VERIFY_STEP_BYTES as usize);
+        self.read_bytes += (&mut self.file).take(VERIFY_STEP_BYTES).read_to_end(&mut piece)? as u64;
+        Ok(piece)
     }
 }

@@ -168,7 +168,7 @@ impl RowStore {
         let Some(needed) = header.base else { return Ok(()) };
         let is_open = self.base().is_some_and(|opened| opened.number == Some(needed.number));
         if !is_open {
-            self.set_base(Some(self.backend.open(needed, index)?));
+            self.set_base(Some(self.backend.open(needed, index, header)?));
         }
         Ok(())
     }

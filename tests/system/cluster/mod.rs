@@ -2,6 +2,7 @@
 
 mod backup;
 mod balancers;
+mod engine;
 mod identity;
 #[path = "../../common/jobs.rs"]
 mod jobs;

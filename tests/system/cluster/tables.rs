@@ -28,7 +28,7 @@ async fn bring_back(machines: &mut Machines, id: u64) {
 }
 
 /// The paths whose names begin with each of these parts in turn.
-fn find(folder: &Path, parts: &[&str]) -> Vec<PathBuf> {
+pub(super) fn find(folder: &Path, parts: &[&str]) -> Vec<PathBuf> {
     let [first, rest @ ..] = parts else { return vec![folder.to_owned()] };
     let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
     let named = entries.filter(|entry| entry.file_name().to_str().unwrap().starts_with(first));
@@ -50,7 +50,7 @@ fn flip(folder: &Path, parts: &[&str]) {
     }
 }
 
-async fn is_sound(folder: &Path) -> bool {
+pub(super) async fn is_sound(folder: &Path) -> bool {
     soon(new_command(example("jobs")).args(["debug", "wal"]).arg(folder).output()).await.unwrap().status.success()
 }
 
@@ -91,7 +91,7 @@ async fn many_kills_lose_no_row() {
 async fn a_flipped_bit_in_each_kind_of_file_is_repaired() {
     let mut machines = cluster(3).await;
     let load = Load::begin(&machines);
-    for parts in [&["tables-", "current"][..], &["tables-", "v"], &["snapshot-0"]] {
+    for parts in [&["tables-", "v"][..], &["snapshot-0"]] {
         load.advance(800).await;
         machines.kill(1).await;
         flip(&machines.data(1), parts);
@@ -136,27 +136,4 @@ async fn the_only_node_reports_damaged_rows_and_never_takes_them_for_a_panic() {
     flip(&largest, &[]);
     machines.start(1, &[]).await;
     assert_eq!(soon(taking).await.unwrap().unwrap().unwrap().task.len(), 1 << 20);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs user namespaces, to mount small file systems"]
-async fn a_queue_that_has_filled_its_disk_can_be_drained_and_filled_again() {
-    let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
-    machines.mount_disks(160 << 20).await;
-    machines.start(1, &[]).await;
-    let jobs = connect(&machines);
-    let brief = super::jobs::JobsStub::new(jobs.client().with(traitwire::CallOptions::new().timeout(PATIENCE / 6)));
-    for _ in 0..2 {
-        let mut count = 0;
-        while (if count < 100 { &jobs } else { &brief }).add("v".repeat(200_000)).await.is_ok() {
-            count += 1;
-        }
-        machines.problem(1, &["the disk is full"]).await;
-        machines.crash_and_restart(1).await;
-        while let Some(job) = jobs.take(600).await.unwrap() {
-            jobs.finish(job.number, job.attempt, String::new()).await.unwrap();
-            count -= 1;
-        }
-        assert!(count <= 0, "{count} jobs are lost");
-    }
 }

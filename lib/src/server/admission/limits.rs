@@ -65,7 +65,8 @@ settings! {
         /// calls. 4,608.
         connections: usize = 4_608,
         /// File descriptors that connections leave to the rest of the process, such as for files and connections to
-        /// other servers; at most half of those that the process may open. 128.
+        /// other servers; at most half of those that the process may open. The files of a node's tables are counted in
+        /// addition. 128.
         reserved_descriptors: usize = 128,
         /// Bytes of the headers of a request; at least 8 KiB. 32 KiB.
         header_bytes: usize = 32 << 10,

@@ -1,5 +1,36 @@
 //! File descriptors: how many files and sockets the process may open.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Connections keep this part of their descriptors however many are held, so that peers and operators can connect.
+const KEPT_PART: usize = 4;
+
+/// The sum of all [`HeldDescriptors`]. Like the limit on descriptors, it belongs to the process.
+static HELD: AtomicUsize = AtomicUsize::new(0);
+
+/// Descriptors that the connections of all servers leave to files whose number varies, until this is dropped.
+#[derive(Debug, Default)]
+pub struct HeldDescriptors(AtomicUsize);
+
+impl HeldDescriptors {
+    /// Replaces the number that this holds.
+    pub fn set(&self, count: usize) {
+        HELD.fetch_add(count, Ordering::Relaxed);
+        HELD.fetch_sub(self.0.swap(count, Ordering::Relaxed), Ordering::Relaxed);
+    }
+}
+
+impl Drop for HeldDescriptors {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// What the held descriptors leave of `available` at this moment.
+pub(in crate::server) fn without_held(available: usize) -> usize {
+    available.saturating_sub(HELD.load(Ordering::Relaxed)).max(available.div_ceil(KEPT_PART))
+}
+
 /// Raises the number of files and sockets that this process may open to what the system allows, and returns it; `None`
 /// if there is no limit.
 ///
@@ -52,4 +83,21 @@ fn current() -> Option<u64> {
     return rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     #[cfg(not(unix))]
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_descriptors_are_not_for_connections() {
+        // Servers of other tests see these numbers too, so they are small.
+        let (one, other) = (HeldDescriptors::default(), HeldDescriptors::default());
+        one.set(9);
+        one.set(4);
+        other.set(3);
+        assert_eq!([1, 8, 100].map(without_held), [1, 2, 93]);
+        drop((one, other));
+        assert_eq!(without_held(100), 100);
+    }
 }

@@ -1,22 +1,21 @@
-//! The checks that the engine does not make of its own directory. They depend on format 3 of `lsm-tree`.
-//!
-//! `current` names the manifest `vN` and has its checksum. The manifest lists the files in `tables`, with theirs.
+//! The checks and the cleaning that the engine omits in its own directory. They depend on format 3 of `lsm-tree`.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use xxhash_rust::xxh3::xxh3_128;
-
+use super::manifest::{Manifest, manifest_number};
+use crate::rows::damage::write_error;
 use crate::rows::stream::require;
+use crate::storage::{Disk, RealDisk};
 
 /// The subdirectory with the files of all runs.
 pub(super) const FILES_NAME: &str = "tables";
 
-/// The file that names the manifest: its number (8 bytes), its checksum (16 bytes), and the kind of that checksum.
-const CURRENT_NAME: &str = "current";
-const CHECKSUM_KIND_XXH3: u8 = 0;
+/// `current` is written under a name such as `.tmpAb12Cd` first.
+const TEMPORARY_PREFIX: &str = ".tmp";
 
 /// The last 16 bytes of a file are the position and the length of its list of sections.
 const LIST_POSITION: SeekFrom = SeekFrom::End(-16);
@@ -24,21 +23,53 @@ const LIST_POSITION: SeekFrom = SeekFrom::End(-16);
 /// A file has only a few sections, so a count above this is damage.
 const SECTIONS_MAX: u32 = 1_024;
 
-/// Checks the manifest against the checksum in `current`, and returns its number: 7 for the file `v7`.
-pub(super) fn check_manifest(directory: &Path) -> io::Result<u64> {
-    let current = read_file(directory, CURRENT_NAME)?;
-    let (number, checksum_and_kind) = current.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
-    let number = u64::from_le_bytes(*number);
-    let stored_checksum = checksum_and_kind.strip_suffix(&[CHECKSUM_KIND_XXH3]);
-    let manifest = read_file(directory, &format!("v{number}"))?;
-    let checksum = xxh3_128(&manifest).to_le_bytes();
-    require(stored_checksum == Some(&checksum), "the checksum of the manifest does not match")?;
-    Ok(number)
+/// Makes the names in the directory durable, and its own.
+pub(super) fn sync_names(directory: &Path) -> io::Result<()> {
+    // `RealDisk::view` opens a directory without creating it.
+    RealDisk::view(directory).sync_names().map_err(write_error)?;
+    if let Some(parent) = directory.parent() {
+        RealDisk::view(parent).sync_names().map_err(write_error)?;
+    }
+    Ok(())
 }
 
-/// Reads a whole file, and adds its name to any error.
-fn read_file(directory: &Path, name: &str) -> io::Result<Vec<u8>> {
-    fs::read(directory.join(name)).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
+/// Removes all other manifests, temporary files, and the files that `manifest` lacks. `current` must durably name it,
+/// and nothing may be writing.
+pub(super) fn remove_leftovers(directory: &Path, manifest: &Manifest) -> io::Result<()> {
+    for name in RealDisk::view(directory).list()? {
+        let is_other_manifest = manifest_number(&name).is_some_and(|number| number != manifest.number);
+        if is_other_manifest || name.starts_with(TEMPORARY_PREFIX) {
+            remove(&directory.join(name))?;
+        }
+    }
+    let listed: BTreeSet<u64> = manifest.runs().flatten().map(|file| file.id).collect();
+    let files = directory.join(FILES_NAME);
+    for name in RealDisk::view(&files).list()? {
+        if name.parse::<u64>().is_ok_and(|id| !listed.contains(&id)) {
+            remove(&files.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        // Dropping an old view may just have removed it.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(write_error),
+    }
+}
+
+/// The size of the files with this id or a higher one, finished or not. Files that cannot be found count as empty.
+pub(super) fn bytes_from(directory: &Path, first_id: u64) -> u64 {
+    let files = directory.join(FILES_NAME);
+    let mut bytes = 0;
+    for name in RealDisk::view(&files).list().unwrap_or_default() {
+        if name.parse::<u64>().is_ok_and(|id| id >= first_id) {
+            bytes += fs::metadata(files.join(name)).map_or(0, |metadata| metadata.len());
+        }
+    }
+    bytes
 }
 
 /// Checks the files of the runs before the engine opens them. Fails on two things that the engine handles badly: a
@@ -81,23 +112,4 @@ fn count_sections(path: &Path) -> io::Result<u32> {
         [b'T', b'O', b'C', b'!', count @ ..] => Ok(u32::from_le_bytes(count)),
         _ => Ok(0),
     }
-}
-
-/// A temporary directory with a copy of the manifest, and links to the files. Opening a tree removes the files that it
-/// does not need, so a check that must change nothing opens this mirror instead.
-#[cfg(feature = "cli")]
-pub(super) fn mirror(directory: &Path) -> io::Result<tempfile::TempDir> {
-    let mirror = tempfile::tempdir()?;
-    let manifest_name = format!("v{}", check_manifest(directory)?);
-    for name in [CURRENT_NAME, &manifest_name] {
-        fs::copy(directory.join(name), mirror.path().join(name))?;
-    }
-    let mirrored_files = mirror.path().join(FILES_NAME);
-    fs::create_dir(&mirrored_files)?;
-    #[cfg(unix)]
-    for entry in fs::read_dir(std::path::absolute(directory)?.join(FILES_NAME))? {
-        let entry = entry?;
-        std::os::unix::fs::symlink(entry.path(), mirrored_files.join(entry.file_name()))?;
-    }
-    Ok(mirror)
 }

@@ -1,51 +1,84 @@
 //! The filter through which a compaction passes each row. It drops the rows of tables that are gone, and interrupts the
-//! compaction when the node stops.
+//! compaction when the node stops or the disk fills.
+//!
+//! It also opens the gate for flushes while the compaction merges, because the engine calls nothing else of ours then.
 
+use std::io;
+use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
-use traitwire::sync::Mutex;
 
+use super::Shared;
+use super::gate::{Writer, interrupted};
+use super::policy::margin_bytes;
 use crate::rows::header::{TableId, TablesHeader};
 
-/// Knows which tables still exist, and makes the filter for each compaction.
-#[derive(Default)]
-pub(super) struct LiveTables {
-    /// The header of the last flush. Before the first, its `last_id` is 0, so no table counts as dropped.
-    pub(super) header: Mutex<Arc<TablesHeader>>,
-    /// Whether the engine is closed.
-    pub(super) is_closed: Arc<AtomicBool>,
-}
+/// A compaction looks at the free space each time that it has kept this many more bytes.
+const CHECK_INTERVAL_BYTES: u64 = 256 << 10;
 
-impl Factory for LiveTables {
+/// Makes the filter for each compaction.
+pub(super) struct FilterFactory(pub(super) Arc<Shared>);
+
+impl Factory for FilterFactory {
     fn name(&self) -> &'static str {
         "dropped tables"
     }
 
+    /// The engine has chosen its files, and begins to merge them.
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(DroppedTablesFilter { header: self.header.lock().clone(), is_closed: self.is_closed.clone() })
+        let shared = self.0.clone();
+        let header = shared.contents.lock().header.clone();
+        shared.gate.leave(Writer::Compaction);
+        Box::new(Filter { header, shared, kept_bytes: 0, checked_bytes: 0 })
     }
 }
 
-struct DroppedTablesFilter {
+struct Filter {
     /// The header of the last flush before this compaction.
     header: Arc<TablesHeader>,
-    is_closed: Arc<AtomicBool>,
+    shared: Arc<Shared>,
+    kept_bytes: u64,
+    /// What `kept_bytes` was at the last check.
+    checked_bytes: u64,
 }
 
-impl CompactionFilter for DroppedTablesFilter {
-    /// Drops a row if its table no longer exists, and keeps it otherwise. Once the engine is closed, this fails, which
-    /// ends the compaction.
-    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        if self.is_closed.load(Ordering::Relaxed) {
-            return Err(std::io::Error::other("the node is stopping").into());
+impl Filter {
+    /// Fails if the compaction could not commit, or would take the last free bytes. Those belong to the log.
+    fn check_progress(&self) -> io::Result<()> {
+        self.shared.gate.check()?;
+        if (self.shared.free_bytes)() < margin_bytes(self.kept_bytes) {
+            return Err(interrupted("the disk has no more room for the compaction"));
         }
+        Ok(())
+    }
+}
+
+impl CompactionFilter for Filter {
+    /// Drops a row if its table no longer exists, and keeps it otherwise. An error ends the compaction.
+    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
+        self.shared.check_open()?;
         // Each key in the tree begins with the id of its table.
         let table = item.key().first_chunk().map_or(TableId::MAX, |id| TableId::from_be_bytes(*id));
-        // An id above `last_id` is not in the header, but must stay. It belongs to a new table that a flush is just
-        // writing, or to the reserved table that holds the index of the base.
+        // An id above `last_id` is not in the header, but must stay. It belongs to a table that is newer than the
+        // header, or to the reserved table that holds the index of the base.
         let is_dropped = table <= self.header.last_id && !self.header.tables.contains_key(&table);
-        Ok(if is_dropped { Verdict::Destroy } else { Verdict::Keep })
+        if is_dropped {
+            return Ok(Verdict::Destroy);
+        }
+        self.kept_bytes += (item.key().len() + item.value()?.len()) as u64;
+        if self.kept_bytes - self.checked_bytes >= CHECK_INTERVAL_BYTES {
+            self.checked_bytes = self.kept_bytes;
+            self.check_progress()?;
+        }
+        Ok(Verdict::Keep)
+    }
+
+    /// The engine is about to commit, and holds none of its locks. Only unwinding can stop it here, which `call_engine`
+    /// turns back into the error.
+    fn finish(self: Box<Self>) {
+        if let Err(error) = self.shared.gate.enter(Writer::Compaction) {
+            resume_unwind(Box::new(error));
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table as File};
 
+use super::policy::FileSizes;
 use crate::rows::base::BaseView;
 use crate::rows::header::TableId;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
@@ -28,14 +29,27 @@ pub(super) struct EngineView {
     index: Index,
     /// The newest first.
     pub(super) runs: Vec<Run>,
+    sizes: FileSizes,
 }
 
 impl EngineView {
-    /// Captures the current files of a tree, and reads from them the log index of the snapshot whose rows they hold.
+    /// Captures the current files of a tree.
     pub(super) fn new(tree: &AnyTree) -> io::Result<Self> {
         let version = tree.current_version();
         let runs = version.iter_levels().flat_map(|level| level.iter());
-        let mut view = Self { index: 0, runs: runs.map(|run| run.iter().cloned().collect()).collect() };
+        Self::from_runs(runs.map(|run| run.iter().cloned().collect()).collect())
+    }
+
+    /// A view of runs, the newest first. It reads from them the log index of the snapshot whose rows they hold.
+    pub(super) fn from_runs(runs: Vec<Run>) -> io::Result<Self> {
+        let mut sizes = FileSizes::default();
+        for file in runs.iter().flat_map(|run| run.iter()) {
+            sizes.file_bytes += file_bytes(file);
+            sizes.data_bytes += file.metadata.file_size;
+            sizes.top_index_bytes += file.pinned_block_index_size() as u64;
+            sizes.top_index_keys += file.metadata.index_block_count;
+        }
+        let mut view = Self { index: 0, runs, sizes };
         // A new tree has no index yet.
         if let Some(value) = view.get(INDEX_TABLE, &Bytes::default())?
             && let Ok(bytes) = value[..].try_into()
@@ -50,11 +64,15 @@ impl EngineView {
         self.runs.iter().flat_map(|run| run.iter())
     }
 
-    /// The size of the files of the oldest run, or 0 without runs.
-    pub(super) fn oldest_run_bytes(&self) -> u64 {
-        let Some(run) = self.runs.last() else { return 0 };
-        run.iter().map(|file| file.metadata.file_size).sum()
+    pub(super) fn sizes(&self) -> FileSizes {
+        self.sizes
     }
+}
+
+/// The size of a file, up to the end of its last section. The engine's own `file_size` omits the indexes and filters.
+pub(super) fn file_bytes(file: &File) -> u64 {
+    let last_section = file.regions.metadata;
+    *last_section.offset() + u64::from(last_section.size())
 }
 
 impl BaseView for EngineView {
@@ -83,7 +101,7 @@ impl BaseView for EngineView {
     }
 
     fn file_bytes(&self) -> u64 {
-        self.files().map(|file| file.metadata.file_size).sum()
+        self.sizes.file_bytes
     }
 }
 
@@ -130,7 +148,11 @@ fn into_value(item: InternalValue) -> Option<Bytes> {
 /// Calls the engine. A file that it does not understand, or a panic, becomes `InvalidData`, which counts as damage.
 pub(super) fn call_engine<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> io::Result<T> {
     let invalid = |message: &str| io::Error::new(io::ErrorKind::InvalidData, message);
-    let Ok(result) = catch_unwind(AssertUnwindSafe(call)) else { return Err(invalid("the engine has panicked")) };
+    let result = catch_unwind(AssertUnwindSafe(call)).map_err(|payload| match payload.downcast::<io::Error>() {
+        // Our filter unwinds with an error where it cannot return one.
+        Ok(error) => *error,
+        Err(_) => invalid("the engine has panicked"),
+    })?;
     result.map_err(|error| match error {
         lsm_tree::Error::Io(error) => error,
         lsm_tree::Error::ChecksumMismatch { .. } => invalid("the checksum of a block does not match"),

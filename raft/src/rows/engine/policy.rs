@@ -1,0 +1,222 @@
+//! Decides which compaction runs, when a flush waits for it, and how much free disk the compactor needs.
+//!
+//! Invariant: while [`reserved_bytes`] were free without garbage, a major compaction is due before it lacks room. So
+//! rows can be rewritten without end, and removed rows always give their space back.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types, clippy::wildcard_enum_match_arm)]
+
+/// The engine's last level. Flushes add runs to level 0, and each other level has one run.
+pub(super) const LAST_LEVEL: u8 = 6;
+
+/// Each run slows reads, and a scan or a compaction holds a block of each in memory, which has at least one row. With
+/// this many, a flush waits for a compaction that has room.
+const RUNS_MAX: usize = 32;
+
+/// What a flush is taken to write.
+const FLUSH_BYTES: u64 = 16 << 20;
+
+/// What the log and the checkpoints are taken to need beside the reserve.
+const CHECKPOINT_ROOM_BYTES: u64 = 64 << 20;
+
+/// A compaction leaves this much of the disk free: one segment of the log.
+const MARGIN_BYTES_MAX: u64 = 8 << 20;
+
+/// On a disk with room, the garbage may exceed the rows by this much. So a small base is not rewritten for a small gain.
+const GARBAGE_BYTES_MAX: u64 = 8 << 20;
+
+/// Even on a full disk, a major compaction must gain this much, and an eighth of what it writes.
+const GAIN_BYTES_MIN: u64 = 1 << 20;
+
+/// The indexes of files with less data than this are mostly of a fixed size, and predict nothing.
+const SAMPLE_BYTES_MIN: u64 = 8 << 20;
+
+/// The sizes of a block of rows, which is read and cached as a whole.
+pub(super) const BLOCK_BYTES_MIN: u32 = 4 << 10;
+const BLOCK_BYTES_MAX: u32 = 256 << 10;
+
+/// Top indexes up to this size are no reason for larger blocks.
+const TOP_INDEX_BYTES_FREE: u64 = 256 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Compaction {
+    /// Rewrites all files, which drops all overwritten and removed rows.
+    Major,
+    /// Merges or moves the files that the engine has chosen.
+    Leveled,
+    /// Merges level 0 with this level. All levels in between are empty.
+    Young { level: u8 },
+}
+
+/// A compaction that is due and has room.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Plan {
+    pub(super) compaction: Compaction,
+    /// The free disk that it does not need.
+    pub(super) spare_bytes: u64,
+}
+
+/// What the choice of a compaction depends on.
+#[derive(Debug)]
+pub(super) struct DiskUsage {
+    /// The size of the files in each level.
+    pub(super) level_bytes: [u64; LAST_LEVEL as usize + 1],
+    /// The number of runs in level 0.
+    pub(super) young_runs: usize,
+    /// The size that the files would have without garbage, if that is known.
+    pub(super) expected_bytes: Option<u64>,
+    /// The size of the files that the engine wants to merge: 0 for a move, and `None` if it has nothing to do.
+    pub(super) leveled_bytes: Option<u64>,
+    pub(super) free_bytes: u64,
+}
+
+/// The first compaction that is due and has room for its own output.
+pub(super) fn choose_compaction(usage: &DiskUsage) -> Option<Plan> {
+    let mut due = Vec::new();
+    if let Some(expected_bytes) = usage.expected_bytes
+        && is_major_due(usage, expected_bytes)
+    {
+        due.push((Compaction::Major, expected_bytes));
+    }
+    if let Some(leveled_bytes) = usage.leveled_bytes {
+        due.push((Compaction::Leveled, leveled_bytes));
+    }
+    // If those lack room, merging the youngest runs still keeps their number and their garbage down.
+    if !due.is_empty() && usage.young_runs >= 2 {
+        let young_bytes = usage.level_bytes[0];
+        let level = (1..LAST_LEVEL).find(|level| usage.level_bytes[usize::from(*level)] > 0).unwrap_or(LAST_LEVEL);
+        due.push((Compaction::Young { level }, young_bytes + usage.level_bytes[usize::from(level)]));
+        if level > 1 {
+            due.push((Compaction::Young { level: level - 1 }, young_bytes));
+        }
+    }
+    due.into_iter().find_map(|(compaction, output_bytes)| {
+        let spare_bytes = usage.free_bytes.checked_sub(needed_bytes(output_bytes))?;
+        Some(Plan { compaction, spare_bytes })
+    })
+}
+
+/// Whether the garbage exceeds the rows, or the room that is left beside the reserve. So the fuller the disk is, the
+/// sooner it is compacted: with 100 MiB of rows, above 108 MiB of garbage at the latest, and 12.5 MiB at the earliest.
+fn is_major_due(usage: &DiskUsage, expected_bytes: u64) -> bool {
+    let garbage_bytes = usage.level_bytes.iter().sum::<u64>().saturating_sub(expected_bytes);
+    let room_bytes = usage.free_bytes.saturating_sub(reserved_bytes(expected_bytes) + CHECKPOINT_ROOM_BYTES);
+    let gain_bytes_min = GAIN_BYTES_MIN.max(expected_bytes / 8);
+    garbage_bytes > room_bytes.clamp(gain_bytes_min, expected_bytes + GARBAGE_BYTES_MAX)
+}
+
+/// The free disk that a compaction needs, since the old files stay until all new ones are written. The eighth is for an
+/// estimate that is too low.
+fn needed_bytes(output_bytes: u64) -> u64 {
+    output_bytes + output_bytes / 8 + margin_bytes(output_bytes)
+}
+
+/// The free disk that a compaction leaves to others. A small one leaves less, so that it can rescue a full disk.
+pub(super) fn margin_bytes(output_bytes: u64) -> u64 {
+    output_bytes.min(MARGIN_BYTES_MAX)
+}
+
+/// The free disk that files of this size need: room for a major compaction, for the garbage that makes it due, and for
+/// the flush that brings the last of that garbage. That is 120.5 + 12.5 + 16 = 149 MiB for 100 MiB.
+pub(in crate::rows) fn reserved_bytes(expected_bytes: u64) -> u64 {
+    needed_bytes(expected_bytes) + expected_bytes / 8 + expected_bytes.min(FLUSH_BYTES)
+}
+
+/// Whether a flush waits for a compaction that leaves `spare_bytes` of the disk.
+pub(super) fn flush_must_wait(runs: usize, spare_bytes: u64) -> bool {
+    runs >= RUNS_MAX || spare_bytes < FLUSH_BYTES
+}
+
+/// Sums over the files of a base.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FileSizes {
+    pub(super) file_bytes: u64,
+    /// The part that holds rows and tombstones. The rest is mostly indexes.
+    pub(super) data_bytes: u64,
+    /// The top indexes, which stay in memory, and their number of keys.
+    pub(super) top_index_bytes: u64,
+    pub(super) top_index_keys: u64,
+}
+
+impl FileSizes {
+    /// The size of files with these rows and no garbage, if they have the same share of indexes. Long keys raise that
+    /// share up to two thirds, because the indexes repeat them.
+    pub(super) fn expected_bytes(&self, row_bytes: u64) -> u64 {
+        let index_bytes = self.file_bytes.saturating_sub(self.data_bytes);
+        let overhead = index_bytes as f64 / self.data_bytes.max(SAMPLE_BYTES_MIN) as f64;
+        row_bytes + (row_bytes as f64 * overhead) as u64
+    }
+
+    /// The size of a block that keeps the top indexes below a 32nd of the files, as far as possible.
+    ///
+    /// An index has one key for each block, and the top index one for each 4 KiB of the index. So keys of 1 KiB need
+    /// blocks of 8 KiB, and keys of 4 KiB blocks of 128 KiB.
+    pub(super) fn block_bytes(&self) -> u32 {
+        if self.top_index_bytes <= TOP_INDEX_BYTES_FREE {
+            return BLOCK_BYTES_MIN;
+        }
+        let key_bytes = self.top_index_bytes / self.top_index_keys.max(1);
+        let keys_per_part = (4_096 / key_bytes.max(1)).max(1);
+        let block_bytes = (32 * key_bytes / keys_per_part).next_power_of_two();
+        block_bytes.clamp(BLOCK_BYTES_MIN.into(), BLOCK_BYTES_MAX.into()) as u32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Compaction::{Leveled, Major, Young};
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn a_compaction_is_chosen_by_garbage_and_by_the_room_for_its_own_output() {
+        let old = |young, last| [young, 0, 0, 0, 0, 0, last];
+        for (case, levels, young_runs, expected, leveled, free, compaction) in [
+            ("nothing is due", old(0, 100), 0, Some(100), None, 1_000, None),
+            ("garbage at the limit", old(108, 100), 3, Some(100), None, 1_000, None),
+            ("garbage above the limit", old(109, 100), 3, Some(100), Some(209), 1_000, Some(Major)),
+            ("a small base that is all garbage", old(0, 8), 0, Some(0), None, 1_000, None),
+            ("the same on a full disk", old(0, 8), 0, Some(0), None, 0, Some(Major)),
+            ("no totals", old(109, 100), 3, None, None, 1_000, None),
+            ("garbage within the room", old(50, 100), 3, Some(100), None, 263, None),
+            ("garbage above the room", old(50, 100), 3, Some(100), None, 262, Some(Major)),
+            ("too little gain", old(12, 100), 1, Some(100), None, 130, None),
+            ("just enough gain and room", old(13, 100), 1, Some(100), None, 121, Some(Major)),
+            ("no room for the major one", old(13, 100), 1, Some(100), None, 120, None),
+            ("a queue that was drained", old(25, 100), 48, Some(15), Some(125), 111, Some(Major)),
+            ("a small merge in a large base", old(40, 3_000), 4, Some(3_040), Some(72), 89, Some(Leveled)),
+            ("no room for that merge", old(40, 3_000), 4, Some(3_040), Some(72), 88, Some(Young { level: 5 })),
+            ("no room for any merge", old(40, 3_000), 4, Some(3_040), Some(72), 52, None),
+            ("a move needs no room", old(40, 0), 1, Some(40), Some(0), 0, Some(Leveled)),
+            ("young runs join a level", [4, 0, 0, 0, 0, 4, 99], 2, Some(90), None, 17, Some(Young { level: 5 })),
+            ("or begin one", [4, 0, 0, 0, 0, 4, 99], 2, Some(90), None, 16, Some(Young { level: 4 })),
+            ("unless none is left", [4, 4, 0, 0, 0, 0, 99], 2, Some(90), None, 16, None),
+        ] {
+            let usage = DiskUsage {
+                level_bytes: levels.map(|mib: u64| mib * MIB),
+                young_runs,
+                expected_bytes: expected.map(|mib: u64| mib * MIB),
+                leveled_bytes: leveled.map(|mib: u64| mib * MIB),
+                free_bytes: free * MIB,
+            };
+            assert_eq!(choose_compaction(&usage).map(|plan| plan.compaction), compaction, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_reserve_grows_with_the_rows_and_their_indexes() {
+        assert_eq!([0, 4 * MIB, 100 * MIB].map(reserved_bytes), [0, 13 * MIB, 149 * MIB]);
+        let sizes = |file, data| FileSizes { file_bytes: file * MIB, data_bytes: data * MIB, ..FileSizes::default() };
+        let expected = [sizes(0, 0), sizes(1, 0), sizes(60, 20)].map(|sizes| sizes.expected_bytes(8 * MIB));
+        assert_eq!(expected, [8 * MIB, 9 * MIB, 24 * MIB]);
+    }
+
+    #[test]
+    fn long_keys_get_larger_blocks() {
+        for (key_bytes, keys, kib) in
+            [(30, 1 << 20, 4), (1_024, 999, 8), (4_096, 999, 128), (4_096, 9, 4), (32_768, 999, 256)]
+        {
+            let sizes = FileSizes { top_index_bytes: key_bytes * keys, top_index_keys: keys, ..FileSizes::default() };
+            assert_eq!(sizes.block_bytes(), kib << 10, "{keys} keys of {key_bytes} bytes");
+        }
+    }
+}
