@@ -17,6 +17,7 @@
 mod backend;
 mod base;
 mod damage;
+mod disk;
 #[cfg(feature = "tables")]
 mod engine;
 mod frozen;

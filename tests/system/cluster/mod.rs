@@ -3,6 +3,7 @@
 mod backup;
 mod balancers;
 mod bounds;
+mod engine;
 mod identity;
 #[path = "../../common/jobs.rs"]
 mod jobs;
