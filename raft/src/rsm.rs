@@ -81,7 +81,7 @@ pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
-pub(crate) use calls::limits::{deadline, deadline_within};
+pub(crate) use calls::limits::{commit_deadline, deadline, deadline_within};
 pub(crate) use calls::submit::Submission;
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
@@ -123,6 +123,8 @@ pub(crate) struct DynRsm {
     reporter: Arc<Reporter>,
     leader: Arc<LeaderTasks>,
     waiters: Waiters,
+    /// The commands that wait for changed rows to reach the disk take this in turn.
+    stalled_commands: tokio::sync::Mutex<()>,
     large: LargeAnswers,
     /// The secret from which this node derives the names of new sessions.
     session_secret: (u64, u64),
@@ -156,13 +158,22 @@ impl DynRsm {
         let machine_type = start.state.machine.machine_type();
         let supported = start.state.supported.clone();
         let holds_version = AtomicBool::new(start.holds_version);
+        let limits = start.limits;
         let waiters = Waiters::default();
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
         let state = applier.state.clone();
         let handles = applier.handles.clone();
         let status = applier.status.clone();
         let budget = Arc::new(Budget::new());
-        let reporter = Arc::new(Reporter { status: status.clone(), budget: budget.clone(), supported, holds_version });
+        let problems = raft.shared_problems();
+        let reporter = Arc::new(Reporter {
+            status: status.clone(),
+            budget: budget.clone(),
+            limits,
+            problems,
+            supported,
+            holds_version,
+        });
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
         // full snapshots for followers, and one answers the leader's polls.
@@ -188,6 +199,7 @@ impl DynRsm {
             reporter,
             leader,
             waiters,
+            stalled_commands: tokio::sync::Mutex::default(),
             large: LargeAnswers::default(),
             session_secret: (fastrand::u64(..), fastrand::u64(..)),
             stops,
@@ -350,6 +362,11 @@ impl DynRsm {
         let now = self.log_time().unwrap_or(Duration::from_millis(self.handles.clock.applied_ms()));
         let due_ms = (*self.effects().next_due_ms().borrow())?;
         Some(Duration::from_millis(due_ms).saturating_sub(now))
+    }
+
+    /// The timer that runs next, if this node leads and that timer should have run.
+    pub(crate) fn overdue_timer(&self) -> Option<effects::OverdueTimer> {
+        self.effects().first_overdue(self.log_time()?.as_millis() as u64)
     }
 
     /// How far the date that commands see is ahead of the leader's clock.

@@ -40,11 +40,17 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("proposals_pending", "Commands that wait for their replies", |node| count(node.rsm.waiting() as u64));
     gauge("timers_pending", "Timers that have not run yet", |node| count(node.rsm.effects().timer_count() as u64));
     gauge("timers_failed", "Timers that have panicked", |node| count(node.rsm.effects().failed_count() as u64));
+    gauge("timers_overdue_seconds", "How long ago the next timer was due; 0 unless the node leads", |node| {
+        node.rsm.overdue_timer().map_or(0.0, |timer| timer.late_by.as_secs_f64())
+    });
     gauge("behind_seconds", "For how long the node has lacked entries that its leader had committed", |node| {
         node.freshness.lag.behind(Instant::now(), node.rsm.applied_index()).as_secs_f64()
     });
     gauge("disk_full", "Whether writes are refused because the disk is full", |node| {
         truth(node.status().disk == DiskSpace::Full)
+    });
+    gauge("disk_fault", "Whether the disk keeps failing, or rows are damaged", |node| {
+        truth(node.rsm.raft().problems().has_disk_fault())
     });
     gauge("cannot_take_part", "Whether the node cannot take part in its cluster; `status` says why", |node| {
         truth(node.rsm.raft().problems().own().is_some())
@@ -55,6 +61,24 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("has_problem", "Whether anything limits the node; `status` says what", |node| {
         truth(node.rsm.raft().problems().all().is_some())
     });
+    gauge("states_differ", "Whether the last comparison has found different replies or states", |node| {
+        truth(node.rsm.raft().problems().has(MachineProblem::ConsistencyCheck))
+    });
+    gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |node| {
+        truth(node.rsm.versions().holds_version)
+    });
+    let rsm = node.rsm.clone();
+    registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
+    register_sizes(node, registry);
+    register_counters(node, registry);
+}
+
+/// Adds the sizes of the state and of its parts, and their limits.
+fn register_sizes(node: &Arc<DynNode>, registry: &mut Registry) {
+    let mut gauge = |name: &str, help: &str, read: fn(&DynNode) -> f64| {
+        let node = node.clone();
+        registry.register(name, help, Reading::gauge(move || read(&node)));
+    };
     gauge("state_bytes", "The size of the state, as the quota counts it", |node| count(node.rsm.space().state_bytes));
     gauge("table_rows", "The rows of all tables", |node| count(node.rsm.space().tables.unwrap_or_default().rows));
     gauge("table_file_bytes", "The size of the files of tables", |node| {
@@ -76,15 +100,6 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("refuses_growth", "Whether the quota or the disk allows only commands that free space", |node| {
         truth(node.rsm.space().refuses_growth)
     });
-    gauge("states_differ", "Whether the last comparison has found different replies or states", |node| {
-        truth(node.rsm.raft().problems().has(MachineProblem::ConsistencyCheck))
-    });
-    gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |node| {
-        truth(node.rsm.versions().holds_version)
-    });
-    let rsm = node.rsm.clone();
-    registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
-    register_counters(node, registry);
 }
 
 fn register_counters(node: &Arc<DynNode>, registry: &mut Registry) {

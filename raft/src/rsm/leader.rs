@@ -6,11 +6,13 @@
 //! | `checks` | compares the nodes, and decides about commands that have panicked |
 //! | `timers` | lets due timers run |
 //! | `expiry` | frees stored replies and idempotency keys |
+//! | `limits` | says how much memory those and the timers may take |
 //! | `handover` | finds a node that should lead instead |
 
 mod checks;
 mod expiry;
-mod handover;
+pub(super) mod handover;
+mod limits;
 mod poll;
 mod timers;
 mod versions;
@@ -85,7 +87,7 @@ impl LeaderTasks {
             self.reporter.budget.request_measurement();
             // `tick` keeps reading the log's clock, so that a pause of this process does not count as log time.
             let work = async {
-                tokio::join!(self.lead(term), self.hand_over_while_behind(), self.handles.clock.tick(term));
+                tokio::join!(self.lead(term), self.hand_over_while_unfit(), self.handles.clock.tick(term));
             };
             tokio::select! {
                 biased;
@@ -111,7 +113,8 @@ impl LeaderTasks {
             self.raise_versions(term),
             self.run_timers(term),
             self.expire_replies(term),
-            self.free_keys(term)
+            self.free_keys(term),
+            self.update_limits(term)
         );
     }
 

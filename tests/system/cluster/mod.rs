@@ -2,6 +2,8 @@
 
 mod backup;
 mod balancers;
+mod bounds;
+mod engine;
 mod identity;
 #[path = "../../common/jobs.rs"]
 mod jobs;
@@ -13,3 +15,4 @@ mod synced;
 mod tables;
 mod threads;
 mod unwell;
+mod waits;

@@ -139,6 +139,11 @@ impl RsmVersion {
         self.0 >= 4
     }
 
+    /// The rows of tables may be on disk.
+    pub(crate) fn has_stored_tables(self) -> bool {
+        self.0 >= 4
+    }
+
     /// The entry that bootstraps a cluster holds its initial state.
     pub(crate) fn logs_initial_state(self) -> bool {
         self.0 >= 4
@@ -168,8 +173,18 @@ impl RsmVersion {
         self.0 >= 5
     }
 
+    /// A command that is refused for the panics of its method leaves its idempotency key unused, so a retry can run.
+    pub(crate) fn frees_keys_of_refused_commands(self) -> bool {
+        self.0 >= 5
+    }
+
     /// A checkpoint lists the gaps of its tables: the key ranges whose rows were all removed.
     pub(crate) fn saves_gaps(self) -> bool {
+        self.0 >= 5
+    }
+
+    /// A timer that sets one which is not later than itself makes that one due now, behind all that are due.
+    pub(crate) fn queues_backdated_timers_last(self) -> bool {
         self.0 >= 5
     }
 }
