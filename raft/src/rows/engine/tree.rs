@@ -124,6 +124,8 @@ impl EngineInner {
         }
         self.renew_view(&reopened.lsm)?;
         *tree = reopened;
+        // This closes the descriptors of the old tree.
+        self.drop_unused_views();
         self.shared.gate.unbar();
         self.needs_reopening.store(false, Ordering::Relaxed);
         Ok(())
