@@ -69,7 +69,7 @@ pub(crate) fn limit_for(key_bytes_max: u64, frees_space: bool) -> u64 {
 pub(super) fn refusal(usage: &str) -> ReplyErr {
     let message = format!(
         "{usage}, so new ones are refused until some expire: send a shorter `Idempotency-Lifetime`, or give the nodes \
-         more memory. `status` names the largest holders, and `keys drop` frees those of one caller"
+         more memory. `status` names the largest holders, and `debug keys drop` frees those of one caller"
     );
     // `suppressed` counts the warnings that were left out since the last one.
     if let Some(suppressed) = REFUSAL_LOG.permit() {
