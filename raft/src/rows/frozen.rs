@@ -107,6 +107,12 @@ impl FrozenRows {
         (header, Box::new(write_rows(self.changes())))
     }
 
+    /// Lets go of the base's files, after which only [`FrozenRows::flush`] may follow. A flush may wait for a compaction
+    /// to make room, and a view would keep the files that this replaces.
+    pub(crate) fn release_view(&mut self) {
+        self.view = None;
+    }
+
     /// Writes the frozen changes into the base, and then removes their layers from the store. Their checkpoint, at
     /// `index`, must be durable. This blocks while it writes, and fails once the store is closed.
     pub(crate) fn flush(&self, index: Index) -> io::Result<()> {

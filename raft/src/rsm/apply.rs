@@ -332,8 +332,7 @@ impl Applier {
         let aborts_panics = state.versions.rsm().aborts_panicked_commands();
         drop(state);
 
-        // `for_caller` parses the reply, so it is passed as a closure, which runs only if a caller waits here.
-        self.waiters.resolve(turn.outcomes.into_iter().map(|entry| (entry.id, || entry.outcome.for_caller())));
+        self.waiters.resolve(turn.outcomes);
         self.status.applied.set(applied.max(published));
         match turn.halt {
             Some(Halt::Panicked { index, command }) if aborts_panics => {

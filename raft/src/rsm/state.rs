@@ -9,7 +9,7 @@ pub(super) mod halt;
 pub(super) mod header;
 mod limits;
 pub(super) mod lock;
-mod outcome;
+pub(super) mod outcome;
 mod panics;
 pub(super) mod parts;
 pub(super) mod run;

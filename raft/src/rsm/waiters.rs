@@ -9,6 +9,8 @@ use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 use traitwire::sync::Mutex;
 
+use super::state::EntryOutcome;
+use super::state::outcome::CommandOutcome;
 use crate::services::raft::Term;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
 use crate::shared::batched_oneshot::Answer;
@@ -88,9 +90,11 @@ impl Waiter {
         self.ids[self.outcomes.len()]
     }
 
-    /// Adds the outcome of the next entry. If the reply is full, the outcome is omitted, and not even computed.
-    fn add_outcome(&mut self, compute: impl FnOnce() -> Outcome) {
-        let outcome = if self.bytes < BATCH_REPLY_BYTES { compute().into() } else { BatchOutcome::Omitted };
+    /// Adds the outcome of the next entry. Once the batch's reply is full, further replies are omitted. Refusals stay:
+    /// they are short, and a caller cannot tell from an omission that its command has not run.
+    fn add_outcome(&mut self, outcome: CommandOutcome) {
+        let is_omitted = self.bytes >= BATCH_REPLY_BYTES && matches!(outcome, CommandOutcome::Reply(_));
+        let outcome = if is_omitted { BatchOutcome::Omitted } else { outcome.for_caller().into() };
         self.bytes += outcome.bytes();
         self.outcomes.push(outcome);
     }
@@ -152,15 +156,15 @@ impl Waiters {
         }
     }
 
-    /// Passes the outcomes of applied entries to their callers. `applied` has the id of each entry, in the order of the
-    /// log, and a function that computes its outcome. That is called only if a caller waits for the entry.
-    pub(in crate::rsm) fn resolve(&self, applied: impl IntoIterator<Item = (u64, impl FnOnce() -> Outcome)>) {
+    /// Passes the outcomes of applied entries to their callers, in the order of the log. A reply is parsed only if a
+    /// caller waits for it.
+    pub(in crate::rsm) fn resolve(&self, applied: Vec<EntryOutcome>) {
         let mut table = self.lock();
         let mut finished = Vec::new();
-        for (entry_id, compute_outcome) in applied {
+        for EntryOutcome { id: entry_id, outcome } in applied {
             let Some(key) = table.find_waiting_for(entry_id) else { continue };
             let Entry::Occupied(mut waiter) = table.by_id.entry(key) else { continue };
-            waiter.get_mut().add_outcome(compute_outcome);
+            waiter.get_mut().add_outcome(outcome);
             if waiter.get().has_all_outcomes() {
                 let Waiter { sender, outcomes, .. } = waiter.remove();
                 finished.push((sender, Ok(outcomes)));
@@ -238,8 +242,8 @@ mod tests {
 
     /// Applies entries, each with its id as its reply, after this many spaces.
     fn apply(waiters: &Waiters, ids: &[u64], spaces: usize) {
-        let reply = |id: u64| move || Ok(RawValue::from_string(format!("[{}{id}]", " ".repeat(spaces))).unwrap());
-        waiters.resolve(ids.iter().map(|id| (*id, reply(*id))));
+        let reply = |id: u64| CommandOutcome::Reply(format!("[{}{id}]", " ".repeat(spaces)));
+        waiters.resolve(ids.iter().map(|id| EntryOutcome { id: *id, outcome: reply(*id) }).collect());
     }
 
     fn replies(place: &mut Registration) -> Result<Vec<Option<u64>>, ReplyErr> {
@@ -286,6 +290,12 @@ mod tests {
         let mut place = waiters.register(vec![1, 2, 3]).unwrap();
         apply(&waiters, &[1, 2, 3], BATCH_REPLY_BYTES / 2);
         assert_eq!(replies(&mut place), Ok(vec![Some(1), Some(2), None]));
+
+        let mut place = waiters.register(vec![4, 5]).unwrap();
+        apply(&waiters, &[4], BATCH_REPLY_BYTES);
+        waiters.resolve(vec![EntryOutcome { id: 5, outcome: CommandOutcome::Error(ReplyErr::TooManyUnanswered) }]);
+        let last = place.outcomes.try_recv().unwrap().unwrap().pop().unwrap();
+        assert_eq!(last.into_result().unwrap().err(), Some(ReplyErr::TooManyUnanswered), "a refusal is never omitted");
     }
 
     #[test]

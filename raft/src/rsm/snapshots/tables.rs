@@ -226,7 +226,8 @@ impl Spill {
 
 impl Flush {
     /// Notes that its checkpoint is being saved. Returns `None` if there is nothing to write to the base.
-    pub(in crate::rsm) fn begin(self) -> Option<Self> {
+    pub(in crate::rsm) fn begin(mut self) -> Option<Self> {
+        self.rows.release_view();
         self.tables.update(|changes, _| changes.dirty_rows.note_checkpoint(self.sums));
         if self.rows.needs_flush() {
             return Some(self);
