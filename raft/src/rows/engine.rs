@@ -171,6 +171,8 @@ impl Engine {
         while !inner.is_closed() && inner.flush_must_wait() {
             thread::sleep(COMPACTION_POLL);
         }
+        // The compaction may have replaced files that a reader was still holding when it ended.
+        inner.drop_unused_views();
         inner.shared.check_open()
     }
 
@@ -224,7 +226,9 @@ impl Base for Engine {
     fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()> {
         self.wait_for_compactions()?;
         let inner = &self.inner;
+        inner.activity.lock().is_flushing = true;
         let written = inner.change_files(Writer::Flush, |lsm| inner.add_run(lsm, index, header, changes));
+        inner.activity.lock().is_flushing = false;
         // After a failure, the compactor removes the unfinished files.
         let woken = self.wake_compactor();
         written.map_err(write_error).and(woken)

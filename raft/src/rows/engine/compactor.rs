@@ -33,10 +33,18 @@ const LASTING_FAILURES_MIN: u32 = 2;
 /// What others need to know of the compactor.
 #[derive(Default)]
 pub(super) struct Activity {
-    /// While a compaction runs, the size to which flushes can grow the base without taking its room.
-    file_bytes_max: Option<u64>,
+    running: Option<Running>,
+    pub(super) is_flushing: bool,
     failures_in_a_row: u32,
     last_error: String,
+}
+
+/// The disk at the beginning of the compaction that is running.
+#[derive(Clone, Copy)]
+struct Running {
+    file_bytes: u64,
+    /// What flushes can add without taking its room.
+    spare_bytes: u64,
 }
 
 impl Activity {
@@ -62,7 +70,7 @@ impl EngineInner {
             let compacted = self.change_files(Writer::Compaction, |lsm| self.compact(lsm));
             // Waiting flushes go on only after the replaced files are gone.
             let has_old_views = self.drop_unused_views();
-            self.activity.lock().file_bytes_max = None;
+            self.activity.lock().running = None;
             match compacted {
                 Ok(has_compacted) => {
                     self.activity.lock().failures_in_a_row = 0;
@@ -95,13 +103,16 @@ impl EngineInner {
         if self.damage.get().is_some() {
             return false;
         }
-        let file_bytes_max = self.activity.lock().file_bytes_max;
-        let spare_bytes = match file_bytes_max {
-            Some(file_bytes_max) => file_bytes_max.saturating_sub(self.view().file_bytes()),
+        let running = self.activity.lock().running;
+        let spare_bytes = match running {
+            Some(running) => {
+                let flushed_bytes = self.view().file_bytes().saturating_sub(running.file_bytes);
+                running.spare_bytes.saturating_sub(flushed_bytes)
+            }
             None => match call_engine(|| Ok(self.plan(&self.tree.read().lsm))) {
                 Ok(Some(plan)) => plan.spare_bytes,
                 // Another compaction may have begun meanwhile, and taken the files or the room.
-                _ => return self.activity.lock().file_bytes_max.is_some(),
+                _ => return self.activity.lock().running.is_some(),
             },
         };
         policy::flush_must_wait(self.view().runs.len(), spare_bytes)
@@ -112,7 +123,14 @@ impl EngineInner {
         // No flush commits between the plan and the engine's choice of files. The filter then leaves the gate.
         self.shared.gate.enter(Writer::Compaction)?;
         let Some(plan) = self.plan(lsm) else { return Ok(false) };
-        self.activity.lock().file_bytes_max = Some(self.view().file_bytes().saturating_add(plan.spare_bytes));
+        let running = Running { file_bytes: self.view().file_bytes(), spare_bytes: plan.spare_bytes };
+        let mut activity = self.activity.lock();
+        // A flush that has begun cannot wait, and the two do not fit together. It wakes the compactor when it ends.
+        if activity.is_flushing && !policy::has_room_for_flush(plan.spare_bytes) {
+            return Ok(false);
+        }
+        activity.running = Some(running);
+        drop(activity);
         match plan.compaction {
             Compaction::Major => self.compact_all(lsm)?,
             Compaction::Leveled => lsm.compact(Arc::new(leveled()), SeqNo::MAX)?,

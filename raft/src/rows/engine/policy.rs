@@ -122,7 +122,12 @@ pub(in crate::rows) fn reserved_bytes(expected_bytes: u64) -> u64 {
 
 /// Whether a flush waits for a compaction that leaves `spare_bytes` of the disk.
 pub(super) fn flush_must_wait(runs: usize, spare_bytes: u64) -> bool {
-    runs >= RUNS_MAX || spare_bytes < FLUSH_BYTES
+    runs >= RUNS_MAX || !has_room_for_flush(spare_bytes)
+}
+
+/// Whether a flush fits beside a compaction that leaves `spare_bytes` of the disk.
+pub(super) fn has_room_for_flush(spare_bytes: u64) -> bool {
+    spare_bytes >= FLUSH_BYTES
 }
 
 /// Sums over the files of a base.
