@@ -117,7 +117,8 @@ fn check_paths(page: &str, directories: &[&str]) {
 fn the_paths_in_the_architecture_exist() {
     check_paths("ARCHITECTURE.md", &[&[""], &CRATE_SOURCES[..]].concat());
     for page in ["state-machine", "snapshots", "space", "tables"] {
-        let directories = ["", "raft/src", "raft/src/rsm", "raft/src/rsm/space", "raft/src/rows"];
+        let directories =
+            ["", "raft/src", "raft/src/rsm", "raft/src/rsm/space", "raft/src/rows", "raft/src/rows/engine"];
         check_paths(&format!("docs/internals/{page}.md"), &directories);
     }
 }

@@ -161,7 +161,8 @@ impl Engine {
         Ok(Self { inner: Arc::new(inner), compactor: Mutex::default() })
     }
 
-    /// Blocks while a compaction needs the time or the space more than a flush does. Fails only if the engine is closed.
+    /// Blocks while a compaction needs the time or the space more than a flush does. Fails only if the engine is
+    /// closed.
     fn wait_for_compactions(&self) -> io::Result<()> {
         let inner = &self.inner;
         inner.drop_unused_views();

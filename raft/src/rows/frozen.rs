@@ -107,8 +107,8 @@ impl FrozenRows {
         (header, Box::new(write_rows(self.changes())))
     }
 
-    /// Lets go of the base's files, after which only [`FrozenRows::flush`] may follow. A flush may wait for a compaction
-    /// to make room, and a view would keep the files that this replaces.
+    /// Lets go of the base's files, after which only [`FrozenRows::flush`] may follow. A flush may wait for a
+    /// compaction to make room, and a view would keep the files that this replaces.
     pub(crate) fn release_view(&mut self) {
         self.view = None;
     }

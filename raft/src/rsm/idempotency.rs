@@ -25,8 +25,7 @@ use self::key::KeyId;
 pub(crate) use self::key::LoggedKey;
 use self::record::{HEADER_BYTES, INDEX_BYTES, NAME_BYTES_MAX, Record, RecordHeader, expiry_step};
 use super::effects::RecordReader;
-use super::space::memory::memory_limit;
-use super::space::shares::uncharged_key_bytes_max;
+use super::memory::memory_limit;
 use crate::bugs::keys::KeyBug;
 use crate::services::rsm::{KeyHolder, ReplyErr};
 
@@ -36,6 +35,10 @@ pub(crate) const KEY_BYTES_DEFAULT: u64 = 256 << 20;
 /// Stands for a reply that a node had no memory for; see [`IdempotencyCache::keep_uncharged`]. It is not JSON, so an
 /// earlier release also tells the caller that the command has run, and that its reply cannot be read.
 pub(super) const REPLY_DROPPED: &str = "\u{1}";
+
+/// Keys from before the log had limits keep their replies up to this part of the memory. It is twice what a leader has
+/// admitted then, so only commands that were in flight at that limit reach it.
+const UNCHARGED_PART: u64 = 8;
 
 /// A reply of up to this size is never dropped, because its record takes about as much without it.
 const SMALL_REPLY_BYTES: usize = 256;
@@ -142,7 +145,7 @@ impl Default for IdempotencyCache {
             chunks: BTreeMap::new(),
             record_bytes: 0,
             holders: Holders::default(),
-            uncharged_bytes_max: uncharged_key_bytes_max(memory_limit()),
+            uncharged_bytes_max: memory_limit().map_or(u64::MAX, |memory| memory / UNCHARGED_PART),
         }
     }
 }

@@ -8,9 +8,9 @@ use super::apply::replay::{Unfit, check_rows, check_timers, check_versions, new_
 use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::{MembershipKeeper, identity};
+use super::memory::memory_limit;
 use super::repair::rejoin::{block_on, rejoin_from_peers};
 use super::repair::scrub::Scrub;
-use super::space::memory::memory_limit;
 use super::space::monitor::SpaceMonitor;
 use super::space::quota::{Quota, SavedBy};
 use super::space::shares::{log_cache_bytes, memory_limits};

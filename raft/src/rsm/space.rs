@@ -6,7 +6,6 @@
 //! `shares` divides the rest of the memory. The limits of idempotency keys, stored replies and timers go into the log.
 
 pub(super) mod budget;
-pub(super) mod memory;
 pub(super) mod monitor;
 pub(super) mod policy;
 pub(super) mod quota;

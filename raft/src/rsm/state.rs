@@ -9,7 +9,6 @@ pub(super) mod halt;
 pub(super) mod header;
 mod limits;
 pub(super) mod lock;
-pub(super) mod outcome;
 mod panics;
 pub(super) mod parts;
 pub(super) mod run;
@@ -27,7 +26,6 @@ use traitwire::log::{Excerpt, LogThrottle};
 use self::dyn_machine::DynMachine;
 use self::halt::Halt;
 use self::limits::Limits;
-use self::outcome::CommandOutcome;
 use self::panics::Panics;
 use self::parts::Parts;
 use self::run::KeyedCommand;
@@ -45,6 +43,7 @@ use super::log::entry::{Action, Entry, RunEntry, Stamp};
 use super::log::known_commands::KnownCommands;
 use super::machine::supported::SupportedVersions;
 use super::machine::version::Versions;
+use super::outcome::{CommandOutcome, EntryOutcome};
 use super::snapshots::failures::WriteFailures;
 use super::snapshots::freeze_time::FreezeTime;
 use super::snapshots::requests::SnapshotRequests;
@@ -156,12 +155,6 @@ impl<'a> PreparedEntry<'a> {
         };
         Self { entry, run }
     }
-}
-
-/// The outcome of an entry, for the caller that waits under its id.
-pub(super) struct EntryOutcome {
-    pub(super) id: u64,
-    pub(super) outcome: CommandOutcome,
 }
 
 impl AppliedState {

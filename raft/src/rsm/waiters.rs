@@ -5,12 +5,10 @@ use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, MutexGuard};
 
-use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 use traitwire::sync::Mutex;
 
-use super::state::EntryOutcome;
-use super::state::outcome::CommandOutcome;
+use super::outcome::{CommandOutcome, EntryOutcome};
 use crate::services::raft::Term;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
 use crate::shared::batched_oneshot::Answer;
@@ -20,9 +18,6 @@ const WAITERS_MAX: usize = 65_536;
 
 /// The greatest number of entries that wait behind the first of their batch. Quotas count calls, not entries.
 const BATCHED_MAX: usize = 8_192;
-
-/// The outcome of a command, for its caller.
-pub(in crate::rsm) type Outcome = Result<Box<RawValue>, ReplyErr>;
 
 /// The outcome of each entry of a caller, or why the wait has ended early.
 type Outcomes = Result<Vec<BatchOutcome>, ReplyErr>;
@@ -235,6 +230,7 @@ impl Drop for Registration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rsm::outcome::Outcome;
 
     fn lost() -> ReplyErr {
         ReplyErr::WrongLeader { leader: None, submitted: true }

@@ -106,8 +106,8 @@ async fn a_queue_that_has_filled_its_disk_can_be_drained_and_filled_again() {
     }
 }
 
-/// Fails the n-th of these calls on the files of the tables, in each thread, and kills the node. It must then start with
-/// all jobs that it has acknowledged. `lasting` is "+" to fail all later calls too.
+/// Fails the n-th of these calls on the files of the tables, in each thread, and kills the node. It must then start
+/// with all jobs that it has acknowledged. `lasting` is "+" to fail all later calls too.
 async fn sweep(call: &str, error: &str, count: u32, lasting: &str) {
     let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
     machines.start(1, &OPTIONS).await;

@@ -20,7 +20,8 @@ const CHECKPOINT_ROOM_BYTES: u64 = 64 << 20;
 /// A compaction leaves this much of the disk free: one segment of the log.
 const MARGIN_BYTES_MAX: u64 = 8 << 20;
 
-/// On a disk with room, the garbage may exceed the rows by this much. So a small base is not rewritten for a small gain.
+/// On a disk with room, the garbage may exceed the rows by this much. So a small base is not rewritten for a small
+/// gain.
 const GARBAGE_BYTES_MAX: u64 = 8 << 20;
 
 /// Even on a full disk, a major compaction must gain this much, and an eighth of what it writes.

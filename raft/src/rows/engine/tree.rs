@@ -48,7 +48,8 @@ impl Tree {
             .filter_block_pinning_policy(PinningPolicy::all(false))
             .with_compaction_filter_factory(Some(Arc::new(FilterFactory(shared))));
         let lsm = call_engine(|| config.open())?;
-        // A compaction keeps the version of a row with the highest sequence number, so new runs must continue the count.
+        // A compaction keeps the version of a row with the highest sequence number, so new runs must continue the
+        // count.
         next_seqno.set(lsm.get_highest_persisted_seqno().unwrap_or(0) + 1);
         Ok(Self { lsm, cache, block_bytes, has_unsynced_manifest: false })
     }

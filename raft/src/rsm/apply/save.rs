@@ -4,11 +4,11 @@ use std::fmt::Display;
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use traitwire::log::{Excerpt, LogThrottle};
 
-use super::snapshotter::LOG_INTERVAL;
 use crate::RaftHandle;
 use crate::rsm::snapshots::failures::WriteFailures;
 use crate::rsm::snapshots::policy::RETRY_PAUSE_FIRST;
@@ -22,6 +22,8 @@ use crate::storage::{Saving, StorageError};
 /// must wait until the flush has ended.
 const FLUSH_ATTEMPTS: u32 = 2;
 
+/// Small snapshots can come many times a second. One line of each kind is enough in this time.
+pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(1);
 static TAKEN_LOG: LogThrottle = LogThrottle::new(LOG_INTERVAL);
 
 pub(super) struct SaveJob {

@@ -4,13 +4,12 @@
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use traitwire::log::LogThrottle;
 
-use super::save::SaveJob;
+use super::save::{LOG_INTERVAL, SaveJob};
 use crate::bugs::tables::TableBug;
 use crate::rsm::RsmConfig;
 use crate::rsm::checks::tracker::CheckState;
@@ -30,8 +29,6 @@ use crate::services::raft::{Entry, Index};
 use crate::storage::{Check, Saving};
 use crate::{FatalError, RaftHandle};
 
-/// Small snapshots can come many times a second. One line of each kind is enough in this time.
-pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(1);
 static INSTALLED_LOG: LogThrottle = LogThrottle::new(LOG_INTERVAL);
 
 /// Invariant: at most one snapshot is under way, in `unconfirmed` or in `saving`.

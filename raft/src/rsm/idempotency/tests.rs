@@ -1,3 +1,5 @@
+//! Keys against a map, and their limits on nodes with different histories.
+
 use super::*;
 
 const CALLERS: [Option<&str>; 3] = [None, Some("ada"), Some("bob")];

@@ -12,7 +12,7 @@ use super::reason::SnapshotReason;
 use crate::bugs::bounds::tiny_dirty_bytes;
 use crate::rows::meter::Meter;
 use crate::rows::{FrozenRows, RowStore, Totals};
-use crate::rsm::memory_limit;
+use crate::rsm::memory::memory_limit;
 use crate::services::raft::Index;
 use crate::services::rsm::TableSpace;
 

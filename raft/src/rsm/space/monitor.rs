@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::budget::Allowance;
-use super::memory::resident_bytes;
 use super::policy::{
     Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits, SpaceMeasurement,
     StateSize, disk_room, early_snapshot, grant, quorum_room,
@@ -16,6 +15,7 @@ use super::policy::{
 use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
+use crate::rsm::memory::resident_bytes;
 use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::SpaceReply;
 use crate::shared::problems::MachineProblem;

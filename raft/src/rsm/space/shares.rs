@@ -53,12 +53,6 @@ pub(in crate::rsm) fn memory_limits(quota: &Quota, memory: Option<u64>) -> Memor
     MemoryLimits { key_bytes, reply_bytes, timer_bytes }
 }
 
-/// How much the keys from before the log had limits may take with their replies. It is twice what a leader has admitted
-/// then, so only the commands that were in flight at that limit reach it.
-pub(in crate::rsm) fn uncharged_key_bytes_max(memory: Option<u64>) -> u64 {
-    memory.map_or(u64::MAX, |memory| 2 * (memory / REPLIES_PART))
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::quota::SavedBy;

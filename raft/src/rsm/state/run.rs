@@ -9,7 +9,6 @@ use traitwire::log::Excerpt;
 
 use super::AppliedState;
 use super::halt::Halt;
-use super::outcome::{CommandOutcome, NOT_RUN};
 use super::sessions::SessionCheck;
 use crate::bugs::RsmBug;
 use crate::bugs::bounds::BoundBug;
@@ -20,7 +19,7 @@ use crate::rsm::ApplyContext;
 use crate::rsm::effects::Queue;
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::log::calendar::system_ms;
-use crate::rsm::waiters::Outcome;
+use crate::rsm::outcome::{CommandOutcome, NOT_RUN, Outcome};
 use crate::services::rsm::{ReplyErr, Ticket};
 
 /// What an entry says about the idempotency key of its command.

@@ -1,3 +1,5 @@
+//! Sessions against what their clients know, and their bounds.
+
 use super::*;
 
 /// Equality compares the replicated state only. It ignores the names, which follow from the rest, and ranks that

@@ -4,16 +4,24 @@ use serde_json::value::RawValue;
 use traitwire::RpcError;
 
 use crate::rsm::idempotency::REPLY_DROPPED;
-use crate::rsm::waiters::Outcome;
 use crate::services::replicated::call::write_replay;
 use crate::services::rsm::ReplyErr;
 
 /// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any
 /// reply, so that no later copy of the command runs after its caller has learnt that it has no effect.
-pub(in crate::rsm) const NOT_RUN: char = '\0';
+pub(super) const NOT_RUN: char = '\0';
 
-/// The outcome of a command, for the caller that waits for it.
-pub(in crate::rsm) enum CommandOutcome {
+/// What the caller of a command receives.
+pub(super) type Outcome = Result<Box<RawValue>, ReplyErr>;
+
+/// The outcome of an entry, for the caller that waits under its id.
+pub(super) struct EntryOutcome {
+    pub(super) id: u64,
+    pub(super) outcome: CommandOutcome,
+}
+
+/// The outcome of a command, as the state machine has left it.
+pub(super) enum CommandOutcome {
     /// The reply as JSON, or one that begins with [`NOT_RUN`].
     Reply(String),
     Error(ReplyErr),
@@ -34,7 +42,7 @@ impl CommandOutcome {
     }
 
     /// The length of the reply.
-    pub(in crate::rsm) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Reply(reply) => reply.len(),
             Self::Error(_) => 0,
@@ -42,7 +50,7 @@ impl CommandOutcome {
     }
 
     /// What the caller receives. This parses the reply, so only the node at which a caller waits does it.
-    pub(in crate::rsm) fn for_caller(self) -> Outcome {
+    pub(super) fn for_caller(self) -> Outcome {
         match self {
             // The command was aborted or refused because of a panic. A message follows the marker.
             Self::Reply(reply) if reply.starts_with(NOT_RUN) => {
