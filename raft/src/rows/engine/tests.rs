@@ -80,7 +80,7 @@ impl Rig {
 
     fn header(&self) -> TablesHeader {
         let bytes = self.rows.values().map(|(_, bytes)| (bytes + self.key_bytes + 8) as u64).sum();
-        let table = TableInfo { key: String::new(), totals: Totals { bytes, ..Totals::default() } };
+        let table = TableInfo { key: String::new(), totals: Totals { bytes, ..Totals::default() }, gaps: Vec::new() };
         TablesHeader { last_id: 1, tables: [(1, table)].into(), base: None }
     }
 

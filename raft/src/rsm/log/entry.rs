@@ -336,7 +336,7 @@ mod tests {
                 let is_json = |run: &RunEntry<'_>| serde_json::from_str::<&RawValue>(run.command).is_ok();
                 let Some(run) = RunEntry::recognize(&changed).filter(is_json) else { continue };
                 let Entry { id, at, wall, by, action, .. } = serde_json::from_str(changed.json()).unwrap();
-                let Action::Run { ticket, key, frees_space, command } = action else { panic!("{changed:?} runs no command") };
+                let Action::Run { ticket, key, frees_space, command } = action else { panic!("{changed:?}") };
                 let stamp = Stamp { at, wall, by: by.as_deref() };
                 prop_assert_eq!(run, RunEntry { id, stamp, ticket, key, frees_space, command: command.get() });
             }
