@@ -51,7 +51,7 @@ pub(super) enum Compaction {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub(super) compaction: Compaction,
-    /// The free disk that it does not need.
+    /// The free disk that neither it nor a major compaction after it needs.
     pub(super) spare_bytes: u64,
 }
 
@@ -89,8 +89,11 @@ pub(super) fn choose_compaction(usage: &DiskUsage) -> Option<Plan> {
             due.push((Compaction::Young { level: level - 1 }, young_bytes));
         }
     }
+    let spare_beside = |output_bytes| usage.free_bytes.checked_sub(needed_bytes(output_bytes));
+    // Flushes beside a small compaction must not take the room of a major one, which their garbage may make due.
+    let spare_beside_major = usage.expected_bytes.and_then(spare_beside).unwrap_or(u64::MAX);
     due.into_iter().find_map(|(compaction, output_bytes)| {
-        let spare_bytes = usage.free_bytes.checked_sub(needed_bytes(output_bytes))?;
+        let spare_bytes = spare_beside(output_bytes)?.min(spare_beside_major);
         Some(Plan { compaction, spare_bytes })
     })
 }
@@ -205,6 +208,20 @@ mod tests {
                 free_bytes: free * MIB,
             };
             assert_eq!(choose_compaction(&usage).map(|plan| plan.compaction), compaction, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_small_compaction_leaves_flushes_only_what_a_major_one_does_not_need() {
+        for (free, spare) in [(100, 2), (98, 0), (97, 97)] {
+            let usage = DiskUsage {
+                level_bytes: [4, 0, 0, 0, 0, 0, 80].map(|mib| mib * MIB),
+                young_runs: 1,
+                expected_bytes: Some(80 * MIB),
+                leveled_bytes: Some(0),
+                free_bytes: free * MIB,
+            };
+            assert_eq!(choose_compaction(&usage).unwrap().spare_bytes, spare * MIB, "{free} MiB are free");
         }
     }
 

@@ -10,10 +10,10 @@ pub(in crate::rsm) const CHECKPOINT_BYTES: usize = 16 << 20;
 /// The checkpoint size is at most this part of the memory, so that changed rows take at most an eighth.
 const CHECKPOINT_MEMORY_PART: u64 = 32;
 
-/// It is also at most this part of the free disk. A checkpoint and its flush each write all stalled changes.
+/// It is also at most this part of the room on the disk. A checkpoint and its flush each write all stalled changes.
 const CHECKPOINT_DISK_PART: u64 = 16;
 
-/// However short the disk is, a checkpoint takes this much, so that commands which free space get on.
+/// However short the disk is, a checkpoint and the commands in flight each take this much, so that deleting gets on.
 const CHECKPOINT_BYTES_MIN: u64 = 1 << 20;
 
 /// With this many checkpoint sizes unflushed, a leader delays commands: one is being flushed, one is due, and the disk
@@ -23,7 +23,7 @@ const STALL_CHECKPOINTS: u64 = 3;
 /// With this many in memory, a node spills them before it applies the next entry. It cannot refuse what is committed.
 const SPILL_CHECKPOINTS: u64 = 4;
 
-/// The commands in flight are expected to change at most this part of the free disk. Their changes may be written three
+/// The commands in flight are expected to change at most this part of that room. Their changes may be written three
 /// times before any of that is freed: to a scratch tree, a checkpoint and the base.
 const IN_FLIGHT_DISK_PART: u64 = 8;
 
@@ -34,7 +34,8 @@ const FREEZES_MAX: u64 = 8;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Resources {
     pub(super) memory: Option<u64>,
-    pub(super) free_disk: Option<u64>,
+    /// What is free on the disk beside the space that is kept for compactions and snapshots.
+    pub(super) disk_room: Option<u64>,
     /// The size of the plain state, with its idempotency keys.
     pub(super) plain_bytes: u64,
 }
@@ -42,7 +43,7 @@ pub(super) struct Resources {
 impl Resources {
     /// The checkpoint size.
     pub(super) fn checkpoint_bytes(&self) -> u64 {
-        let by_disk = self.free_disk.map_or(u64::MAX, |free| free / CHECKPOINT_DISK_PART);
+        let by_disk = self.disk_room.map_or(u64::MAX, |room| room / CHECKPOINT_DISK_PART);
         self.checkpoint_bytes_with_ample_disk().min(by_disk.max(CHECKPOINT_BYTES_MIN))
     }
 
@@ -62,8 +63,9 @@ impl Resources {
     /// This is only an expectation, and no bound relies on it but that of the disk: a node whose disk cannot take the
     /// changes of a burst stops applying entries until it has more space.
     pub(super) fn in_flight_max(&self, change_bytes: u64) -> usize {
-        let Some(free_disk) = self.free_disk else { return usize::MAX };
-        let Some(count) = (free_disk / IN_FLIGHT_DISK_PART).checked_div(change_bytes) else { return usize::MAX };
+        let Some(room) = self.disk_room else { return usize::MAX };
+        let bytes_max = CHECKPOINT_BYTES_MIN.max(room / IN_FLIGHT_DISK_PART);
+        let Some(count) = bytes_max.checked_div(change_bytes) else { return usize::MAX };
         usize::try_from(count).unwrap_or(usize::MAX).max(1)
     }
 }
@@ -220,7 +222,7 @@ mod tests {
     #[test]
     fn the_bounds_follow_from_the_plain_state_the_memory_and_the_disk() {
         let mib = |count: u64| count << 20;
-        for (plain, memory, free_disk, checkpoint, dirty_max, rows_in_flight) in [
+        for (plain, memory, room, checkpoint, dirty_max, rows_in_flight) in [
             (0, None, None, 16, 64, usize::MAX),
             (40, Some(4_096), None, 40, 160, usize::MAX),
             (40, Some(512), None, 16, 64, usize::MAX),
@@ -228,8 +230,7 @@ mod tests {
             (0, Some(4_096), Some(128), 8, 64, 16),
             (0, Some(4_096), Some(0), 1, 64, 1),
         ] {
-            let resources =
-                Resources { memory: memory.map(mib), free_disk: free_disk.map(mib), plain_bytes: mib(plain) };
+            let resources = Resources { memory: memory.map(mib), disk_room: room.map(mib), plain_bytes: mib(plain) };
             let bounds = (resources.checkpoint_bytes(), resources.dirty_bytes_max(), resources.in_flight_max(mib(1)));
             assert_eq!(bounds, (mib(checkpoint), mib(dirty_max), rows_in_flight), "{resources:?}");
             assert_eq!(resources.in_flight_max(0), usize::MAX);

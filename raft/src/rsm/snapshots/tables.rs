@@ -136,9 +136,9 @@ impl Tables {
         self.update(|changes, _| changes.dirty_rows.note_command(meter.dirty_bytes, meter.freed_bytes));
     }
 
-    /// Notes how much of the disk is free. Returns whether a checkpoint is due with that.
-    pub(in crate::rsm) fn note_free_disk(&self, free_bytes: Option<u64>) -> bool {
-        self.update(|changes, _| changes.resources.free_disk = free_bytes);
+    /// Notes how much room the disk has. Returns whether a checkpoint is due with that.
+    pub(in crate::rsm) fn note_disk_room(&self, room: Option<u64>) -> bool {
+        self.update(|changes, _| changes.resources.disk_room = room);
         self.checkpoint_due().is_some()
     }
 

@@ -76,7 +76,7 @@ impl SpaceMonitor {
             self.rsm.budget.publish(start, allowance);
             self.report_failing_disk();
             // A short disk lowers the checkpoint size, and no further entry may come to notice that.
-            if self.rsm.handles.tables.note_free_disk(measurement.usage.free_bytes) {
+            if self.rsm.handles.tables.note_disk_room(measurement.own.room) {
                 self.rsm.handles.snapshot_requests.reconsider();
             }
 
