@@ -107,7 +107,7 @@ async fn commands_until_snapshot(rsm: &RsmHandle<Probe>) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_grows_to_a_multiple_of_the_state_unless_that_has_shrunk_or_was_not_saved() {
+async fn the_log_grows_to_a_multiple_of_the_state_and_a_failed_snapshot_is_tried_again() {
     let rsm = start().await;
     // The bootstrap reads the initial state, which the probe would count.
     rsm.submit_raw(&to_raw_value(&()).unwrap(), None).await.unwrap();
@@ -122,7 +122,14 @@ async fn the_log_grows_to_a_multiple_of_the_state_unless_that_has_shrunk_or_was_
     let large = 10 * LEAST_BYTES;
     check(large, false, LEAST_BYTES).await;
     check(large, true, RATIO * large).await;
-    check(large, false, LEAST_BYTES).await;
+    // That snapshot has failed. The next one comes after a pause, without any command.
+    let snapshots = || rsm.peek(|probe| probe.0.lock().snapshots);
+    let before = snapshots();
+    rsm.peek(|probe| probe.0.lock().is_unreadable = false);
+    for (wait_ms, retries) in [(900, 0), (200, 1), (5_000, 1)] {
+        tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+        assert_eq!(snapshots(), before + retries, "after another {wait_ms} ms");
+    }
     check(large / 2, false, RATIO * large / 2).await;
     check(0, false, LEAST_BYTES).await;
 }
