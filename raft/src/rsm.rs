@@ -70,6 +70,7 @@ use self::status::ApplyStatus;
 use self::status::reporter::Reporter;
 use self::waiters::Waiters;
 use crate::bugs::RsmBug;
+use crate::bugs::bounds::tiny_limits;
 use crate::core::{ClientRefusal, RaftRole};
 use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, VersionsReply};
@@ -104,6 +105,7 @@ pub use machine::state_machine::{RawStateMachine, StateMachine};
 pub use machine::supported::program_versions;
 pub use machine::version::MACHINERY;
 pub(crate) use memory::memory_limit;
+pub(crate) use space::shares::server_limits;
 pub(crate) use state::dyn_machine::{DynMachine, MachineType, Use};
 pub(crate) use state::parts::Parts;
 pub(crate) use state::run::silence_tracing;
@@ -160,7 +162,8 @@ impl DynRsm {
         let machine_type = start.state.machine.machine_type();
         let supported = start.state.supported.clone();
         let holds_version = AtomicBool::new(start.holds_version);
-        let limits = start.limits;
+        // Only a test of the simulator shrinks the limits.
+        let limits = tiny_limits().unwrap_or(start.limits);
         let waiters = Waiters::default();
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
         let state = applier.state.clone();

@@ -4,20 +4,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use traitwire::{AllowedHost, HttpServer, Limits, Listener, Probe, Services};
+use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 
 use super::{DynNode, metrics, service};
 use crate::access::cluster_header;
-use crate::rsm::memory_limit;
+use crate::rsm::{memory_limit, server_limits};
 use crate::{Caller, RequireCaller};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
-
-/// A node serves one stream for this much of its memory: 2,048 streams with 512 MiB.
-const MEMORY_PER_STREAM: u64 = 256 << 10;
-/// The default limit of a server, which a node reaches with 1 GiB.
-const STREAMS_MAX: u64 = 4_096;
 
 impl DynNode {
     /// Builds the HTTP server for `services`, with the node's checks of callers, metrics, status page and health
@@ -30,8 +25,7 @@ impl DynNode {
             let node = self.clone();
             move || method(&node)
         };
-        let streams = memory_limit().map_or(STREAMS_MAX, |memory| STREAMS_MAX.min(memory / MEMORY_PER_STREAM));
-        let mut server = HttpServer::new(services).limits(Limits::default().streams(streams as usize));
+        let mut server = HttpServer::new(services).limits(server_limits(memory_limit()));
         let profile = self.rsm.raft().profile();
         let has_certificates = profile.http.is_some();
         if has_certificates {

@@ -17,7 +17,8 @@ pub(super) const SUSPECT_NAME: &str = "suspect";
 const VERIFY_STEP_BYTES: u64 = 1 << 20;
 
 const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader, and again if it \
-    exits: it then fetches their data. Otherwise restore a backup";
+    exits: it then fetches their data. The only node checks all rows at its next start, and continues if they are \
+    intact. Otherwise restore a backup";
 
 /// The first error in reading a base, if there has been one.
 #[derive(Default)]

@@ -13,10 +13,9 @@ use super::repair::rejoin::{block_on, rejoin_from_peers};
 use super::repair::scrub::Scrub;
 use super::space::monitor::SpaceMonitor;
 use super::space::quota::{Quota, SavedBy};
-use super::space::shares::{log_cache_bytes, memory_limits};
+use super::space::shares::{log_cache_bytes, memory_limits, uncommitted_bytes};
 use super::state::AppliedState;
 use super::{DynMachine, DynRsm};
-use crate::bugs::bounds::tiny_limits;
 use crate::core::{RaftConfig, Restored};
 use crate::rows::RowStore;
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
@@ -94,7 +93,7 @@ impl DynRsm {
         let NodeIdentity { static_members, skipped, .. } = identity_file.get();
         let (incarnation, _) = identity_file.ids();
         let mut start = resume(&config, disk.clone(), incarnation, &log, AppliedState::new(machine, skipped, rows))?;
-        start.limits = tiny_limits().unwrap_or_else(|| memory_limits(&quota, memory));
+        start.limits = memory_limits(&quota, memory);
 
         // A cluster of the first release has its members in the identity file. Later ones have them in the log.
         let membership = Membership::from_voters(static_members.keys().copied());
@@ -144,6 +143,7 @@ fn raft_config(
         .election_timeout(config.election_timeout)
         .heartbeat(config.heartbeat);
     raft.log_cache_bytes = config.log_cache_bytes;
+    raft.uncommitted_bytes_max = uncommitted_bytes(raft.uncommitted_bytes_max, memory_limit());
     // A log has a segment of room left when it finds its disk full. The entries on their way to it must fit there.
     let segment_bytes = usize::try_from(segment_bytes).unwrap_or(usize::MAX);
     raft.inflight_bytes_max = segment_bytes / 2;

@@ -61,7 +61,8 @@ impl ServerState {
         // This reply is lost, but later ones may find room.
         self.shared.connections.close_most_stalled();
         let message = format!(
-            "callers have not read {unread_reply_bytes} bytes of replies, the limit of this server: try again later"
+            "callers have not read {unread_reply_bytes} bytes of replies, the limit of this server: the call has run, \
+             and its reply is dropped"
         );
         Err(RpcError::resource_exhausted(message).maybe_executed())
     }

@@ -167,8 +167,7 @@ fn check_saved_timers(
     check_timer: fn(&str) -> Result<(), InvalidInput>,
 ) -> io::Result<Result<(), String>> {
     let header = SnapshotHeader::read(&mut snapshot)?;
-    let mut body = header.split(&mut snapshot)?;
-    header.effects.check(&mut body.plain, check_timer)
+    header.read_plain(&mut snapshot, &mut |plain| header.effects.check(plain, check_timer))
 }
 
 /// Applies the entries that the node had applied when it last ran, and checks that this binary gives them the same

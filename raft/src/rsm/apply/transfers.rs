@@ -13,7 +13,7 @@ use traitwire::sync::Mutex;
 
 use crate::SnapshotReader;
 use crate::rows::{FrozenRows, RowStore};
-use crate::rsm::state::header::{Reader, SnapshotBody, SnapshotHeader};
+use crate::rsm::state::header::{Reader, SnapshotHeader};
 use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
 use crate::storage::{Piece, SnapshotSender, Snapshots, StorageError};
 
@@ -98,10 +98,9 @@ impl Transfers {
         }
         // The plain state, which is all but the rows of tables, is copied as it is. The changes in the checkpoint are
         // merged with the base, and the resulting rows take their place.
-        let SnapshotBody { mut plain, rows: mut changes } = header.split(&mut checkpoint)?;
         let mut plain_bytes = Vec::new();
-        plain.read_to_end(&mut plain_bytes)?;
-        let rows = FrozenRows::from_checkpoint(&self.store, (meta.last_index, &tables_header), &mut changes)?;
+        header.read_plain(&mut checkpoint, &mut |plain| plain.read_to_end(&mut plain_bytes))?;
+        let rows = FrozenRows::from_checkpoint(&self.store, (meta.last_index, &tables_header), &mut checkpoint)?;
         let rows = rows.ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(header.into_snapshot(Box::new(io::Cursor::new(plain_bytes)), Some(rows.full_snapshot()))))
     }

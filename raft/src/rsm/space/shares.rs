@@ -1,12 +1,34 @@
 //! The shares of a node's memory that everything beside the state may take. `memory` is `None` if it is unknown.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use traitwire::Limits;
+
 use super::quota::Quota;
 use crate::rsm::idempotency::KEY_BYTES_DEFAULT;
 use crate::services::raft::MemoryLimits;
 
 /// The log cache and the cache of tables each take at most this part of the memory.
 const CACHE_PART: u64 = 8;
+
+/// A small node needs most of its memory for commands in flight, whose size does not shrink with it. So each cache gets
+/// only this part of what exceeds [`SMALL_NODE_BYTES`], and no less than the last part of the memory.
+const SMALL_CACHE_PART: u64 = 6;
+const SMALL_NODE_BYTES: u64 = 128 << 20;
+const CACHE_PART_MIN: u64 = 32;
+
+/// Request bodies, and uncommitted entries, each take at most this part. A node holds about three copies of a large
+/// command on its way from the body to the log.
+const COMMANDS_PART: u64 = 16;
+
+/// Peers may always send this much at once: what a leader has in flight, and its last message.
+const PEER_BODY_BYTES_MIN: usize = 16 << 20;
+
+/// Replies that their callers have not read take at most this part, and open requests of HTTP/2 that one.
+const UNREAD_PART: u64 = 4;
+const HTTP2_PART: u64 = 8;
+
+/// A node serves one stream for this much of its memory: 2,048 streams with 512 MiB.
+const MEMORY_PER_STREAM: u64 = 256 << 10;
 
 /// The cache of tables stops at this size, since the system's cache of files does the rest.
 const TABLE_CACHE_BYTES_MAX: u64 = 256 << 20;
@@ -29,14 +51,40 @@ const TIMERS_PART: u64 = 2;
 
 /// The size of the log cache.
 pub(in crate::rsm) fn log_cache_bytes(configured: usize, memory: Option<u64>) -> usize {
-    let Some(memory) = memory else { return configured };
-    configured.min(usize::try_from(memory / CACHE_PART).unwrap_or(usize::MAX))
+    configured.min(usize::try_from(cache_bytes_max(memory)).unwrap_or(usize::MAX))
 }
 
 /// The size of the cache of tables.
 pub(in crate::rsm) fn table_cache_bytes(memory: Option<u64>) -> u64 {
-    let Some(memory) = memory else { return TABLE_CACHE_BYTES_MAX };
-    TABLE_CACHE_BYTES_MAX.min(memory / CACHE_PART)
+    TABLE_CACHE_BYTES_MAX.min(cache_bytes_max(memory))
+}
+
+fn cache_bytes_max(memory: Option<u64>) -> u64 {
+    let Some(memory) = memory else { return u64::MAX };
+    let on_small_node = memory.saturating_sub(SMALL_NODE_BYTES) / SMALL_CACHE_PART;
+    on_small_node.clamp(memory / CACHE_PART_MIN, memory / CACHE_PART)
+}
+
+/// How much a leader may have in its log and not committed, if that is `usual` on a large node.
+pub(in crate::rsm) fn uncommitted_bytes(usual: usize, memory: Option<u64>) -> usize {
+    usual.min(divided(memory, COMMANDS_PART))
+}
+
+/// The limits of a node's server: the usual ones, as far as they fit into its memory.
+pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
+    let usual = Limits::default();
+    let peer_body_bytes = divided(memory, COMMANDS_PART).max(PEER_BODY_BYTES_MIN);
+    Limits::default()
+        .total_body_bytes(usual.total_body_bytes.min(divided(memory, COMMANDS_PART)))
+        .total_peer_body_bytes(usual.total_peer_body_bytes.min(peer_body_bytes))
+        .unread_reply_bytes(usual.unread_reply_bytes.min(divided(memory, UNREAD_PART)))
+        .http2_request_bytes(usual.http2_request_bytes.min(divided(memory, HTTP2_PART)))
+        .streams(usual.streams.min(divided(memory, MEMORY_PER_STREAM)))
+}
+
+/// The memory divided by a number, or no limit if it is unknown.
+fn divided(memory: Option<u64>, by: u64) -> usize {
+    memory.and_then(|memory| usize::try_from(memory / by).ok()).unwrap_or(usize::MAX)
 }
 
 /// The limits that a node asks its leader to write into the log. They follow only from its settings and its memory, so
@@ -61,8 +109,33 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
+    fn calls_in_flight_take_less_on_a_small_node() {
+        // Bodies, those of peers, unread replies, requests of HTTP/2, and uncommitted entries.
+        for (memory_mib, expected_mib, streams) in [
+            (Some(192), [12, 16, 48, 24, 12], 768),
+            (Some(512), [32, 32, 96, 64, 32], 2_048),
+            (Some(4_096), [64, 32, 96, 96, 64], 4_096),
+            (None, [64, 32, 96, 96, 64], 4_096),
+        ] {
+            let memory = memory_mib.map(|mib| mib * MIB);
+            let it = server_limits(memory);
+            let uncommitted = uncommitted_bytes(64 << 20, memory);
+            let bytes = [
+                it.total_body_bytes,
+                it.total_peer_body_bytes,
+                it.unread_reply_bytes,
+                it.http2_request_bytes,
+                uncommitted,
+            ];
+            assert_eq!((bytes.map(|bytes| bytes >> 20), it.streams), (expected_mib, streams), "{memory_mib:?}");
+        }
+    }
+
+    #[test]
     fn everything_beside_the_state_takes_its_share() {
         for (memory_mib, quota_mib, log, tables, keys, replies, timers) in [
+            (Some(128), None, 4, 4, 8, 8, Some(10)),
+            (Some(320), None, 32, 32, 20, 20, Some(40)),
             (Some(512), None, 64, 64, 32, 32, Some(80)),
             (Some(1_024), Some(100), 128, 128, 25, 64, Some(125)),
             (Some(1_024), Some(0), 128, 128, 64, 64, Some(512)),

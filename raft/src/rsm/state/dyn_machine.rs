@@ -4,8 +4,9 @@ use std::any::{Any, type_name};
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
-use super::header::{SnapshotBody, SnapshotHeader};
-use crate::rows::{Backend, RowStore, TablesHeader, read_rows, serde_context};
+use super::header::SnapshotHeader;
+use crate::rows::serde_context::{self, RestoredTables};
+use crate::rows::{Backend, RowStore, TablesHeader, read_rows};
 use crate::rsm::machine::parts;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::{InvalidInput, PartType, RawStateMachine, Tree};
@@ -85,32 +86,14 @@ impl MachineType {
     pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<Option<TablesHeader>> {
         let mut snapshot = io::BufReader::new(snapshot);
         let header = SnapshotHeader::read(&mut snapshot)?;
-        // `plain` has the timers and events (the effects), the idempotency keys and the state machine, in this order.
-        let SnapshotBody { mut plain, mut rows } = header.split(&mut snapshot)?;
-        if purpose == Use::Inspect {
-            header.effects.skip(&mut plain)?;
-        } else {
-            self.supported_versions().can_run(&header.versions).map_err(invalid)?;
-            // The outer error is that the records cannot be read, and the inner one that this binary cannot run a
-            // timer.
-            let can_run_timers = header.effects.check(&mut plain, self.check_timer)?;
-            can_run_timers.map_err(invalid)?;
-        }
-        header.skip_keys(&mut plain)?;
-
-        let tables_header = header.tables_header();
-        if purpose.needs_all_rows() && !tables_header.is_full() {
+        if purpose.needs_all_rows() && !header.tables_header().is_full() {
             return Err(invalid("it holds only the latest changes of its tables".to_owned()));
         }
-        // The tables connect to an empty store. That is enough to learn their types.
-        let store = RowStore::new(Backend::Memory);
-        let (checked, tables) =
-            serde_context::restore(&store, &tables_header, || self.check_parts(&header, &mut plain));
-        checked?;
+        let tables = header.read_plain(&mut snapshot, &mut |plain| self.check_plain(purpose, &header, plain))?;
 
-        if header.tables.is_some() {
+        if let Some(tables_header) = &header.tables {
             // Reading the rows checks their order and their number.
-            for change in read_rows(&tables_header, &mut rows) {
+            for change in read_rows(tables_header, &mut snapshot) {
                 let (table, (key, value)) = change?;
                 // A change without a value is a removed row, which has nothing to decode.
                 if purpose.decodes_rows()
@@ -121,6 +104,28 @@ impl MachineType {
             }
         }
         Ok(header.tables)
+    }
+
+    /// Checks the timers and events, the idempotency keys and the state machine, which `plain` has in this order.
+    /// Returns the tables of that state.
+    fn check_plain(&self, purpose: Use, header: &SnapshotHeader, plain: &mut dyn Read) -> io::Result<RestoredTables> {
+        if purpose == Use::Inspect {
+            header.effects.skip(plain)?;
+        } else {
+            self.supported_versions().can_run(&header.versions).map_err(invalid)?;
+            // The outer error is that the records cannot be read, and the inner one that this binary cannot run a
+            // timer.
+            let can_run_timers = header.effects.check(plain, self.check_timer)?;
+            can_run_timers.map_err(invalid)?;
+        }
+        header.skip_keys(plain)?;
+
+        // The tables connect to an empty store. That is enough to learn their types.
+        let store = RowStore::new(Backend::Memory);
+        let (checked, tables) =
+            serde_context::restore(&store, &header.tables_header(), || self.check_parts(header, plain));
+        checked?;
+        Ok(tables)
     }
 }
 

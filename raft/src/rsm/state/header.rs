@@ -173,6 +173,15 @@ impl SnapshotHeader {
         Ok(SnapshotBody { plain: Box::new(io::Cursor::new(plain)), rows: Box::new(snapshot) })
     }
 
+    /// Passes the plain part of what follows this header to `read`, without a copy. Leaves `snapshot` at the rows.
+    pub(in crate::rsm) fn read_plain<T>(
+        &self,
+        snapshot: &mut dyn Read,
+        read: &mut dyn FnMut(&mut dyn Read) -> io::Result<T>,
+    ) -> io::Result<T> {
+        if self.tables.is_some() { pieces::read_first(snapshot, read) } else { read(snapshot) }
+    }
+
     pub(in crate::rsm) fn skip_keys(&self, plain: &mut dyn Read) -> io::Result<()> {
         IdempotencyCache::skip(plain, self.key_bytes.unwrap_or(0))
     }
