@@ -61,6 +61,7 @@ struct EngineInner {
     /// Set after a failed change. The tree is reopened before the next change begins.
     needs_reopening: AtomicBool,
     directory: PathBuf,
+    cache_bytes: u64,
     /// The newest view. This lock is held only to clone or replace the pointer, so reads never wait for I/O.
     view: Mutex<Arc<EngineView>>,
     /// Earlier views, which others may still read. Dropping a view deletes files and may block, so readers leave that
@@ -150,6 +151,7 @@ impl Engine {
             tree: RwLock::new(tree),
             needs_reopening: false.into(),
             directory: directory.to_owned(),
+            cache_bytes,
             view: Mutex::new(Arc::new(view)),
             retired_views: Mutex::default(),
             activity: Mutex::default(),

@@ -338,7 +338,9 @@ impl Stream {
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self.reader.read(self.offset, buffer.len()) {
+        /// The bytes pass through a vector, so a large buffer would take its memory twice.
+        const READ_BYTES_MAX: usize = 256 << 10;
+        match self.reader.read(self.offset, buffer.len().min(READ_BYTES_MAX)) {
             Ok((bytes, _)) => {
                 buffer[..bytes.len()].copy_from_slice(&bytes);
                 self.offset += bytes.len() as u64;

@@ -11,7 +11,7 @@ use crate::{is_long, seeds_up_to};
 const BUGS: [(Bug, u64, Rule); 5] = [
     (Bug::Node(HealthBug::OutdatedStreamsGoOn), 6, Rule::Watches),
     (Bug::Lock(LockBug::WaiterWatchesFromNow), 2, Rule::Liveness),
-    (Bug::Node(HealthBug::RevisionsGoOn), 31, Rule::MutualExclusion),
+    (Bug::Node(HealthBug::RevisionsGoOn), 50, Rule::MutualExclusion),
     (Bug::Node(HealthBug::DamageStays), 4, Rule::Storage),
     (Bug::Node(HealthBug::DamageCutsTheLog), 2, Rule::StaysUp),
 ];

@@ -115,7 +115,8 @@ impl EngineInner {
                 _ => return self.activity.lock().running.is_some(),
             },
         };
-        policy::flush_must_wait(self.view().runs.len(), spare_bytes)
+        let view = self.view();
+        view.runs.len() >= policy::runs_max(&view.sizes(), self.cache_bytes) || !policy::has_room_for_flush(spare_bytes)
     }
 
     /// Does one compaction, if one is due and has room. Returns whether there was one.

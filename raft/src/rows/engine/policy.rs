@@ -7,9 +7,15 @@
 /// The engine's last level. Flushes add runs to level 0, and each other level has one run.
 pub(super) const LAST_LEVEL: u8 = 6;
 
-/// Each run slows reads, and a scan or a compaction holds a block of each in memory, which has at least one row. With
-/// this many, a flush waits for a compaction that has room.
+/// Each run slows reads. With this many, a flush waits for a compaction that has room.
 const RUNS_MAX: usize = 32;
+
+/// A scan or a compaction holds a block of each run, and a block has at least one row. So with large rows, a flush
+/// waits sooner: once those blocks take as much as the cache, or this if that is smaller.
+const MERGED_BYTES_MIN: u64 = 8 << 20;
+
+/// It never waits with fewer runs than this, because the engine merges level 0 only from four on.
+const RUNS_MIN: usize = 6;
 
 /// What a flush is taken to write.
 const FLUSH_BYTES: u64 = 16 << 20;
@@ -124,9 +130,10 @@ pub(in crate::rows) fn reserved_bytes(expected_bytes: u64) -> u64 {
     needed_bytes(expected_bytes) + expected_bytes / 8 + expected_bytes.min(FLUSH_BYTES)
 }
 
-/// Whether a flush waits for a compaction that leaves `spare_bytes` of the disk.
-pub(super) fn flush_must_wait(runs: usize, spare_bytes: u64) -> bool {
-    runs >= RUNS_MAX || !has_room_for_flush(spare_bytes)
+/// The number of runs from which a flush waits for a compaction.
+pub(super) fn runs_max(sizes: &FileSizes, cache_bytes: u64) -> usize {
+    let blocks = cache_bytes.max(MERGED_BYTES_MIN) / sizes.largest_block_bytes.max(1);
+    usize::try_from(blocks).unwrap_or(usize::MAX).clamp(RUNS_MIN, RUNS_MAX)
 }
 
 /// Whether a flush fits beside a compaction that leaves `spare_bytes` of the disk.
@@ -143,6 +150,8 @@ pub(super) struct FileSizes {
     /// The top indexes, which stay in memory, and their number of keys.
     pub(super) top_index_bytes: u64,
     pub(super) top_index_keys: u64,
+    /// The average size of a block, in the file where that is largest.
+    pub(super) largest_block_bytes: u64,
 }
 
 impl FileSizes {
@@ -231,6 +240,16 @@ mod tests {
         let sizes = |file, data| FileSizes { file_bytes: file * MIB, data_bytes: data * MIB, ..FileSizes::default() };
         let expected = [sizes(0, 0), sizes(1, 0), sizes(60, 20)].map(|sizes| sizes.expected_bytes(8 * MIB));
         assert_eq!(expected, [8 * MIB, 9 * MIB, 24 * MIB]);
+    }
+
+    #[test]
+    fn large_rows_allow_fewer_runs_with_little_memory() {
+        for (block_kib, cache_mib, runs) in
+            [(4, 0, 32), (1_024, 0, 8), (1_024, 10, 10), (4_096, 10, 6), (4_096, 256, 32)]
+        {
+            let sizes = FileSizes { largest_block_bytes: block_kib << 10, ..FileSizes::default() };
+            assert_eq!(runs_max(&sizes, cache_mib * MIB), runs, "blocks of {block_kib} KiB");
+        }
     }
 
     #[test]

@@ -48,6 +48,8 @@ impl EngineView {
             sizes.data_bytes += file.metadata.file_size;
             sizes.top_index_bytes += file.pinned_block_index_size() as u64;
             sizes.top_index_keys += file.metadata.index_block_count;
+            let block_bytes = file.metadata.file_size / file.metadata.data_block_count.max(1);
+            sizes.largest_block_bytes = sizes.largest_block_bytes.max(block_bytes);
         }
         let mut view = Self { index: 0, runs, sizes };
         // A new tree has no index yet.

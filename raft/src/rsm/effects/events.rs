@@ -33,7 +33,7 @@ impl Events {
     /// Adds the events of a command, which are JSON, as one item. The oldest items of the stream make room for it.
     pub(super) fn add(&mut self, stream: &str, revision: Index, events: &[String]) {
         let log = self.streams.entry(stream.to_owned()).or_insert_with(|| EventLog::beginning_at(self.beginning));
-        log.push(revision, (), format!(r#"{{"revision":{revision},"events":[{}]}}"#, events.join(",")));
+        log.push(revision, (), item_json(revision, events));
         log.trim(EVENT_BYTES_MAX);
     }
 
@@ -64,6 +64,20 @@ impl Events {
         }
         Ok(page)
     }
+}
+
+/// The item for the events of one command. It may be large, so it is written once, into just enough memory.
+fn item_json(revision: Index, events: &[String]) -> String {
+    let mut item = format!(r#"{{"revision":{revision},"events":["#);
+    // Each event is followed by a comma or by the closing bracket.
+    item.reserve_exact(events.iter().map(|event| event.len() + 1).sum::<usize>() + "}".len());
+    for (position, event) in events.iter().enumerate() {
+        if position > 0 {
+            item.push(',');
+        }
+        item.push_str(event);
+    }
+    item + "]}"
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 
 use traitwire::{Code, RpcError};
 
@@ -19,8 +20,8 @@ const COPIED_BYTES_MAX: usize = CHUNK_BYTES / 8;
 #[derive(Clone)]
 pub struct EventLog<Head> {
     events: VecDeque<StoredEvent<Head>>,
-    /// The texts of the events, one after the other.
-    chunks: VecDeque<String>,
+    /// The texts of the events, one after the other. A clone, as for a snapshot, shares them.
+    chunks: VecDeque<Arc<String>>,
     /// How many chunks have left the front of `chunks`. This is also the number of its first one.
     dropped_chunks: u64,
     bytes: usize,
@@ -60,7 +61,8 @@ impl<Head: Copy> EventLog<Head> {
     /// Appends a text to the last chunk, or begins a new chunk with it. Returns its offset in that chunk, which is then
     /// the last one.
     fn store_text(&mut self, text: String) -> usize {
-        if let Some(last) = self.chunks.back_mut() {
+        // A chunk that a clone shares takes no more texts.
+        if let Some(last) = self.chunks.back_mut().and_then(Arc::get_mut) {
             let free_bytes = last.capacity() - last.len();
             // Even an empty text stays out of an oversized chunk, which it would keep in memory.
             let is_oversized = last.capacity() > CHUNK_BYTES;
@@ -77,7 +79,7 @@ impl<Head: Copy> EventLog<Head> {
         }
         // A long text becomes the new chunk itself, which spares a copy. A short one gets room for those that follow.
         let chunk = if text.len() > COPIED_BYTES_MAX { text } else { String::with_capacity(CHUNK_BYTES) + &text };
-        self.chunks.push_back(chunk);
+        self.chunks.push_back(Arc::new(chunk));
         0
     }
 
@@ -171,7 +173,7 @@ mod tests {
                 (log.complete_after() + 1, log.last(), log.bytes()),
                 (expected[0].0, revision, bytes(&expected))
             );
-            let allocated: usize = log.chunks.iter().map(String::capacity).sum();
+            let allocated: usize = log.chunks.iter().map(|chunk| chunk.capacity()).sum();
             assert!(allocated <= log.bytes() * 8 / 7 + 2 * CHUNK_BYTES);
         }
     }

@@ -20,6 +20,9 @@ use crate::bugs::effects::EffectBug;
 use crate::rsm::InvalidInput;
 use crate::services::raft::Index;
 
+/// How much of an item is encoded at once.
+const PIECE_BYTES: usize = 64 << 10;
+
 /// How many records of each kind follow the header of a snapshot.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::rsm) struct EffectsHeader {
@@ -77,10 +80,7 @@ impl Effects {
         }
         let timer_records =
             captured_timers.into_iter().map(|timer| encode_record(timer.due_ms, timer.key(), timer.call()));
-        // `since(0)` yields all items that a stream still has.
-        let event_records = streams.into_iter().flat_map(|(name, stream)| {
-            stream.since(0).map(|(revision, (), item)| encode_record(revision, &name, item)).collect::<Vec<_>>()
-        });
+        let event_records = streams.into_iter().flat_map(|(name, stream)| encode_items(name, stream));
         (header, RecordReader::new(timer_records.chain(event_records)))
     }
 
@@ -167,7 +167,7 @@ impl EffectsHeader {
         // Events are never run, so it is enough that their records can be read.
         if let Some(events) = &self.events {
             for _ in 0..events.items {
-                read_record(snapshot)?;
+                skip_record(snapshot)?;
             }
         }
         Ok(unrunnable.finish())
@@ -196,9 +196,44 @@ struct Record {
 
 /// The bytes of a [`Record`] with these fields.
 fn encode_record(number: u64, name: &str, text: &str) -> Vec<u8> {
+    [&encode_head(number, name, text.len()), text.as_bytes()].concat()
+}
+
+/// What precedes the text of a record.
+fn encode_head(number: u64, name: &str, text_bytes: usize) -> Vec<u8> {
     let name_length = (name.len() as u64).to_le_bytes();
-    let text_length = (text.len() as u64).to_le_bytes();
-    [&number.to_le_bytes(), &name_length, name.as_bytes(), &text_length, text.as_bytes()].concat()
+    let text_length = (text_bytes as u64).to_le_bytes();
+    [&number.to_le_bytes(), &name_length, name.as_bytes(), &text_length].concat()
+}
+
+/// The records of a stream's items, in pieces. One item may have many megabytes, and is never copied whole.
+fn encode_items(name: String, stream: EventLog<()>) -> impl Iterator<Item = Vec<u8>> {
+    // Each item has a revision of its own.
+    let mut next_revision = 0;
+    let mut offset = 0;
+    std::iter::from_fn(move || {
+        let (revision, (), item) = stream.since(next_revision).next()?;
+        let mut piece = if offset == 0 { encode_head(revision, &name, item.len()) } else { Vec::new() };
+        let end = item.len().min(offset + PIECE_BYTES);
+        piece.extend_from_slice(&item.as_bytes()[offset..end]);
+        offset = end;
+        if offset == item.len() {
+            next_revision = revision + 1;
+            offset = 0;
+        }
+        Some(piece)
+    })
+}
+
+/// Reads past a record, without holding its text.
+fn skip_record(snapshot: &mut dyn Read) -> io::Result<()> {
+    let _number = read_number(snapshot)?;
+    let _name = read_text(snapshot)?;
+    let length = read_number(snapshot)?;
+    if io::copy(&mut snapshot.take(length), &mut io::sink())? != length {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(())
 }
 
 fn read_record(snapshot: &mut dyn Read) -> io::Result<Record> {
@@ -223,6 +258,8 @@ fn read_text(snapshot: &mut dyn Read) -> io::Result<String> {
     if text.len() as u64 != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
+    // It may have grown to twice its length, and an item of a stream stays in memory as it is.
+    text.shrink_to_fit();
     Ok(text)
 }
 
@@ -266,6 +303,7 @@ mod tests {
         for (key, due_ms) in [("b", 9), ("ä", 9), ("c", 3)] {
             effects.change_timers(|timers| timers.set(key, Queue::Time, due_ms, &key.repeat(5_000)));
         }
+        effects.0.events.lock().add("jobs.events", 5, &["7".repeat(2 * PIECE_BYTES), "8".to_owned()]);
         effects.0.events.lock().add("jobs.events", 6, &["true".to_owned()]);
         let (outline, mut records) = effects.save(Some(7));
         let mut bytes = Vec::new();
