@@ -20,8 +20,12 @@ const VERBATIM_PREFIX: &str = "$serde_json::private::";
 /// The initial capacity of the buffer, which is enough for most messages.
 const FIRST_BYTES: usize = 256;
 
-/// Room for what follows a string, so that the end of a long one does not double the buffer.
-const SPARE_BYTES: usize = 64;
+/// The room for a string and for the fields after it, so that those do not double the buffer of a long one. A server
+/// counts a reply by its length, and would hold twice its limit.
+#[inline(always)]
+fn room_for(text: &str) -> usize {
+    text.len() + text.len() / 16 + 64
+}
 
 /// The JSON of a message, written to an empty buffer. Also returns whether a value may have been lost: NaN, infinity
 /// and `Some(None)` are all written as null.
@@ -65,10 +69,10 @@ impl Writer {
         // Without an early return, the compiler checks many bytes at once.
         let needs_escapes =
             text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\'));
+        self.out.reserve(room_for(text));
         if needs_escapes {
             return self.by_serde(text);
         }
-        self.out.reserve(text.len() + SPARE_BYTES);
         self.out.push(b'"');
         self.out.extend_from_slice(text.as_bytes());
         self.write("\"")
@@ -137,7 +141,7 @@ impl<'a> Serializer for &'a mut Writer {
     fn serialize_str(self, text: &str) -> Result<()> {
         if self.is_verbatim {
             self.is_verbatim = false;
-            self.out.reserve(text.len() + SPARE_BYTES);
+            self.out.reserve(room_for(text));
             return self.write(text);
         }
         self.string(text)

@@ -111,3 +111,11 @@ fn the_text_and_the_errors_are_those_of_serde_json_and_each_loss_is_noticed() {
     };
     TestRunner::new(config).run(&shape(), check).unwrap();
 }
+
+#[test]
+fn the_fields_after_a_long_string_do_not_double_the_buffer() {
+    for text in ["x".repeat(1 << 20), format!("{}\n", "x".repeat(1 << 20))] {
+        let (json, _) = super::write(&(text, [u64::MAX; 32]), String::new()).unwrap();
+        assert!(json.capacity() < json.len() + json.len() / 8, "{} bytes hold {}", json.capacity(), json.len());
+    }
+}
