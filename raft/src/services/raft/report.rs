@@ -21,15 +21,15 @@ pub struct NodeReport {
     /// Its digests for the last consistency check, until the leader has compared them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<MarkDigests>,
-    /// How much memory it has for what commands leave behind.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limits: Option<MemoryLimits>,
     /// The size of the largest state that it can hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
     /// How many bytes its disk can take, beside the space that it keeps for a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room_bytes: Option<u64>,
+    /// How much memory it has for what commands leave behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<MemoryLimits>,
     /// Whether its disk keeps failing, or its rows are damaged. Such a node is not chosen as the next leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_disk_fault: bool,
