@@ -1483,12 +1483,12 @@ export interface NodeReport {
   panicked?: WideInteger | null;
   /** Its digests for the last consistency check, until the leader has compared them. */
   digests?: MarkDigests | null;
-  /** How much memory it has for what commands leave behind. */
-  limits?: MemoryLimits | null;
   /** The size of the largest state that it can hold. */
   quota_bytes?: WideInteger | null;
   /** How many bytes its disk can take, beside the space that it keeps for a snapshot. */
   room_bytes?: WideInteger | null;
+  /** How much memory it has for what commands leave behind. */
+  limits?: MemoryLimits | null;
   /** Whether its disk keeps failing, or its rows are damaged. Such a node is not chosen as the next leader. */
   has_disk_fault?: boolean;
 }
