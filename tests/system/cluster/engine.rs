@@ -17,6 +17,9 @@ use crate::common::wait::{soon, until};
 const OPTIONS: [&str; 2] = ["--snapshot-log-bytes=10000", "--snapshot-ratio=0"];
 const JOB_BYTES: usize = 20_000;
 
+/// How many jobs a sweep adds at most while it waits for its first failed call.
+const ADDS_MAX: u32 = 300;
+
 fn with_timeout(jobs: &JobsStub, timeout: Duration) -> JobsStub {
     JobsStub::new(jobs.client().with(CallOptions::new().timeout(timeout)))
 }
@@ -122,13 +125,13 @@ async fn sweep(call: &str, error: &str, count: u32, lasting: &str) {
         let mut strace = new_command("strace");
         strace.args(["-f", "-p", &machines.process(1).pid().to_string(), "-o"]).arg(trace.path());
         strace.arg(format!("--trace={call}")).arg(format!("--inject={call}:error={error}:when={nth}{lasting}"));
-        // strace takes only exact paths, so this names the files that are about to be written.
+        // strace takes only exact paths, so this names all files so far, and those that are about to be written.
         let highest = |parts: &[&str]| {
             let number = |path: &std::path::PathBuf| path.file_name()?.to_str()?.trim_start_matches('v').parse().ok();
             find(&base, parts).iter().filter_map(number).max().unwrap_or(0_u64)
         };
-        let (manifest, file) = (highest(&["v"]), highest(&["tables", ""]));
-        let names = (0..20).flat_map(|it| [format!("v{}", manifest + it), format!("tables/{}", file + it)]);
+        let last = highest(&["v"]).max(highest(&["tables", ""])) + 20;
+        let names = (0..last).flat_map(|it| [format!("v{it}"), format!("tables/{it}")]);
         for name in names.chain(["current".to_owned(), "tables".to_owned()]) {
             strace.arg("-P").arg(base.join(name));
         }
@@ -138,14 +141,19 @@ async fn sweep(call: &str, error: &str, count: u32, lasting: &str) {
         assert!(first.contains("attached"), "strace may not trace: {first}");
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
 
-        for _ in 0..6 {
+        let has_injected = || std::fs::read_to_string(trace.path()).unwrap().contains("INJECTED");
+        for adds in 0..ADDS_MAX {
+            // Only a compaction removes files, and a busy machine needs more jobs until one is due.
+            if adds >= 6 && (nth > 1 || has_injected()) {
+                break;
+            }
             let Ok(number) = brief.add("v".repeat(JOB_BYTES)).await else { break };
             added.insert(number);
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
         machines.kill(1).await;
         soon(strace.wait()).await.unwrap();
-        injected_count += u32::from(std::fs::read_to_string(trace.path()).unwrap().contains("INJECTED"));
+        injected_count += u32::from(has_injected());
         assert!(is_sound(&machines.data(1)).await, "{call} {nth}{lasting}");
         machines.start(1, &OPTIONS).await;
     }
