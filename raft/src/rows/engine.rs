@@ -167,7 +167,6 @@ impl Engine {
     /// closed.
     fn wait_for_compactions(&self) -> io::Result<()> {
         let inner = &self.inner;
-        inner.drop_unused_views();
         if inner.flush_must_wait() {
             self.wake_compactor()?;
         }
@@ -230,8 +229,14 @@ impl Base for Engine {
         self.wait_for_compactions()?;
         let inner = &self.inner;
         inner.activity.lock().is_flushing = true;
-        let written = inner.change_files(Writer::Flush, |lsm| inner.add_run(lsm, index, header, changes));
-        inner.activity.lock().is_flushing = false;
+        let mut flushed_bytes = 0;
+        let mut changes = changes.inspect(|change| {
+            if let Ok((_, (key, value))) = change {
+                flushed_bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
+            }
+        });
+        let written = inner.change_files(Writer::Flush, |lsm| inner.add_run(lsm, index, header, &mut changes));
+        inner.activity.lock().end_flush(flushed_bytes as u64);
         // After a failure, the compactor removes the unfinished files.
         let woken = self.wake_compactor();
         written.map_err(write_error).and(woken)

@@ -16,7 +16,6 @@ use super::directory::bytes_from;
 use super::gate::Writer;
 use super::policy::{self, Compaction, DiskUsage, Plan};
 use super::view::{call_engine, file_bytes};
-use crate::rows::base::BaseView;
 
 /// The size of the files that a major or a leveled compaction writes.
 const FILE_BYTES: u64 = 32 << 20;
@@ -39,17 +38,25 @@ pub(super) struct Activity {
     last_error: String,
 }
 
-/// The disk at the beginning of the compaction that is running.
+/// The compaction that is running.
 #[derive(Clone, Copy)]
 struct Running {
-    file_bytes: u64,
-    /// What flushes can add without taking its room.
+    /// What flushes can still add without taking its room.
     spare_bytes: u64,
 }
 
 impl Activity {
     pub(super) fn lasting_failure(&self) -> Option<String> {
         if self.failures_in_a_row >= LASTING_FAILURES_MIN { Some(self.last_error.clone()) } else { None }
+    }
+
+    /// Charges a flush to the running compaction. The size of the files would not tell what flushes have added,
+    /// because it shrinks when the compaction commits, before the replaced files are gone.
+    pub(super) fn end_flush(&mut self, flushed_bytes: u64) {
+        self.is_flushing = false;
+        if let Some(running) = &mut self.running {
+            running.spare_bytes = running.spare_bytes.saturating_sub(flushed_bytes);
+        }
     }
 
     fn note_failure(&mut self, error: &io::Error) {
@@ -103,12 +110,11 @@ impl EngineInner {
         if self.damage.get().is_some() {
             return false;
         }
+        // Replaced files that nobody reads would hide the room of a compaction that is due.
+        self.drop_unused_views();
         let running = self.activity.lock().running;
         let spare_bytes = match running {
-            Some(running) => {
-                let flushed_bytes = self.view().file_bytes().saturating_sub(running.file_bytes);
-                running.spare_bytes.saturating_sub(flushed_bytes)
-            }
+            Some(running) => running.spare_bytes,
             None => match call_engine(|| Ok(self.plan(&self.tree.read().lsm))) {
                 Ok(Some(plan)) => plan.spare_bytes,
                 // Another compaction may have begun meanwhile, and taken the files or the room.
@@ -124,7 +130,7 @@ impl EngineInner {
         // No flush commits between the plan and the engine's choice of files. The filter then leaves the gate.
         self.shared.gate.enter(Writer::Compaction)?;
         let Some(plan) = self.plan(lsm) else { return Ok(false) };
-        let running = Running { file_bytes: self.view().file_bytes(), spare_bytes: plan.spare_bytes };
+        let running = Running { spare_bytes: plan.spare_bytes };
         let mut activity = self.activity.lock();
         // A flush that has begun cannot wait, and the two do not fit together. It wakes the compactor when it ends.
         if activity.is_flushing && !policy::has_room_for_flush(plan.spare_bytes) {
@@ -182,4 +188,18 @@ impl EngineInner {
 
 fn leveled() -> Leveled {
     Leveled::default().with_table_target_size(FILE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_flush_uses_up_the_spare_room_of_a_compaction() {
+        let mut activity = Activity { running: Some(Running { spare_bytes: 27 }), ..Activity::default() };
+        for left in [12, 0] {
+            activity.end_flush(15);
+            assert_eq!(activity.running.map(|running| running.spare_bytes), Some(left));
+        }
+    }
 }
