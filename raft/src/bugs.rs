@@ -227,7 +227,7 @@ pub mod bounds {
         OwnLimitsApply,
         /// A snapshot does not hold the limits.
         SnapshotForgetsLimits,
-        /// A command that has no room for its key runs, although its caller is told that it has not.
+        /// A command is refused because its key does not fit, but it runs anyway.
         RefusedCommandRuns,
         /// A scratch tree does not keep tombstones.
         SpillLosesTombstones,

@@ -116,8 +116,8 @@ pub struct OpenRequestId {
     session: Arc<Session>,
 }
 
-/// A session keeps only so many bytes of replies. Beyond that, the nodes refuse all its commands but the oldest
-/// unanswered one, with `TooManyUnanswered`. A refused command waits for older ones, and is then sent again.
+/// The replies that a session keeps are limited in size. At the limit, the nodes accept only its oldest unanswered
+/// command, and refuse the others with `TooManyUnanswered`. A refused command waits for older ones, and is sent again.
 ///
 /// It keeps its number. With a new one it could run twice, because a proxy may still deliver a copy of the old request.
 impl OpenRequestId {

@@ -57,7 +57,7 @@ impl AppliedState {
         if let Err(refusal) = self.check_memory(cx, keyed, command, timer_bytes)
             && !request_id.is_some_and(|id| self.dedup.sessions.has_reply(id))
         {
-            // The caller is told that the command has no effect. Only a test of the simulator switches on this bug.
+            // A refused command must not run. Only a test of the simulator switches on this bug.
             if BoundBug::RefusedCommandRuns.is_seeded() {
                 self.run(cx, command)?;
             }
