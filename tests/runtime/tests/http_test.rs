@@ -422,9 +422,10 @@ async fn a_shutdown_closes_idle_connections_and_finishes_calls() {
 
 #[tokio::test]
 async fn without_a_connection_nothing_was_executed() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    drop(listener);
+    // The port is bound, so no other test gets it, and nothing listens on it.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let url = format!("http://{}", socket.local_addr().unwrap());
     let error = RpcClient::new(url, 0).try_call::<_, Value>("echo", &1).await.unwrap_err();
     assert_eq!((error.code(), error.executed()), (Code::Unavailable, Executed::No));
     let error = RpcClient::new("nonsense".into(), 0).try_call::<_, Value>("echo", &1).await.unwrap_err();

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::http_client;
 use crate::common::network::{Fate, NetworkConfig, Plan};
+use crate::common::process::refusing_url;
 use crate::common::proxy::{Counts, Proxy};
 use crate::common::wait::soon;
 use axum::Router;
@@ -163,10 +164,7 @@ async fn a_cut_loses_everything_and_a_retarget_finds_the_new_server() {
 
 #[tokio::test]
 async fn a_server_that_is_gone_shows_as_a_loss() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    drop(listener);
-    let proxy = Proxy::start(&url, NetworkConfig::reliable()).await;
+    let proxy = Proxy::start(&refusing_url(), NetworkConfig::reliable()).await;
     assert_eq!(post(&http_client(), &proxy, 1).await, None);
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::common::machines::{Machines, Program};
-use crate::common::process::{Process, ServerProcess, example, new_command};
+use crate::common::process::{Process, ServerProcess, example, new_command, refusing_url};
 use crate::common::wait::soon;
 use axum::Router;
 use axum::http::StatusCode;
@@ -54,12 +54,6 @@ async fn foreign(routes: Router) -> String {
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, routes).await });
     url
-}
-
-/// A URL at which nothing listens.
-fn nobody() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
 }
 
 #[tokio::test]
@@ -173,11 +167,11 @@ async fn a_server_without_schemas_gets_the_call_all_the_same() {
 async fn unreachable_nodes_are_skipped() {
     let (server, _folder) = server().await;
     let put = ["call", "put", r#"{"key":"k","value":"v","version":0}"#];
-    let some = format!("{},{}", nobody(), server.url());
+    let some = format!("{},{}", refusing_url(), server.url());
     assert_eq!(traitwire(&some, &put).await.0, 0);
-    let (code, _, error) = traitwire(&format!("{},{}", nobody(), nobody()), &put).await;
+    let (code, _, error) = traitwire(&format!("{},{}", refusing_url(), refusing_url()), &put).await;
     assert!(code == 1 && error.matches("efused").count() == 2, "{code} {error}");
-    let (code, _, error) = traitwire(&nobody(), &["call", "--no-check", "get"]).await;
+    let (code, _, error) = traitwire(&refusing_url(), &["call", "--no-check", "get"]).await;
     assert!(code == 1 && error.contains("efused"), "{code} {error}");
 
     // A node that answers with an error is not away, and a call that may have been executed is not repeated.

@@ -2,7 +2,7 @@
 use std::path::PathBuf;
 use std::process::Output;
 
-use crate::common::process::{ServerProcess, new_command};
+use crate::common::process::{ServerProcess, new_command, refusing_url};
 use crate::common::wait::soon;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -107,9 +107,7 @@ async fn a_difference_is_reported_in_three_formats_and_by_the_exit_code() {
 #[tokio::test]
 async fn unreadable_contracts_are_reported_with_code_2() {
     let contracts = Contracts::new();
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let absent = format!("http://{}", nobody.local_addr().unwrap());
-    drop(nobody);
+    let absent = refusing_url();
     std::fs::write(contracts.path("text"), "{").unwrap();
     let text = contracts.path("text").to_str().unwrap().to_owned();
     let newer = contracts.write("newer.json", |document| document["format"] = json!(7));

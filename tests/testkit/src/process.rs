@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::net::TcpListener;
+use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -10,6 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tokio::net::TcpSocket;
 use tokio::process::{Child, ChildStdin, Command};
 
 use crate::built::built;
@@ -360,6 +361,29 @@ pub fn traitwire() -> PathBuf {
     std::env::var_os("TRAITWIRE_BIN").map_or_else(|| built("traitwire"), PathBuf::from)
 }
 
+/// Binds a port without listening on it.
+///
+/// A listener would not do, even for a moment. A child that another test is starting has a copy of each socket until
+/// it executes its program, so a listener that was dropped can still accept connections, and still holds its port.
+fn bind_only(port: u16, may_be_reused: bool) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(may_be_reused)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
+}
+
+/// A new URL that refuses connections. Its port stays bound until this program ends, so no other test gets it.
+///
+/// # Panics
+/// If the system has no free port.
+#[must_use]
+pub fn refusing_url() -> String {
+    let socket = bind_only(0, false).expect("a free port");
+    let address = socket.local_addr().expect("a bound socket has an address");
+    std::mem::forget(socket);
+    format!("http://{address}")
+}
+
 /// Returns the first of some consecutive free ports, below those that the system assigns by itself.
 #[must_use]
 pub fn free_ports(count: u16) -> u16 {
@@ -371,7 +395,7 @@ pub fn free_ports(count: u16) -> u16 {
         let first = next.unwrap_or_else(|| fastrand::u16(PORTS));
         let first = if first + count <= PORTS.end { first } else { PORTS.start };
         *next = Some(first + count);
-        if (first..first + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
+        if (first..first + count).all(|port| bind_only(port, true).is_ok()) {
             return first;
         }
     }

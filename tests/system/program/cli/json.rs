@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::program::cli::{nobody, server, traitwire};
+use crate::common::process::refusing_url;
+use crate::program::cli::{server, traitwire};
 
 /// Runs a command that fails. Returns its exit code and the error object, which is the last line of standard output.
 /// Nothing is on standard error.
@@ -22,7 +23,7 @@ async fn failures_are_json_where_the_output_is() {
         let version = version.to_string();
         assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v", "--version", &version]).await.0, 0);
     }
-    let nobody = nobody();
+    let nobody = refusing_url();
     let (here, gone) = (server.url(), nobody.as_str());
     for (url, arguments, code, name) in [
         (here, &["kv", "get", "missing", "--json"][..], 3, "no_key"),
@@ -57,7 +58,7 @@ async fn messages_say_what_is_wrong() {
     let (code, out, error) = traitwire(server.url(), &["kv", "put", "k", "v"]).await;
     assert_eq!((code, out.as_str()), (4, ""));
     assert_eq!(error, "traitwire: the key has another version: 2; to change it anyway, use --version 2 or --force\n");
-    let nobody = nobody();
+    let nobody = refusing_url();
     for arguments in [&["kv", "get", "k", "--timeout", "300ms"][..], &["lock", "l", "--timeout", "300ms", "--", "true"]]
     {
         let (_, _, error) = traitwire("http://127.0.0.1:1", arguments).await;
@@ -67,7 +68,7 @@ async fn messages_say_what_is_wrong() {
     // A node without a majority.
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path().to_str().unwrap();
-    let peers = format!("1=http://127.0.0.1:1,2={nobody},3={}", crate::program::cli::nobody());
+    let peers = format!("1=http://127.0.0.1:1,2={nobody},3={}", refusing_url());
     let alone = crate::program::cli::ServerProcess::start(["--data", folder, "--peers", &peers]).await;
     for arguments in [&["kv", "get", "k", "--timeout", "1"][..], &["kv", "put", "k", "v", "--timeout", "1"]] {
         let (code, _, error) = traitwire(alone.url(), arguments).await;

@@ -14,7 +14,7 @@ mod version;
 use std::process::{Output, Stdio};
 
 use crate::common::permit::Permit;
-use crate::common::process::{ServerProcess, new_command};
+use crate::common::process::{ServerProcess, new_command, refusing_url};
 use crate::common::wait::soon;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -29,12 +29,6 @@ fn command(url: &str, arguments: &[&str]) -> Command {
 async fn traitwire(url: &str, arguments: &[&str]) -> (i32, String, String) {
     let Output { status, stdout, stderr } = soon(command(url, arguments).output()).await.unwrap();
     (status.code().unwrap(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
-}
-
-/// The URL of a port on which nothing listens.
-fn nobody() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
 }
 
 /// A server with a temporary data folder.
@@ -150,7 +144,7 @@ async fn the_demo_succeeds_and_an_absent_server_is_reported() {
     let _permit = Permit::for_nodes(3).await;
     let (code, out, error) = traitwire("", &["demo"]).await;
     assert_eq!((code, out.ends_with("all steps succeeded\n")), (0, true), "{out}{error}");
-    let (code, _, error) = traitwire(&nobody(), &["kv", "get", "k", "--timeout", "1"]).await;
+    let (code, _, error) = traitwire(&refusing_url(), &["kv", "get", "k", "--timeout", "1"]).await;
     assert_eq!((code, error.contains("refused")), (1, true), "{error}");
 }
 
