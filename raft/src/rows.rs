@@ -44,5 +44,7 @@ pub(crate) use key_range::{Bytes, Direction, KeyRange};
 #[cfg(feature = "tables")]
 pub(crate) use raw::{RawScan, RawTable};
 pub(crate) use store::RowStore;
+#[cfg(feature = "tables")]
+pub use stream::VALUE_BYTES_MAX;
 pub(crate) use stream::read_rows;
 pub(crate) use totals::Totals;

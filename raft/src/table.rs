@@ -40,11 +40,12 @@ mod row;
 mod serde_impls;
 mod set;
 
-pub use self::codec::{KEY_BYTES_MAX, VALUE_BYTES_MAX, Value};
+pub use self::codec::{KEY_BYTES_MAX, Value};
 pub use self::key::{CustomKey, HasPrefix, Key};
 pub use self::map::Table;
 pub use self::row::{Entry, Iter, RowMut};
 pub use self::set::TableSet;
+pub use crate::rows::VALUE_BYTES_MAX;
 pub use crate::rows::meter::CHANGE_BYTES_MAX;
 
 #[cfg(test)]

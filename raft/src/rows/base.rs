@@ -63,8 +63,8 @@ pub(super) trait BaseView: Send + Sync {
     /// The value of a row. `None` if the row does not exist or was removed.
     fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>>;
 
-    /// An iterator over a key range for each run, newest first. They may yield tombstones.
-    fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter>;
+    /// Iterates over a key range. It may also yield tombstones, even for keys that no row has ever had.
+    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter;
 
     /// The size of the files, including overwritten and removed rows.
     fn file_bytes(&self) -> u64 {

@@ -3,9 +3,11 @@
 //! Each write adds one sorted run, which includes the index of its snapshot, so rows and index change atomically. The
 //! tree has checksums and no journal, which the Raft log would duplicate.
 
+mod chunks;
 mod compactor;
 mod directory;
 mod filter;
+mod flush;
 mod gate;
 mod manifest;
 mod policy;
@@ -33,10 +35,11 @@ use self::gate::{CommitGate, Writer};
 use self::manifest::Manifest;
 pub(super) use self::policy::reserved_bytes;
 use self::tree::Tree;
-use self::view::{EngineView, INDEX_TABLE, call_engine, engine_key};
+use self::view::{EngineView, call_engine};
 use super::base::{Base, BaseView, TableChanges};
 use super::damage::{Damage, FileVerifier, SUSPECT_NAME, is_damage, write_error};
 use super::header::TablesHeader;
+use super::merge::change_bytes;
 use super::stream::require;
 use crate::services::raft::Index;
 use crate::storage::{Disk, RealDisk};
@@ -173,8 +176,6 @@ impl Engine {
         while !inner.is_closed() && inner.flush_must_wait() {
             thread::sleep(COMPACTION_POLL);
         }
-        // The compaction may have replaced files that a reader was still holding when it ended.
-        inner.drop_unused_views();
         inner.shared.check_open()
     }
 
@@ -231,12 +232,12 @@ impl Base for Engine {
         inner.activity.lock().is_flushing = true;
         let mut flushed_bytes = 0;
         let mut changes = changes.inspect(|change| {
-            if let Ok((_, (key, value))) = change {
-                flushed_bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
+            if let Ok((_, change)) = change {
+                flushed_bytes += change_bytes(change);
             }
         });
         let written = inner.change_files(Writer::Flush, |lsm| inner.add_run(lsm, index, header, &mut changes));
-        inner.activity.lock().end_flush(flushed_bytes as u64);
+        inner.activity.lock().end_flush(flushed_bytes);
         // After a failure, the compactor removes the unfinished files.
         let woken = self.wake_compactor();
         written.map_err(write_error).and(woken)
@@ -302,37 +303,6 @@ impl EngineInner {
 
     fn is_closed(&self) -> bool {
         self.shared.is_closed.load(Ordering::Relaxed)
-    }
-
-    /// The work of a flush, for [`EngineInner::change_files`].
-    fn add_run(
-        &self,
-        lsm: &AnyTree,
-        index: Index,
-        header: &TablesHeader,
-        changes: TableChanges<'_>,
-    ) -> lsm_tree::Result<()> {
-        // The changes are sorted, so they bypass the memtable and go straight into files. The manifest counts the runs
-        // of a level in one byte, which only a disk that has had no room for any merge for long can exhaust.
-        if lsm.l0_run_count() >= usize::from(u8::MAX) {
-            return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk has no room to merge the tables").into());
-        }
-        let mut run = lsm.ingestion()?;
-        for change in changes {
-            let (table, (key, value)) = change?;
-            match value {
-                Some(value) => run.write(engine_key(table, &key), value)?,
-                None => run.write_tombstone(engine_key(table, &key))?,
-            }
-        }
-        // The index is a row of a reserved table in the same run, so it changes atomically with the other rows.
-        run.write(engine_key(INDEX_TABLE, &[]), index.to_le_bytes())?;
-        self.shared.gate.enter(Writer::Flush)?;
-        run.finish()?;
-        // Compactions drop the rows of the tables that this header lacks. They may do so only now that the base is at
-        // `index`.
-        *self.shared.contents.lock() = Contents::new(header);
-        Ok(())
     }
 
     /// Replaces the view that readers get by one of the tree's current files. The old view is left for the compactor to

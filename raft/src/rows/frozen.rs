@@ -79,6 +79,11 @@ impl FrozenRows {
         }))
     }
 
+    /// Lets a base store the large values of these rows in chunks. Only releases that read those may get to open it.
+    pub(crate) fn allow_chunks(&mut self) {
+        self.header.splits_values = true;
+    }
+
     /// The totals of all stored tables. `None` if the state has none.
     pub(crate) fn totals(&self) -> Option<Totals> {
         if self.has_tables() { Some(self.header.totals()) } else { None }
@@ -183,7 +188,7 @@ impl FrozenRows {
     ) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
         let damage = self.lower.base.as_ref().map(|opened| opened.damage.clone()).unwrap_or_default();
         let changes = self.header.tables.clone().into_keys().flat_map(move |table| {
-            let layers = frozen.layer_iters(base.as_deref(), table, &KeyRange::all(), Direction::Forward);
+            let layers = frozen.layer_iters(base.clone(), table, &KeyRange::all(), Direction::Forward);
             merge(layers, Direction::Forward).map(move |change| Ok((table, change?)))
         });
         changes.inspect(move |change| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::base::{BaseView, TableChanges};
 use super::header::TableId;
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Change, Changes, LayerIter, iter_layer};
+use super::merge::{Change, Changes, LayerIter, change_bytes, iter_layer};
 use super::meter::CHANGE_OVERHEAD_BYTES;
 use super::spill::SpilledLayer;
 use super::stream::TableChange;
@@ -68,10 +68,10 @@ impl FrozenLayers {
         self.newest_first(table).find_map(|changes| changes.get(key))
     }
 
-    /// An iterator over a key range for each frozen layer of a table, and then for each run of `base`: newest first.
+    /// An iterator over a key range for each frozen layer of a table, and then for `base`: newest first.
     pub(super) fn layer_iters(
         &self,
-        base: Option<&dyn BaseView>,
+        base: Option<Arc<dyn BaseView>>,
         table: TableId,
         range: &KeyRange,
         direction: Direction,
@@ -81,10 +81,10 @@ impl FrozenLayers {
             layers.push(iter_layer(changes.clone(), range.clone(), direction));
         }
         for spilled in self.spilled.iter().rev() {
-            layers.extend(spilled.layer_iters(table, range, direction));
+            layers.push(spilled.iter(table, range, direction));
         }
         if let Some(base) = base {
-            layers.extend(base.layer_iters(table, range, direction));
+            layers.push(base.iter(table, range, direction));
         }
         layers
     }
@@ -106,10 +106,9 @@ pub(super) fn load_rows(rows: TableChanges<'_>, bytes_max: u64) -> io::Result<Lo
     let mut loaded = Vec::new();
     let mut bytes = 0;
     for row in rows {
-        let (table, (key, value)) = row?;
-        let value_bytes = value.as_ref().map_or(0, |value| value.len());
-        bytes += (key.len() + value_bytes) as u64 + CHANGE_OVERHEAD_BYTES;
-        loaded.push((table, (key, value)));
+        let (table, change) = row?;
+        bytes += change_bytes(&change) + CHANGE_OVERHEAD_BYTES;
+        loaded.push((table, change));
         if bytes > bytes_max {
             return Ok(Loaded::First(loaded));
         }

@@ -114,10 +114,10 @@ impl BaseView for MemoryView {
         Ok(rows.get(key).cloned().flatten())
     }
 
-    fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
+    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter {
         match self.tables.get(&table) {
-            Some(rows) => vec![iter_layer(rows.clone(), range.clone(), direction)],
-            None => Vec::new(),
+            Some(rows) => iter_layer(rows.clone(), range.clone(), direction),
+            None => Box::new(std::iter::empty()),
         }
     }
 }

@@ -10,6 +10,12 @@ use super::key_range::{Bytes, Direction, KeyRange};
 /// A key with its new value. `None` is a tombstone: the row was removed.
 pub(super) type Change = (Bytes, Option<Bytes>);
 
+/// The size of the key and the value of a change.
+pub(super) fn change_bytes((key, value): &Change) -> u64 {
+    let value_bytes = value.as_ref().map_or(0, |value| value.len());
+    (key.len() + value_bytes) as u64
+}
+
 /// One layer of one table, in memory.
 pub(super) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 

@@ -73,7 +73,9 @@ impl Scratch {
             }
             Ok((table, (key, Some(value.unwrap_or_default()))))
         });
-        self.base.write(last_freeze, header, &mut rows)?;
+        // No other release ever opens this tree.
+        let header = TablesHeader { splits_values: true, ..header.clone() };
+        self.base.write(last_freeze, &header, &mut rows)?;
         Ok(SpilledLayer { view: self.base.view(), last_freeze, scratch: self })
     }
 }
@@ -94,18 +96,20 @@ impl SpilledLayer {
         Ok(stored.map(unless_tombstone))
     }
 
-    /// An iterator over a key range for each run, newest first.
-    pub(super) fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
-        let mut layers: Vec<LayerIter> = Vec::new();
-        for run in self.view.layer_iters(table, range, direction) {
-            // This also keeps the tree on the disk for as long as the iterator lives.
-            let scratch = self.scratch.clone();
-            layers.push(Box::new(run.map(move |change| {
-                let (key, stored) = change.inspect_err(|error| scratch.damage.note(error))?;
-                Ok((key, stored.and_then(unless_tombstone)))
-            })));
-        }
-        layers
+    /// Iterates over the changes in a key range.
+    pub(super) fn iter(&self, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter {
+        // This also keeps the tree on the disk for as long as the iterator lives.
+        let scratch = self.scratch.clone();
+        let records = self.view.clone().iter(table, range, direction);
+        Box::new(records.filter_map(move |record| match record {
+            Ok((key, Some(stored))) => Some(Ok((key, unless_tombstone(stored)))),
+            // A tombstone of the tree itself is that of a chunk, and no change of a row.
+            Ok((_, None)) => None,
+            Err(error) => {
+                scratch.damage.note(&error);
+                Some(Err(error))
+            }
+        }))
     }
 
     /// The first error in reading the tree, if there has been one.

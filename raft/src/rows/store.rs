@@ -83,7 +83,7 @@ impl RowStore {
     /// An iterator over a key range for each lower layer of a table, newest first.
     pub(super) fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
         let lower = self.lower.lock();
-        lower.frozen.layer_iters(lower.view().as_deref(), table, range, direction)
+        lower.frozen.layer_iters(lower.view(), table, range, direction)
     }
 
     pub(super) fn base(&self) -> Option<Arc<OpenBase>> {

@@ -16,6 +16,9 @@ use super::totals::Totals;
 /// A change with the id of its table.
 pub(super) type TableChange = (TableId, Change);
 
+/// The longest value, as CBOR: 32 MiB.
+pub const VALUE_BYTES_MAX: usize = 32 << 20;
+
 /// About how much is encoded or read at once.
 const PIECE_BYTES: usize = 32 << 10;
 
@@ -24,7 +27,7 @@ const END: TableId = 0;
 
 /// Encodes sorted rows while the result is read.
 pub(super) fn write_rows(rows: impl Iterator<Item = io::Result<TableChange>>) -> impl Read {
-    RowWriter { rows: Some(rows), table: None, piece: io::Cursor::default() }
+    RowWriter { rows: Some(rows), table: None, piece: io::Cursor::default(), large_value: io::Cursor::default() }
 }
 
 struct RowWriter<I> {
@@ -34,6 +37,8 @@ struct RowWriter<I> {
     table: Option<TableId>,
     /// Encoded records that wait to be read.
     piece: io::Cursor<Vec<u8>>,
+    /// The value of the last record of the piece, if it is too large to be copied there.
+    large_value: io::Cursor<Bytes>,
 }
 
 impl<I: Iterator<Item = io::Result<TableChange>>> RowWriter<I> {
@@ -43,6 +48,8 @@ impl<I: Iterator<Item = io::Result<TableChange>>> RowWriter<I> {
         // The rows are put back only if more may follow. After an error, the stream never gets its end, so no reader
         // takes it for complete.
         let Some(mut rows) = self.rows.take() else { return Ok(()) };
+        // This frees the last large value before the next one is read.
+        self.large_value = io::Cursor::default();
         self.piece.set_position(0);
         let piece = self.piece.get_mut();
         piece.clear();
@@ -56,7 +63,13 @@ impl<I: Iterator<Item = io::Result<TableChange>>> RowWriter<I> {
                 self.table = Some(table);
                 write_table_id(piece, table);
             }
-            write_record(piece, &key, value.as_deref().unwrap_or_default());
+            let value = value.unwrap_or_default();
+            write_record_head(piece, &key, value.len());
+            if value.len() > PIECE_BYTES {
+                self.large_value = io::Cursor::new(value);
+                break;
+            }
+            piece.extend_from_slice(&value);
         }
         self.rows = Some(rows);
         Ok(())
@@ -66,7 +79,7 @@ impl<I: Iterator<Item = io::Result<TableChange>>> RowWriter<I> {
 impl<I: Iterator<Item = io::Result<TableChange>>> Read for RowWriter<I> {
     /// Reads from the current piece, and encodes the next one once that is used up. Returns 0 after the last piece.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.piece.read(buffer)?;
+        let count = (&mut self.piece).chain(&mut self.large_value).read(buffer)?;
         if count > 0 || buffer.is_empty() {
             return Ok(count);
         }
@@ -76,15 +89,16 @@ impl<I: Iterator<Item = io::Result<TableChange>>> Read for RowWriter<I> {
 }
 
 fn write_table_id(piece: &mut Vec<u8>, table: TableId) {
-    write_record(piece, &[], &table.to_le_bytes());
+    write_record_head(piece, &[], size_of::<TableId>());
+    piece.extend(table.to_le_bytes());
 }
 
-/// Appends a record. Its lengths fit their fields, because a key has at most 32 KiB, and a value 32 MiB.
-fn write_record(piece: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+/// Appends a record up to its value. Its lengths fit their fields, because a key has at most 32 KiB, and a value 32
+/// MiB.
+fn write_record_head(piece: &mut Vec<u8>, key: &[u8], value_bytes: usize) {
     piece.extend((key.len() as u16).to_le_bytes());
-    piece.extend((value.len() as u32).to_le_bytes());
+    piece.extend((value_bytes as u32).to_le_bytes());
     piece.extend_from_slice(key);
-    piece.extend_from_slice(value);
 }
 
 /// Decodes rows, and checks that they are sorted and agree with the header. The caller must stop at the first error.
@@ -92,7 +106,6 @@ pub(crate) fn read_rows(header: &TablesHeader, stream: &mut dyn Read) -> impl It
     let mut reader = RowReader {
         header,
         stream: io::BufReader::with_capacity(PIECE_BYTES, stream),
-        record: Vec::new(),
         table: END,
         last_key: Bytes::default(),
         rows_read: 0,
@@ -104,8 +117,6 @@ pub(crate) fn read_rows(header: &TablesHeader, stream: &mut dyn Read) -> impl It
 struct RowReader<'a, R> {
     header: &'a TablesHeader,
     stream: R,
-    /// The key and the value of the last record.
-    record: Vec<u8>,
     /// The table whose rows come next, or [`END`] before the first.
     table: TableId,
     /// The last key of that table, or no bytes before its first.
@@ -119,13 +130,13 @@ impl<R: Read> RowReader<'_, R> {
     /// The next row or tombstone. `None` at the end of the stream.
     fn next_row(&mut self) -> io::Result<Option<TableChange>> {
         loop {
-            let key_bytes = self.read_record()?;
-            if key_bytes > 0 {
-                return self.decode_row(key_bytes).map(Some);
+            let (key, value) = self.read_record()?;
+            if !key.is_empty() {
+                return self.accept_row(key, value).map(Some);
             }
             // A record without a key holds the id of the next table. An id of the wrong length becomes one that no
             // table has, which `begin_table` refuses.
-            let table = self.record.as_slice().try_into().map_or(TableId::MAX, TableId::from_le_bytes);
+            let table = value[..].try_into().map_or(TableId::MAX, TableId::from_le_bytes);
             if table == END {
                 self.check_complete()?;
                 return Ok(None);
@@ -134,37 +145,33 @@ impl<R: Read> RowReader<'_, R> {
         }
     }
 
-    /// Reads the next key and value into `self.record`, and returns the length of the key.
-    fn read_record(&mut self) -> io::Result<usize> {
+    /// Reads the next key and value.
+    fn read_record(&mut self) -> io::Result<(Bytes, Bytes)> {
         let mut lengths = [0; 6];
         self.stream.read_exact(&mut lengths)?;
         let [key_low, key_high, value_length @ ..] = lengths;
         let key_bytes = usize::from(u16::from_le_bytes([key_low, key_high]));
-        let record_bytes = key_bytes.saturating_add(u32::from_le_bytes(value_length) as usize);
-        self.record.clear();
-        // The buffer grows in steps, so that a wrong length allocates little more than the stream has.
-        while self.record.len() < record_bytes {
-            let filled = self.record.len();
-            self.record.resize(record_bytes.min(filled + PIECE_BYTES), 0);
-            self.stream.read_exact(&mut self.record[filled..])?;
-        }
-        Ok(key_bytes)
+        let value_bytes = u32::from_le_bytes(value_length) as usize;
+        // So a wrong length allocates no more than a row may take.
+        require(value_bytes <= VALUE_BYTES_MAX, "a row is too long")?;
+        let key = Bytes::from_reader(&mut self.stream, key_bytes)?;
+        let value = Bytes::from_reader(&mut self.stream, value_bytes)?;
+        Ok((key, value))
     }
 
-    /// Returns the row or tombstone in `self.record`, whose key has this length, and counts it. Fails if its key is not
-    /// above the last one, if no table has begun yet, or if a full snapshot has a tombstone.
-    fn decode_row(&mut self, key_bytes: usize) -> io::Result<TableChange> {
-        let (key, value) = self.record.split_at(key_bytes);
-        require(self.table != END && *self.last_key < *key, "its rows are out of order")?;
+    /// Returns a record as a row or a tombstone, and counts it. Fails if its key is not above the last one, if no table
+    /// has begun yet, or if a full snapshot has a tombstone.
+    fn accept_row(&mut self, key: Bytes, value: Bytes) -> io::Result<TableChange> {
+        require(self.table != END && self.last_key < key, "its rows are out of order")?;
         let is_tombstone = value.is_empty();
         if self.header.is_full() {
             require(!is_tombstone, "a row has no value")?;
         }
         self.rows_read += 1;
-        self.bytes_read += Totals::row_bytes(key, value);
-        self.last_key = key.into();
-        let value = if is_tombstone { None } else { Some(value.into()) };
-        Ok((self.table, (self.last_key.clone(), value)))
+        self.bytes_read += Totals::row_bytes(&key, &value);
+        self.last_key = key.clone();
+        let value = if is_tombstone { None } else { Some(value) };
+        Ok((self.table, (key, value)))
     }
 
     /// Moves on to the next table, which must have a higher id and be in the header.

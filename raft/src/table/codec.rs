@@ -8,14 +8,11 @@ use serde::de::DeserializeOwned;
 use traitwire::log::Excerpt;
 
 use super::key::{Key, describe};
-use crate::rows::{Bytes, KeyRange, serde_context};
+use crate::rows::{Bytes, KeyRange, VALUE_BYTES_MAX, serde_context};
 use crate::rsm::machine::cbor;
 
 /// The longest key: 32 KiB. A string counts as three bytes more than it has, and each zero in it twice.
 pub const KEY_BYTES_MAX: usize = 32 << 10;
-
-/// The longest value, as CBOR: 32 MiB.
-pub const VALUE_BYTES_MAX: usize = 32 << 20;
 
 /// What can be the value of a row: anything that serde writes and reads, except for a table.
 pub trait Value: Serialize + DeserializeOwned {}

@@ -10,8 +10,8 @@ pub(super) const LAST_LEVEL: u8 = 6;
 /// Each run slows reads. With this many, a flush waits for a compaction that has room.
 const RUNS_MAX: usize = 32;
 
-/// A scan or a compaction holds a block of each run, and a block has at least one row. So with large rows, a flush
-/// waits sooner: once those blocks take as much as the cache, or this if that is smaller.
+/// A scan or a compaction holds a block of each run. Files from before chunks may have a whole large row in one. A
+/// flush then waits sooner: once those blocks take as much as the cache, or this if that is smaller.
 const MERGED_BYTES_MIN: u64 = 8 << 20;
 
 /// It never waits with fewer runs than this, because the engine merges level 0 only from four on.

@@ -7,7 +7,6 @@ use std::time::Instant;
 use super::*;
 use crate::rows::header::TableInfo;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
-use crate::rows::merge::merge;
 use crate::rows::totals::Totals;
 
 const MIB: u64 = 1 << 20;
@@ -19,6 +18,7 @@ struct Rig {
     rows: BTreeMap<u32, (Index, usize)>,
     index: Index,
     key_bytes: usize,
+    splits_values: bool,
 }
 
 /// A disk of a size that a test chooses, and the least free space that the engine has seen on it.
@@ -50,8 +50,8 @@ fn open(path: &Path, needed: RangeInclusive<Index>) -> io::Result<Engine> {
     Engine::open(path, 0, Arc::default(), &needed)
 }
 
-fn rows_of(view: &dyn BaseView) -> BTreeMap<u32, (Index, usize)> {
-    let changes = merge(view.layer_iters(1, &KeyRange::all(), Direction::Forward), Direction::Forward);
+fn rows_of(view: Arc<dyn BaseView>) -> BTreeMap<u32, (Index, usize)> {
+    let changes = view.iter(1, &KeyRange::all(), Direction::Forward);
     let row =
         |key: Bytes, value: Bytes| (u32::from_be_bytes(*key.first_chunk().unwrap()), (value[0].into(), value.len()));
     changes.map(Result::unwrap).filter_map(|(key, value)| Some(row(key, value?))).collect()
@@ -60,14 +60,16 @@ fn rows_of(view: &dyn BaseView) -> BTreeMap<u32, (Index, usize)> {
 impl Rig {
     fn new(path: &Path, bytes: u64) -> (Self, Arc<SmallDisk>) {
         let small = Arc::new(SmallDisk { bytes: bytes.into(), least_free: u64::MAX.into() });
-        let (disk, files) = (small.clone(), path.to_owned());
+        let disk = small.clone();
+        let files = path.to_owned();
         let free_bytes = Box::new(move || {
             let free = disk.bytes.load(Ordering::Relaxed).saturating_sub(used(&files));
             disk.least_free.fetch_min(free, Ordering::Relaxed);
             free
         });
         let engine = Engine::new(path, 0, Arc::default(), free_bytes).unwrap();
-        (Self { engine, path: path.to_owned(), rows: BTreeMap::new(), index: 0, key_bytes: 4 }, small)
+        let rows = BTreeMap::new();
+        (Self { engine, path: path.to_owned(), rows, index: 0, key_bytes: 4, splits_values: true }, small)
     }
 
     /// A rig that has written `count` runs, and never compacts, so all its manifests stay.
@@ -81,12 +83,13 @@ impl Rig {
     fn header(&self) -> TablesHeader {
         let bytes = self.rows.values().map(|(_, bytes)| (bytes + self.key_bytes + 8) as u64).sum();
         let table = TableInfo { key: String::new(), totals: Totals { bytes, ..Totals::default() }, gaps: Vec::new() };
-        TablesHeader { last_id: 1, tables: [(1, table)].into(), base: None }
+        TablesHeader { last_id: 1, tables: [(1, table)].into(), base: None, splits_values: self.splits_values }
     }
 
     /// Writes rows of this size, or removes them.
     fn write(&mut self, keys: impl Iterator<Item = u32> + Clone, bytes: Option<usize>) -> io::Result<()> {
-        let (before, mark) = (self.rows.clone(), (self.index + 1) as u8);
+        let before = self.rows.clone();
+        let mark = (self.index + 1) as u8;
         for key in keys.clone() {
             match bytes {
                 Some(bytes) => self.rows.insert(key, (mark.into(), bytes)),
@@ -105,7 +108,7 @@ impl Rig {
 
     #[track_caller]
     fn check(&self) {
-        assert_eq!((self.engine.view().index(), rows_of(&*self.engine.view())), (self.index, self.rows.clone()));
+        assert_eq!((self.engine.view().index(), rows_of(self.engine.view())), (self.index, self.rows.clone()));
         assert!(self.engine.inner.damage.get().is_none());
     }
 
@@ -124,7 +127,8 @@ fn a_small_disk_is_filled_churned_and_drained_again_and_again() {
     let (mut rig, disk) = Rig::new(path.path(), 190 * MIB);
     let free = || (190 * MIB).saturating_sub(used(path.path()));
     for round in 0..3 {
-        let (first, mut end) = (round * 1_000, round * 1_000);
+        let first = round * 1_000;
+        let mut end = first;
         while free() >= rig.engine.reserved_bytes(rig.header().totals().bytes + 2 * MIB) + 2 * MIB || end < first + 300
         {
             rig.write(end..end + 10, Some(200_000)).unwrap();
@@ -184,7 +188,7 @@ fn a_compaction_that_was_underestimated_gives_up_before_the_disk_is_full() {
     until("an attempt", || rig.engine.inner.shared.contents.lock().measured_bytes > 0);
     until("its files go", || used(path.path()) < 20 * MIB);
     assert!(disk.least_free.load(Ordering::Relaxed) > 4 * MIB && !rig.engine.inner.flush_must_wait());
-    assert_eq!((rig.engine.compaction_failure(), rows_of(&*rig.engine.view())), (None, honest));
+    assert_eq!((rig.engine.compaction_failure(), rows_of(rig.engine.view())), (None, honest));
 }
 
 #[test]
@@ -209,6 +213,53 @@ fn long_keys_are_counted_and_do_not_stay_in_memory() {
     rig.write(200..2_200, Some(1)).unwrap();
     assert!(rig.engine.inner.view().sizes().top_index_bytes - first.top_index_bytes < 2_000 * 4_096 / 30);
     rig.restart();
+}
+
+/// Rows grow, shrink and go, while compactions run. Some flushes store them whole, as during an upgrade.
+#[test]
+fn large_rows_read_as_they_were_written_and_leave_no_chunks_behind() {
+    const KEYS: u32 = 6;
+    let path = tempfile::tempdir().unwrap();
+    let (mut rig, _) = Rig::new(path.path(), u64::MAX);
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..60 {
+        let first = random.u32(..KEYS);
+        let bytes = random.choice([None, Some(10), Some(256 << 10), Some(300_000), Some(900_000)]).unwrap();
+        rig.splits_values = random.u8(..5) > 0;
+        rig.write(first..KEYS.min(first + 3), bytes).unwrap();
+        rig.check();
+
+        let view = rig.engine.view();
+        let reversed = view.clone().iter(1, &KeyRange::all(), Direction::Reverse).map(Result::unwrap);
+        let mut rows: Vec<_> = reversed.filter_map(|(key, value)| Some((key, value?))).collect();
+        rows.reverse();
+        assert_eq!(rows.len(), rig.rows.len());
+        for ((key, value), (number, (mark, bytes))) in rows.into_iter().zip(&rig.rows) {
+            assert_eq!(*key, number.to_be_bytes());
+            assert!(*value == vec![*mark as u8; *bytes], "row {number} has chunks of another value");
+            assert!(view.get(1, &key).unwrap() == Some(value));
+        }
+    }
+    rig.restart();
+    rig.write(0..KEYS, None).unwrap();
+    rig.engine.close();
+    let engine = open(path.path(), rig.index..=rig.index).unwrap();
+    let compact = |lsm: &AnyTree| {
+        engine.inner.shared.gate.enter(Writer::Compaction)?;
+        lsm.major_compact(MIB, u64::MAX)
+    };
+    engine.inner.change_files(Writer::Compaction, compact).unwrap();
+    assert!(engine.view().file_bytes() < 10_000, "{} bytes are left", engine.view().file_bytes());
+}
+
+#[test]
+fn a_large_row_makes_a_large_block_only_if_it_may_not_be_split() {
+    for (splits_values, has_large_block) in [(true, false), (false, true)] {
+        let path = tempfile::tempdir().unwrap();
+        let mut rig = Rig { splits_values, ..Rig::with_runs(path.path(), 0) };
+        rig.write(0..2, Some(4 << 20)).unwrap();
+        assert_eq!(rig.engine.inner.view().sizes().largest_block_bytes > MIB, has_large_block);
+    }
 }
 
 #[test]
@@ -264,7 +315,7 @@ fn a_start_uses_the_newest_intact_manifest_that_the_checkpoint_allows() {
         assert_eq!(check(path, &needed).is_ok(), index.is_some(), "{case}");
         assert_eq!((names(path), used(path)), before, "{case}");
         match open(path, needed) {
-            Ok(engine) => assert_eq!(Some(rows_of(&*engine.view()).len() - 1), index, "{case}"),
+            Ok(engine) => assert_eq!(Some(rows_of(engine.view()).len() - 1), index, "{case}"),
             Err(error) => {
                 assert!(index.is_none() && is_damage(&error), "{case}: {error}");
                 assert_eq!((names(path), used(path)), before, "{case}");
@@ -286,7 +337,7 @@ fn a_running_engine_writes_a_lost_manifest_again() {
     }
     let old_rows = rig.rows.clone();
     (0..9).for_each(|key| rig.write(key..key + 1, None).unwrap());
-    assert_eq!(rows_of(&*old_view), old_rows);
+    assert_eq!(rows_of(old_view), old_rows);
     rig.restart();
 }
 
@@ -311,7 +362,8 @@ fn a_lasting_failure_of_compactions_is_reported_until_it_ends() {
 fn no_compaction_commits_after_a_commit_has_failed() {
     let path = tempfile::tempdir().unwrap();
     let mut rig = Rig::with_runs(path.path(), 4);
-    let (inner, before) = (&rig.engine.inner, names(path.path()));
+    let inner = &rig.engine.inner;
+    let before = names(path.path());
     let compacted = inner.change_files(Writer::Compaction, |lsm| {
         let failed = inner.shared.gate.enter(Writer::Flush);
         inner.shared.gate.note_failure(Writer::Flush);
@@ -352,7 +404,8 @@ fn sweep_child(path: &Path) -> ! {
         std::process::exit(3)
     };
     *engine.compactor.lock() = Some(thread::spawn(|| ()));
-    let mut rig = Rig { engine, path: path.to_owned(), rows: swept_rows(1), index: 1, key_bytes: 4 };
+    let mut rig =
+        Rig { engine, path: path.to_owned(), rows: swept_rows(1), index: 1, key_bytes: 4, splits_values: true };
     let mut has_failed = false;
     for round in 0..4 {
         let key = rig.index as u32 + 1;
@@ -381,7 +434,8 @@ fn each_file_operation_fails_once_or_from_then_on() {
     for (call, lasting) in calls.into_iter().flat_map(|call| [(call, ""), (call, "+")]) {
         for nth in 1.. {
             let directory = tempfile::tempdir().unwrap();
-            let (path, trace) = (directory.path().join("base"), directory.path().join("trace"));
+            let path = directory.path().join("base");
+            let trace = directory.path().join("trace");
             Rig::with_runs(&path, 0).write(1..3, Some(10)).unwrap();
             let mut strace = std::process::Command::new("strace");
             strace.args(["-f", "-o"]).arg(&trace).arg(format!("--inject={call}:when={nth}{lasting}"));
@@ -397,13 +451,14 @@ fn each_file_operation_fails_once_or_from_then_on() {
             let output = strace.env(SWEEP_VARIABLE, &path).output().expect("strace is installed");
             let case = format!("{call} {nth}{lasting}: {output:?}");
             let code = output.status.code().filter(|code| (2..=10).contains(code)).expect(&case) as u64;
-            let (index, has_failed) = (code / 2, code % 2 == 1);
+            let index = code / 2;
+            let has_failed = code % 2 == 1;
             // A single error costs at most the start or one write.
             assert!(lasting == "+" || code == 3 || index >= 4, "{case}");
             // A release that cannot rebuild `current` could start too.
             Manifest::read_current(&path).expect(&case);
             let view = open(&path, index..=index + u64::from(has_failed)).expect(&case).view();
-            assert_eq!(rows_of(&*view), swept_rows(view.index()), "{case}");
+            assert_eq!(rows_of(view.clone()), swept_rows(view.index()), "{case}");
             if !fs::read_to_string(trace).unwrap().contains("INJECTED") {
                 assert!(nth > 2 && code == 10, "{case}");
                 break;

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table as File};
 
+use super::chunks;
 use super::policy::FileSizes;
 use crate::rows::base::BaseView;
 use crate::rows::header::TableId;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
-use crate::rows::merge::{Change, LayerIter};
+use crate::rows::merge::{Change, LayerIter, merge};
 use crate::services::raft::Index;
 
 /// The table whose only row, with an empty key, is the index of the base. It sorts last, where most changes are.
@@ -53,7 +54,7 @@ impl EngineView {
         }
         let mut view = Self { index: 0, runs, sizes };
         // A new tree has no index yet.
-        if let Some(value) = view.get(INDEX_TABLE, &Bytes::default())?
+        if let Some(value) = view.get_record(INDEX_TABLE, &[])?
             && let Ok(bytes) = value[..].try_into()
         {
             view.index = Index::from_le_bytes(bytes);
@@ -69,21 +70,10 @@ impl EngineView {
     pub(super) fn sizes(&self) -> FileSizes {
         self.sizes
     }
-}
 
-/// The size of a file, up to the end of its last section. The engine's own `file_size` omits the indexes and filters.
-pub(super) fn file_bytes(file: &File) -> u64 {
-    let last_section = file.regions.metadata;
-    *last_section.offset() + u64::from(last_section.size())
-}
-
-impl BaseView for EngineView {
-    fn index(&self) -> Index {
-        self.index
-    }
-
-    /// The value of a row. `None` if no run has its key, or if the newest one that does has a tombstone.
-    fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
+    /// What is stored under a key, which for a large row is only its head. `None` if no run has the key, or if the
+    /// newest one that does has a tombstone.
+    pub(super) fn get_record(&self, table: TableId, key: &[u8]) -> io::Result<Option<Bytes>> {
         let key = engine_key(table, key);
         let bloom_hash = Bloom::get_hash(&key);
         for run in &self.runs {
@@ -97,14 +87,49 @@ impl BaseView for EngineView {
         Ok(None)
     }
 
-    fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
+    /// The value of a row, from what is stored under its key.
+    fn whole_value(&self, table: TableId, key: &[u8], stored: Option<Bytes>) -> io::Result<Option<Bytes>> {
+        let Some(stored) = stored else { return Ok(None) };
+        chunks::join(key, stored, |chunk_key| self.get_record(table, chunk_key)).map(Some)
+    }
+}
+
+/// The size of a file, up to the end of its last section. The engine's own `file_size` omits the indexes and filters.
+pub(super) fn file_bytes(file: &File) -> u64 {
+    let last_section = file.regions.metadata;
+    *last_section.offset() + u64::from(last_section.size())
+}
+
+impl BaseView for EngineView {
+    fn index(&self) -> Index {
+        self.index
+    }
+
+    fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
+        let stored = self.get_record(table, key)?;
+        self.whole_value(table, key, stored)
+    }
+
+    /// Merges the runs first, and then joins the chunks of each large row. So it holds one such row at a time, however
+    /// many runs have one.
+    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter {
         let keys = engine_key(table, &range.start)..engine_key(table, &range.end);
-        self.runs.iter().map(|run| iter_run(run.clone(), keys.clone(), direction)).collect()
+        let runs = self.runs.iter().map(|run| iter_run(run.clone(), keys.clone(), direction)).collect();
+        let heads = merge(runs, direction).filter(|record| !is_chunk(record));
+        Box::new(heads.map(move |record| {
+            let (key, stored) = record?;
+            let value = self.whole_value(table, &key, stored)?;
+            Ok((key, value))
+        }))
     }
 
     fn file_bytes(&self) -> u64 {
         self.sizes.file_bytes
     }
+}
+
+fn is_chunk(record: &io::Result<Change>) -> bool {
+    matches!(record, Ok((_key, Some(stored))) if chunks::is_chunk(stored))
 }
 
 /// The only file of a run that may have a key. `None` if the key is outside the range of each.
@@ -113,8 +138,8 @@ fn find_file<'a>(run: &'a [File], key: &Slice) -> Option<&'a File> {
     run.get(files_below).filter(|file| file.metadata.key_range.min() <= key)
 }
 
-/// Iterates over the rows and tombstones of a run within `keys`, which are made by `engine_key`. Each file is read only
-/// when it is reached.
+/// Iterates over the records and tombstones of a run within `keys`, which are made by `engine_key`. Each file is read
+/// only when it is reached.
 fn iter_run(run: Run, keys: Range<Slice>, direction: Direction) -> LayerIter {
     // The files at the positions `first..end` overlap the range.
     let first = run.partition_point(|file| *file.metadata.key_range.max() < keys.start);

@@ -183,6 +183,11 @@ impl RsmVersion {
         self.0 >= 5
     }
 
+    /// The files of tables hold large values in chunks.
+    pub(crate) fn splits_large_values(self) -> bool {
+        self.0 >= 5
+    }
+
     /// A timer that sets one which is not later than itself makes that one due now, behind all that are due.
     pub(crate) fn queues_backdated_timers_last(self) -> bool {
         self.0 >= 5

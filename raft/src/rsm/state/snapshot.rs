@@ -118,9 +118,13 @@ impl AppliedState {
         let store = &self.handles.tables.store;
         let began = Instant::now();
         // Within this call, a stored table serializes as a reference, and its rows are frozen separately.
-        let frozen = serde_context::freeze(store, stores_new_tables, || self.parts.save(&*self.machine, encode));
+        let (plain_state, mut rows) =
+            serde_context::freeze(store, stores_new_tables, || self.parts.save(&*self.machine, encode));
         self.handles.freeze_time.note_freeze(began.elapsed());
-        frozen
+        if self.versions.rsm().splits_large_values() {
+            rows.allow_chunks();
+        }
+        (plain_state, rows)
     }
 
     /// The header of a snapshot of the present state. `freeze` adds what it says about idempotency keys and tables.

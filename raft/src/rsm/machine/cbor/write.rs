@@ -7,6 +7,9 @@ use super::{DEPTH_MAX, Error, MAGIC, SOME, byte, major};
 /// The deepest nesting that serde_json reads by default.
 const JSON_DEPTH_MAX: usize = 127;
 
+/// A text that outgrows the buffer leaves this part of its length free for what follows it.
+const SPARE_PART: usize = 16;
+
 /// A state as CBOR.
 pub(super) struct Written {
     pub(super) cbor: Vec<u8>,
@@ -66,6 +69,10 @@ impl Writer {
     /// Appends a head, and the content whose length it gives, if any.
     fn item(&mut self, major: u8, argument: u64, content: &[u8]) -> Result<(), Error> {
         self.cbor.extend_from_slice(Head::new(major, argument).as_bytes());
+        // A large text would fill the buffer exactly, and the next byte would double it.
+        if content.len() > self.cbor.capacity() {
+            self.cbor.reserve(content.len() + content.len() / SPARE_PART);
+        }
         self.cbor.extend_from_slice(content);
         Ok(())
     }
