@@ -241,6 +241,19 @@ impl Storage for Wal {
     }
 }
 
+/// Empties a buffer, and keeps its memory for the next write. A large one keeps that only while the writes are large
+/// too.
+fn empty_for_reuse(buffer: &mut Vec<u8>) {
+    const KEPT_BYTES: usize = 1 << 20;
+    const SPARE_FACTOR_MAX: usize = 8;
+    let is_oversized = buffer.capacity() > KEPT_BYTES && buffer.capacity() / SPARE_FACTOR_MAX > buffer.len();
+    if is_oversized {
+        *buffer = Vec::new();
+    } else {
+        buffer.clear();
+    }
+}
+
 impl Wal {
     /// Runs an action, unless an earlier one has failed.
     fn guarded(&mut self, action: impl FnOnce(&mut Self) -> Result<(), StorageError>) -> Result<(), StorageError> {
@@ -302,9 +315,8 @@ impl Wal {
             self.write_frame(records)?;
             rest = later;
         }
-        // Keep the buffer's capacity for the next batch.
         self.pending = pending;
-        self.pending.clear();
+        empty_for_reuse(&mut self.pending);
         Ok(())
     }
 
@@ -325,7 +337,7 @@ impl Wal {
 
     /// Writes and syncs one frame. The first frame of a segment is written together with the segment's header.
     fn write_frame(&mut self, records: &[u8]) -> Result<(), StorageError> {
-        self.frame.clear();
+        empty_for_reuse(&mut self.frame);
         // The segment's header is `Some` only until the first frame takes it.
         self.frame.extend(self.active.header.take().unwrap_or_default());
         self.position = encode_frame(&mut self.frame, self.position, records);

@@ -6,7 +6,7 @@
 //! | 2 | `versions` and `panics`. The versions are also those of what follows: the state of each service |
 //! | 3 | `calendar`, and `effects`, whose records follow the header |
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
-//! | 5 | `limits`, the callers in the records of idempotency keys, and the `gaps` of tables |
+//! | 5 | `limits`, the callers in the records of idempotency keys, and `gaps` and `splits_values` of tables |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -19,7 +19,7 @@ use super::limits::Limits;
 use super::panics::Panics;
 use super::sessions::Sessions;
 use crate::rows::TablesHeader;
-use crate::rsm::effects::EffectsHeader;
+use crate::rsm::effects::{EffectsHeader, RecordReader};
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::log::calendar::CalendarSetting;
 use crate::rsm::machine::parts::{Layout, SavedParts};
@@ -186,14 +186,17 @@ impl SnapshotHeader {
         IdempotencyCache::skip(plain, self.key_bytes.unwrap_or(0))
     }
 
-    fn encode(&self) -> impl Read + Send + use<> {
-        // The stored replies are most of a large header, and grow a little as text within JSON. A vector that found
-        // its size by doubling would take up to three times as much.
-        let reply_bytes = self.sessions.reply_bytes() as usize;
-        let mut json = Vec::with_capacity(reply_bytes + reply_bytes / 8);
-        serde_json::to_writer(&mut json, self).expect("it has string keys and a Vec takes all");
-        let length = (json.len() as u64).to_le_bytes();
-        io::Cursor::new(length).chain(io::Cursor::new(json))
+    /// The stored replies are most of a large header. So each session is encoded only when the result is read that far,
+    /// and a snapshot never holds a second copy of them all.
+    fn encode(mut self) -> impl Read + Send {
+        /// Ends the list of sessions, and the header, whose last field that is.
+        const END: &[u8] = b"]}";
+        let sessions = std::mem::take(&mut self.sessions);
+        let without_sessions = serde_json::to_vec(&self).expect("it has string keys");
+        let start = without_sessions.strip_suffix(END).expect("the sessions are the last field").to_vec();
+        let length = (start.len() + END.len()) as u64 + sessions.json_items_bytes();
+        let items = RecordReader::new(sessions.into_json_items());
+        io::Cursor::new(length.to_le_bytes()).chain(io::Cursor::new(start)).chain(items).chain(END)
     }
 
     /// Reads the header, and nothing after it.
@@ -205,7 +208,9 @@ impl SnapshotHeader {
         if length > HEADER_BYTES_MAX {
             return Err(invalid(format!("its head of {length} bytes exceeds the limit of {HEADER_BYTES_MAX}")));
         }
+        // A vector that found its size by doubling would take up to twice as much.
         let mut json = Vec::new();
+        json.try_reserve_exact(length as usize)?;
         snapshot.take(length).read_to_end(&mut json)?;
         if json.len() as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -220,6 +225,21 @@ mod tests {
 
     use super::*;
     use crate::rsm::machine::version::MACHINERY;
+
+    #[test]
+    fn a_header_is_encoded_in_pieces_as_serde_would_encode_it_whole() {
+        for count in 0..4 {
+            let session = json!({ "last_used": 9, "answered_below": 1, "replies": { "1": "\"a\"", "2": "\u{0}é" } });
+            let sessions: Vec<_> = (1..=count).map(|id| json!([id, session])).collect();
+            let mut header =
+                SnapshotHeader::new(Versions::default(), 0, CalendarSetting::default(), EffectsHeader::default());
+            header.sessions = serde_json::from_str(&json!(sessions).to_string()).unwrap();
+            let whole = serde_json::to_vec(&header).unwrap();
+            let mut encoded = Vec::new();
+            header.encode().read_to_end(&mut encoded).unwrap();
+            assert_eq!(encoded, [&(whole.len() as u64).to_le_bytes()[..], &whole].concat(), "{count} sessions");
+        }
+    }
 
     #[test]
     fn only_a_checkpoint_of_version_5_has_gaps() {

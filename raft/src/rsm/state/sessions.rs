@@ -2,16 +2,18 @@
 //! The sessions are a part of the replicated state: they are the same on all nodes at the same index.
 
 mod replies;
+mod saved;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use traitwire::sync::Mutex;
 
 use self::replies::{KeptReply, Replies};
+use self::saved::SavedSession;
 use crate::services::raft::Index;
 use crate::services::rsm::Ticket;
 use crate::services::rsm::input::REPLIES_MAX;
@@ -87,42 +89,6 @@ struct Session {
     owner: u64,
     /// The name that the client uses. Sessions from earlier versions have none, and are known by their index.
     name: Option<u64>,
-}
-
-/// A session in a snapshot. It borrows the texts of its replies while it is written.
-#[derive(Serialize, Deserialize)]
-struct SavedSession<Text> {
-    last_used: Index,
-    answered_below: u64,
-    replies: BTreeMap<u64, Text>,
-    /// The CRC-32 of each command in `replies`. These fields have short names because a snapshot contains thousands of
-    /// them.
-    #[serde(default, rename = "c", skip_serializing_if = "BTreeMap::is_empty")]
-    commands: BTreeMap<u64, u32>,
-    #[serde(default, rename = "o")]
-    owner: u64,
-    #[serde(default, rename = "n")]
-    name: Option<u64>,
-}
-
-impl From<SavedSession<Box<str>>> for Session {
-    fn from(saved: SavedSession<Box<str>>) -> Self {
-        let SavedSession { last_used, answered_below, commands, owner, name, .. } = saved;
-        let mut replies = Replies::default();
-        for (number, reply) in saved.replies {
-            replies.add(KeptReply { number, reply: reply.into(), command_crc: commands.get(&number).copied() });
-        }
-        Self { last_used, ranked_at: last_used, answered_below, replies, owner, name }
-    }
-}
-
-impl<'a> From<&'a Session> for SavedSession<&'a str> {
-    fn from(session: &'a Session) -> Self {
-        let Session { last_used, answered_below, ref replies, owner, name, .. } = *session;
-        let commands = replies.iter().filter_map(|kept| Some((kept.number, kept.command_crc?))).collect();
-        let replies = replies.iter().map(|kept| (kept.number, &*kept.reply)).collect();
-        Self { last_used, answered_below, replies, commands, owner, name }
-    }
 }
 
 /// The details of a new session.
@@ -395,23 +361,5 @@ impl Sessions {
         self.names = current.names();
         *self.names.lock() = new_names;
         *current = self;
-    }
-}
-
-/// A snapshot holds the pairs of `by_id` alone, because everything else follows from them.
-impl Serialize for Sessions {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.by_id.iter().map(|(id, session)| (id, SavedSession::from(session))))
-    }
-}
-
-impl<'de> Deserialize<'de> for Sessions {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let pairs = Vec::<(Index, Session)>::deserialize(deserializer)?;
-        let mut sessions = Self::default();
-        for (id, session) in BTreeMap::from_iter(pairs) {
-            sessions.add(id, session);
-        }
-        Ok(sessions)
     }
 }
