@@ -75,6 +75,12 @@ impl Budget {
         has_room.then_some(reservation)
     }
 
+    /// What a message of this size counts as. One that could never fit counts as half of the budget, so that a small
+    /// budget still takes it, but never two at once.
+    pub(in crate::server) fn counted_size(&self, bytes: usize) -> usize {
+        if bytes > self.limit_for_large() { self.limit / 2 } else { bytes }
+    }
+
     /// Reserves `bytes` even if that exceeds the limit. This is for replies that must not be withheld, such as errors,
     /// and for those that have passed another check, such as [`Budget::is_full`].
     pub(in crate::server) fn reserve_unchecked(self: &Arc<Self>, bytes: usize) -> Reservation {
@@ -190,6 +196,18 @@ mod tests {
         drop((large, rest));
         assert_eq!(budget.used(), SMALL_BYTES);
         assert!(small.grow(1));
+    }
+
+    #[test]
+    fn messages_that_could_never_fit_are_taken_one_at_a_time() {
+        let budget = Budget::new(1 << 20);
+        assert_eq!(budget.counted_size(3 << 18), 3 << 18);
+        let _small = budget.reserve(SMALL_BYTES).unwrap();
+        let counted = budget.counted_size(50 << 20);
+        let first = budget.reserve(counted).unwrap();
+        assert!(budget.reserve(counted).is_none() && budget.reserve(SMALL_BYTES).is_some());
+        drop(first);
+        assert!(budget.reserve(counted).is_some());
     }
 
     #[test]

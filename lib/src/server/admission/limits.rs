@@ -43,7 +43,7 @@ settings! {
         /// refused, and those that are under way and read-only are given up. 64 MiB.
         reply_bytes: usize = 64 << 20,
         /// Bytes of all replies that their callers have not read yet. The last quarter is reserved for replies of up to
-        /// 64 KiB. 96 MiB.
+        /// 64 KiB. A single reply that exceeds the rest is still sent, and counts as half of this limit. 96 MiB.
         unread_reply_bytes: usize = 96 << 20,
         /// Calls that run at the same time, including those whose callers have given up. The last sixteenth is
         /// reserved for methods that are declared `urgent`. 16,384.

@@ -55,7 +55,8 @@ impl ServerState {
         if bytes > *reply_bytes {
             return Err(reply_too_large(*reply_bytes));
         }
-        if let Some(reservation) = self.unread_replies().reserve(bytes) {
+        let counted = self.shared.unread_replies.counted_size(bytes);
+        if let Some(reservation) = self.unread_replies().reserve(counted) {
             return Ok(reservation);
         }
         // This reply is lost, but later ones may find room.

@@ -243,7 +243,7 @@ impl Obstacle {
             }
             Self::Quota(quota) => format!(
                 "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, \
-                 or raise `--quota-bytes` on all nodes"
+                 or raise `--quota-bytes` on all nodes. Without that option, the quota falls while memory is short"
             ),
             Self::Disk => "the disk is full, so only commands that free space run: delete data, or add space".into(),
             Self::LoneVoterRepairing => "the only voter is repairing its files: try again".into(),

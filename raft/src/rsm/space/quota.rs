@@ -2,7 +2,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 /// What a node needs beside its state: its log cache, the latest events, and the messages in flight.
-const OVERHEAD_BYTES: u64 = 128 << 20;
+pub(super) const OVERHEAD_BYTES: u64 = 128 << 20;
 
 /// On a small node the overhead would leave nothing, so the default quota is at least this part of the memory.
 const DEFAULT_PART_MIN: u64 = 16;

@@ -3,18 +3,12 @@
 
 use traitwire::Limits;
 
-use super::quota::Quota;
+use super::quota::{OVERHEAD_BYTES, Quota};
 use crate::rsm::idempotency::KEY_BYTES_DEFAULT;
 use crate::services::raft::MemoryLimits;
 
-/// The log cache and the cache of tables each take at most this part of the memory.
+/// The log cache and the cache of tables each take at most this part of the flexible memory.
 const CACHE_PART: u64 = 8;
-
-/// A small node needs most of its memory for commands in flight, whose size does not shrink with it. So each cache gets
-/// only this part of what exceeds [`SMALL_NODE_BYTES`], and no less than the last part of the memory.
-const SMALL_CACHE_PART: u64 = 6;
-const SMALL_NODE_BYTES: u64 = 128 << 20;
-const CACHE_PART_MIN: u64 = 32;
 
 /// Request bodies, and uncommitted entries, each take at most this part. A node holds about three copies of a large
 /// command on its way from the body to the log.
@@ -23,17 +17,23 @@ const COMMANDS_PART: u64 = 16;
 /// Peers may always send this much at once: what a leader has in flight, and its last message.
 const PEER_BODY_BYTES_MIN: usize = 16 << 20;
 
-/// Replies that their callers have not read take at most this part, and open requests of HTTP/2 that one.
+/// Replies that their callers have not read take at most this part of the flexible memory, and open requests of HTTP/2
+/// that one.
 const UNREAD_PART: u64 = 4;
 const HTTP2_PART: u64 = 8;
 
 /// A node serves one stream for this much of its memory: 2,048 streams with 512 MiB.
 const MEMORY_PER_STREAM: u64 = 256 << 10;
 
+/// A node accepts one connection for this much of its memory. One that has sent a request takes 32 KiB, and more with
+/// TLS.
+const MEMORY_PER_CONNECTION: u64 = 128 << 10;
+
 /// The cache of tables stops at this size, since the system's cache of files does the rest.
 const TABLE_CACHE_BYTES_MAX: u64 = 256 << 20;
 
-/// Idempotency keys and the replies of sessions each take at most this part of the memory. A snapshot copies both.
+/// Idempotency keys take at most this part of the memory, and the replies of sessions this part of the flexible memory.
+/// A snapshot copies both.
 const REPLIES_PART: u64 = 16;
 
 /// The keys also stay within this part of a quota that an operator has set, because each snapshot holds them.
@@ -49,20 +49,24 @@ const TIMERS_RESERVED_PART: u64 = 4;
 /// Timers take at most this part of the memory, whatever the quota. Installing a snapshot needs the rest.
 const TIMERS_PART: u64 = 2;
 
+/// The memory that the shares of caches and replies are parts of. From 512 MiB on, this is all of it.
+///
+/// Threads, the copies of a few large commands, and what the allocator keeps do not shrink with a node. So below
+/// 512 MiB this falls faster than the memory, down to a quarter of that. It is 171 of 256 MiB.
+fn flexible_bytes(memory: Option<u64>) -> Option<u64> {
+    let memory = memory?;
+    let spare = memory.saturating_sub(OVERHEAD_BYTES);
+    Some(spare.saturating_add(spare / 3).clamp(memory / 4, memory))
+}
+
 /// The size of the log cache.
 pub(in crate::rsm) fn log_cache_bytes(configured: usize, memory: Option<u64>) -> usize {
-    configured.min(usize::try_from(cache_bytes_max(memory)).unwrap_or(usize::MAX))
+    configured.min(divided(flexible_bytes(memory), CACHE_PART))
 }
 
 /// The size of the cache of tables.
 pub(in crate::rsm) fn table_cache_bytes(memory: Option<u64>) -> u64 {
-    TABLE_CACHE_BYTES_MAX.min(cache_bytes_max(memory))
-}
-
-fn cache_bytes_max(memory: Option<u64>) -> u64 {
-    let Some(memory) = memory else { return u64::MAX };
-    let on_small_node = memory.saturating_sub(SMALL_NODE_BYTES) / SMALL_CACHE_PART;
-    on_small_node.clamp(memory / CACHE_PART_MIN, memory / CACHE_PART)
+    TABLE_CACHE_BYTES_MAX.min(divided(flexible_bytes(memory), CACHE_PART) as u64)
 }
 
 /// How much a leader may have in its log and not committed, if that is `usual` on a large node.
@@ -73,13 +77,15 @@ pub(in crate::rsm) fn uncommitted_bytes(usual: usize, memory: Option<u64>) -> us
 /// The limits of a node's server: the usual ones, as far as they fit into its memory.
 pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
     let usual = Limits::default();
+    let flexible = flexible_bytes(memory);
     let peer_body_bytes = divided(memory, COMMANDS_PART).max(PEER_BODY_BYTES_MIN);
     Limits::default()
         .total_body_bytes(usual.total_body_bytes.min(divided(memory, COMMANDS_PART)))
         .total_peer_body_bytes(usual.total_peer_body_bytes.min(peer_body_bytes))
-        .unread_reply_bytes(usual.unread_reply_bytes.min(divided(memory, UNREAD_PART)))
-        .http2_request_bytes(usual.http2_request_bytes.min(divided(memory, HTTP2_PART)))
+        .unread_reply_bytes(usual.unread_reply_bytes.min(divided(flexible, UNREAD_PART)))
+        .http2_request_bytes(usual.http2_request_bytes.min(divided(flexible, HTTP2_PART)))
         .streams(usual.streams.min(divided(memory, MEMORY_PER_STREAM)))
+        .connections(usual.connections.min(divided(memory, MEMORY_PER_CONNECTION)))
 }
 
 /// The memory divided by a number, or no limit if it is unknown.
@@ -94,7 +100,7 @@ pub(in crate::rsm) fn memory_limits(quota: &Quota, memory: Option<u64>) -> Memor
     if let Some(configured) = quota.configured() {
         key_bytes = key_bytes.min(configured / KEYS_QUOTA_PART);
     }
-    let reply_bytes = memory.map_or(u64::MAX, |memory| memory / REPLIES_PART).min(SESSION_REPLY_BYTES_MAX);
+    let reply_bytes = SESSION_REPLY_BYTES_MAX.min(divided(flexible_bytes(memory), REPLIES_PART) as u64);
     let timers_by_quota = quota.highest().map(|quota| quota.saturating_add(quota / TIMERS_RESERVED_PART));
     let timers_by_memory = memory.map(|memory| memory / TIMERS_PART);
     let timer_bytes = [timers_by_quota, timers_by_memory].into_iter().flatten().min();
@@ -111,11 +117,11 @@ mod tests {
     #[test]
     fn calls_in_flight_take_less_on_a_small_node() {
         // Bodies, those of peers, unread replies, requests of HTTP/2, and uncommitted entries.
-        for (memory_mib, expected_mib, streams) in [
-            (Some(192), [12, 16, 48, 24, 12], 768),
-            (Some(512), [32, 32, 96, 64, 32], 2_048),
-            (Some(4_096), [64, 32, 96, 96, 64], 4_096),
-            (None, [64, 32, 96, 96, 64], 4_096),
+        for (memory_mib, expected_mib, streams, connections) in [
+            (Some(192), [12, 16, 21, 10, 12], 768, 1_536),
+            (Some(512), [32, 32, 96, 64, 32], 2_048, 4_096),
+            (Some(4_096), [64, 32, 96, 96, 64], 4_096, 4_608),
+            (None, [64, 32, 96, 96, 64], 4_096, 4_608),
         ] {
             let memory = memory_mib.map(|mib| mib * MIB);
             let it = server_limits(memory);
@@ -127,15 +133,16 @@ mod tests {
                 it.http2_request_bytes,
                 uncommitted,
             ];
-            assert_eq!((bytes.map(|bytes| bytes >> 20), it.streams), (expected_mib, streams), "{memory_mib:?}");
+            assert_eq!(bytes.map(|bytes| bytes >> 20), expected_mib, "{memory_mib:?}");
+            assert_eq!((it.streams, it.connections), (streams, connections), "{memory_mib:?}");
         }
     }
 
     #[test]
     fn everything_beside_the_state_takes_its_share() {
         for (memory_mib, quota_mib, log, tables, keys, replies, timers) in [
-            (Some(128), None, 4, 4, 8, 8, Some(10)),
-            (Some(320), None, 32, 32, 20, 20, Some(40)),
+            (Some(128), None, 4, 4, 8, 2, Some(10)),
+            (Some(320), None, 32, 32, 20, 16, Some(40)),
             (Some(512), None, 64, 64, 32, 32, Some(80)),
             (Some(1_024), Some(100), 128, 128, 25, 64, Some(125)),
             (Some(1_024), Some(0), 128, 128, 64, 64, Some(512)),
