@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::machines::{Machines, Program};
-use super::process::example;
+use super::process::new_command;
 use super::wait::{promised, until, within};
 
 /// How long a development build may take to work through a burst, or to replay it.
@@ -27,10 +27,8 @@ pub(crate) const TOO_MANY_MEGABYTES: u64 = 330;
 /// How much is kept of a response. The rest is discarded as it arrives.
 const KEPT_BYTES: u64 = 4 << 10;
 
-/// An example, or the binary that `TRAITWIRE_NAME_BIN` names.
-pub(crate) fn binary(name: &str) -> PathBuf {
-    std::env::var_os(format!("TRAITWIRE_{}_BIN", name.to_uppercase())).map_or_else(|| example(name), PathBuf::from)
-}
+/// How long a late reader leaves its reply unread.
+const LATE_READ_DELAY: Duration = Duration::from_secs(8);
 
 /// A cluster with default options and [`MEMORY_BYTES`] for each node.
 pub(crate) async fn small_cluster(count: u64, binary: PathBuf) -> Machines {
@@ -80,6 +78,18 @@ pub(crate) async fn restart_all(machines: &mut Machines) {
     catch_up(machines).await;
 }
 
+/// Has this program take the two backups that a node serves at once.
+pub(crate) async fn take_two_backups(program: PathBuf, url: String) {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = async |name| {
+        let mut command = new_command(&program);
+        command.args(["backup", "--endpoints", &url, "--out"]).arg(folder.path().join(name));
+        let output = within(BURST_PATIENCE, "a backup", command.output()).await.unwrap();
+        promised!(output.status.success(), "a backup fails: {output:?}");
+    };
+    tokio::join!(backup("first"), backup("second"));
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Outcome {
     /// With the beginning of the reply.
@@ -100,11 +110,17 @@ pub(crate) struct Call {
     method: &'static str,
     body: String,
     key: Option<String>,
+    reads_late: bool,
 }
 
 impl Call {
     pub(crate) fn new(machines: &Machines, node: u64, method: &'static str, arguments: Value) -> Self {
-        Self { url: machines.url(node), method, body: arguments.to_string(), key: None }
+        Self { url: machines.url(node), method, body: arguments.to_string(), key: None, reads_late: false }
+    }
+
+    /// Leaves the reply in the node's memory for a while. The node may drop it, so the outcome may be unknown.
+    pub(crate) fn reading_late(self) -> Self {
+        Self { reads_late: true, ..self }
     }
 
     pub(crate) fn with_key(self, key: impl ToString) -> Self {
@@ -155,6 +171,9 @@ impl Call {
             self.body
         );
         socket.write_all(request.as_bytes()).await?;
+        if self.reads_late {
+            tokio::time::sleep(LATE_READ_DELAY).await;
+        }
         let mut kept = String::new();
         (&mut socket).take(KEPT_BYTES).read_to_string(&mut kept).await?;
         let discarded = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await?;

@@ -33,6 +33,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The election timeout of nodes whose test is not about elections. A node that waits for a core keeps its role.
 pub(crate) const LONG_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// An example, or the binary that `TRAITWIRE_NAME_BIN` names.
+pub(crate) fn binary(name: &str) -> PathBuf {
+    std::env::var_os(format!("TRAITWIRE_{}_BIN", name.to_uppercase())).map_or_else(|| example(name), PathBuf::from)
+}
+
 /// What a machine runs.
 #[derive(Clone, Debug)]
 pub(crate) enum Program {
@@ -271,7 +276,7 @@ impl Machines {
             Program::Store(program) => (program.clone(), [vec!["serve".into()], place].concat()),
             Program::LimitedStore(descriptors) => limited(&traitwire(), format!("-n {descriptors}")),
             Program::Small(program, bytes) => limited(program, format!("-d {}", bytes / 1_024)),
-            Program::Example(name) => (example(name), [vec!["serve".into()], place].concat()),
+            Program::Example(name) => (binary(name), [vec!["serve".into()], place].concat()),
             Program::RaftLog => (example("raft_log"), place),
             Program::Service(name) => (example(name), vec![self.data(id).into()]),
         };

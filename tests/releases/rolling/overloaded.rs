@@ -7,10 +7,10 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::common::burst::{
-    BURST_PATIENCE, Call, MEMORY_BYTES, binary, burst, catch_up, finish_large_jobs, put_document, restart_all,
-    small_cluster, take_large_jobs,
+    BURST_PATIENCE, Call, MEMORY_BYTES, burst, catch_up, finish_large_jobs, put_document, restart_all, small_cluster,
+    take_large_jobs,
 };
-use crate::common::machines::{Machines, Program};
+use crate::common::machines::{Machines, Program, binary};
 use crate::common::process::traitwire;
 use crate::common::wait::{until, within};
 

@@ -1,7 +1,10 @@
 //! Bursts of calls to the model service, which together cause more than a node's memory holds.
 
 use super::model::{Caller, Keys, Work, effects};
-use crate::common::burst::{BURST_PATIENCE, TOO_MANY_MEGABYTES, binary, catch_up, restart_all, small_cluster};
+use crate::common::burst::{
+    BURST_PATIENCE, TOO_MANY_MEGABYTES, catch_up, restart_all, small_cluster, take_two_backups,
+};
+use crate::common::machines::binary;
 use crate::common::wait::until;
 
 const DAY_MS: u64 = 86_400_000;
@@ -22,7 +25,8 @@ impl Shape {
         let none = Work::default();
         match self {
             Self::LargeReplies => Work { reply_bytes: 1_000_000, ..none },
-            Self::ManyReplies => Work { reply_bytes: 150_000, ..none },
+            // These calls need nearly all the connections of a node.
+            Self::ManyReplies => Work { reply_bytes: 240_000, ..none },
             Self::AddedRows => Work::rows(16, 10_000),
             Self::RewrittenRows => Work::rows(1, 1_000_000),
             Self::Events => Work { events: 4, event_bytes: 250_000, ..none },
@@ -70,6 +74,21 @@ async fn outlive(shape: Shape, target: Target, keys: Keys) {
     caller.insist(&machines, 1, &Work::rows(1, 10), 0..1, Keys::Without).await;
     caller.check(&machines).await;
     catch_up(&mut machines).await;
+}
+
+/// The first burst adds the rows, and the second rewrites them, while backups and compactions merge their files.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: two bursts of 500 MB"]
+async fn rows_of_8_mib_beside_backups() {
+    let mut machines = small_cluster(3, binary("model")).await;
+    let caller = Caller::default();
+    let work = Work::rows(1, 8 << 20);
+    caller.burst(&mut machines, &[1, 2, 3], &work, 60, Keys::Without).await;
+    let backups = take_two_backups(binary("model"), machines.url(1));
+    tokio::join!(backups, caller.burst(&mut machines, &[1, 2, 3], &work, 60, Keys::Without));
+    catch_up(&mut machines).await;
+    restart_all(&mut machines).await;
+    caller.check(&machines).await;
 }
 
 macro_rules! bursts {

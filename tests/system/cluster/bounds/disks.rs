@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::model::{Caller, Keys, Work};
-use crate::common::burst::{BURST_PATIENCE, TOO_MANY_MEGABYTES, binary, catch_up, small_cluster};
+use crate::common::burst::{BURST_PATIENCE, TOO_MANY_MEGABYTES, catch_up, small_cluster};
 use crate::common::http_client;
-use crate::common::machines::{Machines, PATIENCE};
+use crate::common::machines::{Machines, PATIENCE, binary};
 use crate::common::process::{Process, new_command};
 use crate::common::wait::{promised, within};
 

@@ -3,5 +3,6 @@
 mod bursts;
 mod callers;
 mod disks;
+mod late_readers;
 mod model;
 mod services;

@@ -3,9 +3,10 @@
 use serde_json::json;
 
 use crate::common::burst::{
-    Call, assert_all_run, assert_known, binary, burst, catch_up, finish_large_jobs, put_document, restart_all,
-    small_cluster, take_large_jobs,
+    Call, assert_all_run, assert_known, burst, catch_up, finish_large_jobs, put_document, restart_all, small_cluster,
+    take_large_jobs,
 };
+use crate::common::machines::binary;
 use crate::common::process::traitwire;
 
 #[tokio::test(flavor = "multi_thread")]
