@@ -60,6 +60,12 @@ fn every_file_begins_by_saying_what_lives_in_it() {
 }
 
 #[test]
+fn only_the_tuning_of_the_allocator_may_be_unsafe() {
+    let lifts_the_lint = |text: &str| ["allow", "expect"].iter().any(|it| text.contains(&format!("{it}(unsafe_code")));
+    check("`unsafe` code is denied", |path, text| lifts_the_lint(text) && !path.ends_with("cli/serve/allocator.rs"));
+}
+
+#[test]
 fn no_file_is_too_long_to_be_read() {
     check(&format!("split what has over {FILE_LINES_MAX} lines of code"), |path, text| {
         let is_test = path.components().any(|part| part.as_os_str() == "tests");
