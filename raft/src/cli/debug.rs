@@ -66,8 +66,8 @@ impl Debug {
             Self::Wal { directory, json } => inspect_wal(&directory, if json { Format::Json } else { Format::Text }),
             Self::Snapshot(command) => command.run(service),
             Self::Recover(command) => command.run(service),
-            Self::RetryTimers(request) => request.send(async |node| node.retry_timers().await).await,
-            Self::ResetDate(request) => request.send(async |node| node.reset_date().await).await,
+            Self::RetryTimers(request) => request.send(async |node| node.retry_timers().await).await.map(|()| 0),
+            Self::ResetDate(request) => request.send(async |node| node.reset_date().await).await.map(|()| 0),
             Self::Keys(command) => command.run().await,
         }
     }

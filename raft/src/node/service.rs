@@ -13,9 +13,9 @@ use crate::core::RaftRole;
 use crate::rsm::DynRsm;
 use crate::services::raft::Member;
 use crate::services::rsm::{
-    BatchReply, DropKeysArgs, KeyHoldersReply, NodeRole, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs,
-    QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs,
-    SubmitBatchArgs, SubmitReply, UnreachablePeer, VersionsReply,
+    BatchReply, DropKeysArgs, KeyHolder, KeyHoldersReply, NodeRole, OverviewArgs, OverviewReply, QueryArgs,
+    QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply,
+    SubmitArgs, SubmitBatchArgs, SubmitReply, UnreachablePeer, VersionsReply,
 };
 
 /// Serves the state machine and its backups.
@@ -126,7 +126,7 @@ impl Rsm for NodeService {
         Ok(KeyHoldersReply { holders: self.rsm.key_holders() })
     }
 
-    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<()> {
+    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<KeyHolder> {
         if args.anonymous == args.caller.is_some() {
             return Err(RpcError::invalid_argument("set either `caller` or `anonymous`"));
         }

@@ -25,7 +25,7 @@ use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read
 use crate::services::replicated::forward_header::FORWARD;
 use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
 use crate::services::rsm::{
-    BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand,
+    BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand, KeyHolder,
     KeyHoldersReply, NumberedCommand, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply,
     ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs,
     SubmitReply, Ticket, UnreachablePeer, VersionsReply,
@@ -399,7 +399,7 @@ impl<S: Rsm> Rsm for Layered<S> {
         self.inner.key_holders().await
     }
 
-    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<()> {
+    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<KeyHolder> {
         self.inner.drop_keys(args).await
     }
 

@@ -109,9 +109,10 @@ pub trait Rsm: Send + Sync {
         Err(RpcError::unimplemented("this node does not know who holds idempotency keys"))
     }
 
-    /// Drops the idempotency keys of one caller, so that retries of its commands run again. Only for admins.
+    /// Drops the idempotency keys of one caller, so that retries of its commands run again. Returns what it held just
+    /// before. Only for admins.
     #[rpc(timeout = "2s")]
-    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<()> {
+    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<KeyHolder> {
         drop(args);
         Err(RpcError::unimplemented("this node cannot drop idempotency keys"))
     }

@@ -3,7 +3,7 @@
 use super::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
-use crate::services::rsm::{DropKeysArgs, Rsm as _};
+use crate::services::rsm::{DropKeysArgs, KeyHolder, Rsm as _};
 
 /// Free the space that idempotency keys take.
 ///
@@ -35,8 +35,13 @@ impl Keys {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let Self::Drop { caller, anonymous, request } = self;
         let args = DropKeysArgs { caller, anonymous };
-        let code = request.send(async |node| node.drop_keys(args.clone()).await).await?;
-        note("warning: retries of the commands that had these keys will run again");
-        Ok(code)
+        let KeyHolder { keys, bytes, .. } = request.send(async |node| node.drop_keys(args.clone()).await).await?;
+        if keys == 0 {
+            note("this caller had no keys: `status` names those that hold the most");
+        } else {
+            note(format_args!("keys dropped: {keys}, with {bytes} bytes"));
+            note("warning: retries of the commands that had these keys will run again");
+        }
+        Ok(0)
     }
 }

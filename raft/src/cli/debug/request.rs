@@ -14,13 +14,13 @@ pub(crate) struct Request {
 
 impl Request {
     /// Tries each node until one has reached the leader. The call must be harmless to repeat.
-    pub(super) async fn send(self, call: impl AsyncFn(RsmStub) -> RpcResult<()>) -> Result<u8, Failure> {
+    pub(super) async fn send<T>(self, call: impl AsyncFn(RsmStub) -> RpcResult<T>) -> Result<T, Failure> {
         // This fails for the URL of a server that is not a node.
         self.endpoints.refuse_foreign()?;
         let mut failure = Failure::new("no node is given");
         for (url, client) in self.endpoints.in_one_cluster().await?.clients(None) {
             let error = match call(RsmStub::new(client)).await {
-                Ok(()) => return Ok(0),
+                Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
             failure = Failure::new(format!("{url}: {error}"));

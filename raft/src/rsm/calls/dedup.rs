@@ -33,14 +33,24 @@ impl DynRsm {
         state.dedup.keys.holders().take(NAMED_HOLDERS_MAX).collect()
     }
 
-    /// Commits a decision that forgets the keys of a caller, or of all that have no name. Fails unless this node leads.
-    pub(crate) async fn drop_keys(&self, caller: Option<String>) -> Result<(), ReplyErr> {
+    /// What a caller holds. Nothing while the state is being rebuilt.
+    fn keys_of(&self, caller: Option<String>) -> KeyHolder {
+        let state = self.state_if_consistent();
+        let found = state.and_then(|state| state.dedup.keys.holders().find(|holder| holder.caller == caller));
+        found.unwrap_or(KeyHolder { caller, keys: 0, bytes: 0 })
+    }
+
+    /// Commits a decision that forgets the keys of a caller, or of all that have no name. Returns what the caller held
+    /// just before. Fails unless this node leads.
+    pub(crate) async fn drop_keys(&self, caller: Option<String>) -> Result<KeyHolder, ReplyErr> {
         // A new leader may not have applied the entry that has raised the version.
         self.confirm_read().await?;
         if !self.status.rsm_version().has_limits_in_log() {
             return Err(ReplyErr::NotYetKnown("this needs version 5 of `rsm`: finish the upgrade of all nodes".into()));
         }
-        self.leader.decide_on_request(Decision::DropKeys { caller }).await
+        let held = self.keys_of(caller.clone());
+        self.leader.decide_on_request(Decision::DropKeys { caller }).await?;
+        Ok(held)
     }
 
     /// Whether the entry of a command with a key should say that it frees space, so that the key may use the reserve.

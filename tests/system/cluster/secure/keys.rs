@@ -35,11 +35,14 @@ async fn an_admin_sees_the_holders_of_keys_and_drops_those_of_one() {
     }
     let unclear = secured.rpc("grace").try_call::<_, ()>("rsm.drop_keys", &json!({})).await;
     assert_eq!(unclear.unwrap_err().code(), Code::InvalidArgument);
-    assert_eq!(secured.run("grace", &["debug", "keys", "drop", "--anonymous"]).await.0, Some(0));
+    for nobody in ["--anonymous", "adda"] {
+        let (code, said) = secured.run("grace", &["debug", "keys", "drop", nobody]).await;
+        assert!(code == Some(0) && said.contains("had no keys"), "{said}");
+    }
     assert_eq!(grant("ada", "a").await, of_ada);
 
     let (code, warning) = secured.run("grace", &["debug", "keys", "drop", "ada"]).await;
-    assert!(code == Some(0) && warning.contains("will run again"), "{warning}");
+    assert!(code == Some(0) && warning.contains("keys dropped: 2,") && warning.contains("will run again"), "{warning}");
     assert_ne!(grant("ada", "a").await, of_ada);
     assert_eq!(grant("bob", "a").await, of_bob);
 }
