@@ -46,5 +46,5 @@ pub(crate) use raw::{RawScan, RawTable};
 pub(crate) use store::RowStore;
 #[cfg(feature = "tables")]
 pub use stream::VALUE_BYTES_MAX;
-pub(crate) use stream::read_rows;
+pub(crate) use stream::{read_rows, skip_rows};
 pub(crate) use totals::Totals;

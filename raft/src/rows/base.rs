@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::damage::FileVerifier;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::LayerIter;
+use super::merge::Layer;
 use super::stream::{TableChange, require};
 use crate::services::raft::Index;
 
@@ -64,7 +64,7 @@ pub(super) trait BaseView: Send + Sync {
     fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>>;
 
     /// Iterates over a key range. It may also yield tombstones, even for keys that no row has ever had.
-    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter;
+    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> Layer;
 
     /// The size of the files, including overwritten and removed rows.
     fn file_bytes(&self) -> u64 {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::base::{BaseView, TableChanges};
 use super::header::TableId;
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Change, Changes, LayerIter, change_bytes, iter_layer};
+use super::merge::{Change, Changes, Layer, change_bytes, iter_layer};
 use super::meter::CHANGE_OVERHEAD_BYTES;
 use super::spill::SpilledLayer;
 use super::stream::TableChange;
@@ -75,7 +75,7 @@ impl FrozenLayers {
         table: TableId,
         range: &KeyRange,
         direction: Direction,
-    ) -> Vec<LayerIter> {
+    ) -> Vec<Layer> {
         let mut layers = Vec::new();
         for changes in self.newest_first(table) {
             layers.push(iter_layer(changes.clone(), range.clone(), direction));

@@ -11,7 +11,7 @@ use traitwire::sync::Mutex;
 use super::base::{Base, BaseView, TableChanges};
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Changes, LayerIter, iter_layer};
+use super::merge::{Changes, Layer, iter_layer};
 use super::stream::{read_rows, require, write_rows};
 use crate::services::raft::Index;
 use crate::storage::Disk;
@@ -114,10 +114,10 @@ impl BaseView for MemoryView {
         Ok(rows.get(key).cloned().flatten())
     }
 
-    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter {
+    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> Layer {
         match self.tables.get(&table) {
             Some(rows) => iter_layer(rows.clone(), range.clone(), direction),
-            None => Box::new(std::iter::empty()),
+            None => Layer::whole(Box::new(std::iter::empty())),
         }
     }
 }

@@ -22,6 +22,37 @@ pub(super) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 /// The changes of one layer, in the order of a [`Direction`].
 pub(super) type LayerIter = Box<dyn Iterator<Item = io::Result<Change>> + Send>;
 
+/// Turns what a layer has yielded for a key into the whole value.
+pub(super) type Complete = Box<dyn Fn(&Bytes, Bytes) -> io::Result<Bytes> + Send>;
+
+/// One input of a merge.
+pub(super) struct Layer {
+    pub(super) changes: LayerIter,
+    /// Set if `changes` has only the head of a large value. A merge completes only what it yields, so it holds one such
+    /// value at a time, however many layers it has.
+    pub(super) complete: Option<Complete>,
+}
+
+impl Layer {
+    /// A layer that yields whole values.
+    pub(super) fn whole(changes: LayerIter) -> Self {
+        Self { changes, complete: None }
+    }
+
+    fn completed(&self, (key, value): Change) -> io::Result<Change> {
+        let value = match (value, &self.complete) {
+            (Some(stored), Some(complete)) => Some(complete(&key, stored)?),
+            (value, _) => value,
+        };
+        Ok((key, value))
+    }
+
+    fn next_completed(&mut self) -> Option<io::Result<Change>> {
+        let change = self.changes.next()?;
+        Some(change.and_then(|change| self.completed(change)))
+    }
+}
+
 /// Most scans are short, so [`iter_layer`] copies 1 change first, and then 4, 16, 64 and 256 at a time.
 const BATCH_GROWTH: usize = 4;
 const BATCH_MAX: usize = 256;
@@ -31,7 +62,7 @@ const BATCH_MAX: usize = 256;
 /// The iterator owns the map, so it cannot also keep a cursor that borrows from it. Instead, it copies a batch of
 /// changes, and searches the map again for the next batch. The batches start small and grow, since most scans are
 /// short.
-pub(super) fn iter_layer(changes: Arc<Changes>, mut range: KeyRange, direction: Direction) -> LayerIter {
+pub(super) fn iter_layer(changes: Arc<Changes>, mut range: KeyRange, direction: Direction) -> Layer {
     let mut batch_size = 1;
     let batches = std::iter::from_fn(move || {
         // `BTreeMap::range` panics if a range ends before it starts.
@@ -45,36 +76,41 @@ pub(super) fn iter_layer(changes: Arc<Changes>, mut range: KeyRange, direction: 
         batch_size = BATCH_MAX.min(BATCH_GROWTH * batch_size);
         Some(batch)
     });
-    Box::new(batches.flatten().map(Ok))
+    Layer::whole(Box::new(batches.flatten().map(Ok)))
 }
 
 /// Yields each key once, with its newest change, which may be a tombstone. The layers must come newest first.
-pub(super) fn merge(mut layers: Vec<LayerIter>, direction: Direction) -> LayerIter {
+pub(super) fn merge(mut layers: Vec<Layer>, direction: Direction) -> LayerIter {
     if layers.len() == 1 {
-        return layers.remove(0);
+        let mut only = layers.remove(0);
+        if only.complete.is_none() {
+            return only.changes;
+        }
+        return Box::new(std::iter::from_fn(move || only.next_completed()));
     }
-    let layers = layers.into_iter().map(|rest| Layer { peeked: None, rest }).collect();
+    let layers = layers.into_iter().map(|rest| PeekedLayer { peeked: None, rest }).collect();
     let mut merge = Merge { layers, direction };
     Box::new(std::iter::from_fn(move || merge.next_change().transpose()))
 }
 
 struct Merge {
     /// The layers that may have more changes, newest first.
-    layers: Vec<Layer>,
+    layers: Vec<PeekedLayer>,
     direction: Direction,
 }
 
-struct Layer {
+struct PeekedLayer {
     /// The next change, if that has been read.
     peeked: Option<Change>,
-    rest: LayerIter,
+    rest: Layer,
 }
 
 impl Merge {
     /// The newest change of the next key. `None` once all layers have ended.
     fn next_change(&mut self) -> io::Result<Option<Change>> {
         self.peek_all()?;
-        let Some((key, value)) = self.take_first() else { return Ok(None) };
+        let Some((position, change)) = self.take_first() else { return Ok(None) };
+        let (key, value) = self.layers[position].rest.completed(change)?;
         // This change hides those of the same key in older layers.
         for layer in &mut self.layers {
             layer.peeked.take_if(|(older_key, _)| *older_key == key);
@@ -86,15 +122,15 @@ impl Merge {
     fn peek_all(&mut self) -> io::Result<()> {
         for layer in &mut self.layers {
             if layer.peeked.is_none() {
-                layer.peeked = layer.rest.next().transpose()?;
+                layer.peeked = layer.rest.changes.next().transpose()?;
             }
         }
         self.layers.retain(|layer| layer.peeked.is_some());
         Ok(())
     }
 
-    /// Takes the peeked change whose key comes first in the direction of the merge.
-    fn take_first(&mut self) -> Option<Change> {
+    /// Takes the peeked change whose key comes first in the direction of the merge, with the position of its layer.
+    fn take_first(&mut self) -> Option<(usize, Change)> {
         let keys = self.layers.iter().enumerate().filter_map(|(position, layer)| {
             let (key, _) = layer.peeked.as_ref()?;
             Some((position, key))
@@ -104,6 +140,6 @@ impl Merge {
             Direction::Forward => keys.min_by_key(|(_, key)| *key)?,
             Direction::Reverse => keys.min_by_key(|(_, key)| Reverse(*key))?,
         };
-        self.layers[position].peeked.take()
+        Some((position, self.layers[position].peeked.take()?))
     }
 }

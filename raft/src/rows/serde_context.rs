@@ -162,7 +162,7 @@ impl RestoredTables {
                 break;
             }
             if let Some(value) = value {
-                checked_bytes += Totals::row_bytes(&key, &value);
+                checked_bytes += Totals::row_bytes(&key, value.len());
                 self.check_row(table, &key, &value)?;
             }
         }

@@ -14,7 +14,7 @@ use super::damage::Damage;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::memory::MemoryBase;
-use super::merge::LayerIter;
+use super::merge::{Complete, Layer};
 use crate::bugs::bounds::BoundBug;
 use crate::storage::StorageError;
 
@@ -97,11 +97,11 @@ impl SpilledLayer {
     }
 
     /// Iterates over the changes in a key range.
-    pub(super) fn iter(&self, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter {
+    pub(super) fn iter(&self, table: TableId, range: &KeyRange, direction: Direction) -> Layer {
+        let records = self.view.clone().iter(table, range, direction);
         // This also keeps the tree on the disk for as long as the iterator lives.
         let scratch = self.scratch.clone();
-        let records = self.view.clone().iter(table, range, direction);
-        Box::new(records.filter_map(move |record| match record {
+        let changes = records.changes.filter_map(move |record| match record {
             Ok((key, Some(stored))) => Some(Ok((key, unless_tombstone(stored)))),
             // A tombstone of the tree itself is that of a chunk, and no change of a row.
             Ok((_, None)) => None,
@@ -109,7 +109,12 @@ impl SpilledLayer {
                 scratch.damage.note(&error);
                 Some(Err(error))
             }
-        }))
+        });
+        let damage = self.scratch.damage.clone();
+        let complete = records.complete.map(|complete| -> Complete {
+            Box::new(move |key, stored| complete(key, stored).inspect_err(|error| damage.note(error)))
+        });
+        Layer { changes: Box::new(changes), complete }
     }
 
     /// The first error in reading the tree, if there has been one.

@@ -12,7 +12,7 @@ use super::damage::{FileVerifier, is_damage};
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::layers::{FrozenLayers, Loaded, load_rows};
-use super::merge::LayerIter;
+use super::merge::Layer;
 use super::spill::{Scratch, SpilledLayer, remove_scratch_trees};
 use super::stream::read_rows;
 use crate::bugs::bounds::BoundBug;
@@ -81,7 +81,7 @@ impl RowStore {
     }
 
     /// An iterator over a key range for each lower layer of a table, newest first.
-    pub(super) fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
+    pub(super) fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<Layer> {
         let lower = self.lower.lock();
         lower.frozen.layer_iters(lower.view(), table, range, direction)
     }

@@ -103,20 +103,23 @@ fn write_record_head(piece: &mut Vec<u8>, key: &[u8], value_bytes: usize) {
 
 /// Decodes rows, and checks that they are sorted and agree with the header. The caller must stop at the first error.
 pub(crate) fn read_rows(header: &TablesHeader, stream: &mut dyn Read) -> impl Iterator<Item = io::Result<TableChange>> {
-    let mut reader = RowReader {
-        header,
-        stream: io::BufReader::with_capacity(PIECE_BYTES, stream),
-        table: END,
-        last_key: Bytes::default(),
-        rows_read: 0,
-        bytes_read: 0,
-    };
+    let mut reader = RowReader::new(header, stream);
     std::iter::from_fn(move || reader.next_row().transpose()).fuse()
+}
+
+/// Checks rows as [`read_rows`] does, and holds no value in memory.
+pub(crate) fn skip_rows(header: &TablesHeader, stream: &mut dyn Read) -> io::Result<()> {
+    let mut reader = RowReader::new(header, stream);
+    while let Some(value_bytes) = reader.next_key()? {
+        // If the stream ends within the value, the next record is missing.
+        io::copy(&mut (&mut reader.stream).take(value_bytes as u64), &mut io::sink())?;
+    }
+    Ok(())
 }
 
 struct RowReader<'a, R> {
     header: &'a TablesHeader,
-    stream: R,
+    stream: io::BufReader<R>,
     /// The table whose rows come next, or [`END`] before the first.
     table: TableId,
     /// The last key of that table, or no bytes before its first.
@@ -126,17 +129,40 @@ struct RowReader<'a, R> {
     bytes_read: u64,
 }
 
-impl<R: Read> RowReader<'_, R> {
+impl<'a, R: Read> RowReader<'a, R> {
+    fn new(header: &'a TablesHeader, stream: R) -> Self {
+        let stream = io::BufReader::with_capacity(PIECE_BYTES, stream);
+        Self { header, stream, table: END, last_key: Bytes::default(), rows_read: 0, bytes_read: 0 }
+    }
+
     /// The next row or tombstone. `None` at the end of the stream.
     fn next_row(&mut self) -> io::Result<Option<TableChange>> {
+        let Some(value_bytes) = self.next_key()? else { return Ok(None) };
+        let is_tombstone = value_bytes == 0;
+        let value = if is_tombstone { None } else { Some(Bytes::from_reader(&mut self.stream, value_bytes)?) };
+        Ok(Some((self.table, (self.last_key.clone(), value))))
+    }
+
+    /// Reads up to the value of the next row or tombstone, and returns the length of that. Its key is then `last_key`.
+    /// `None` at the end of the stream.
+    fn next_key(&mut self) -> io::Result<Option<usize>> {
         loop {
-            let (key, value) = self.read_record()?;
-            if !key.is_empty() {
-                return self.accept_row(key, value).map(Some);
+            let mut lengths = [0; 6];
+            self.stream.read_exact(&mut lengths)?;
+            let [key_low, key_high, value_length @ ..] = lengths;
+            let key_bytes = usize::from(u16::from_le_bytes([key_low, key_high]));
+            let value_bytes = u32::from_le_bytes(value_length) as usize;
+            if key_bytes > 0 {
+                let key = Bytes::from_reader(&mut self.stream, key_bytes)?;
+                self.accept_row(key, value_bytes)?;
+                return Ok(Some(value_bytes));
             }
-            // A record without a key holds the id of the next table. An id of the wrong length becomes one that no
-            // table has, which `begin_table` refuses.
-            let table = value[..].try_into().map_or(TableId::MAX, TableId::from_le_bytes);
+
+            // A record without a key holds the id of the next table.
+            let mut id = [0; size_of::<TableId>()];
+            require(value_bytes == id.len(), "it has rows of an unknown table")?;
+            self.stream.read_exact(&mut id)?;
+            let table = TableId::from_le_bytes(id);
             if table == END {
                 self.check_complete()?;
                 return Ok(None);
@@ -145,33 +171,19 @@ impl<R: Read> RowReader<'_, R> {
         }
     }
 
-    /// Reads the next key and value.
-    fn read_record(&mut self) -> io::Result<(Bytes, Bytes)> {
-        let mut lengths = [0; 6];
-        self.stream.read_exact(&mut lengths)?;
-        let [key_low, key_high, value_length @ ..] = lengths;
-        let key_bytes = usize::from(u16::from_le_bytes([key_low, key_high]));
-        let value_bytes = u32::from_le_bytes(value_length) as usize;
+    /// Counts a row or a tombstone. Fails if its key is not above the last one, if no table has begun yet, or if a full
+    /// snapshot has a tombstone.
+    fn accept_row(&mut self, key: Bytes, value_bytes: usize) -> io::Result<()> {
+        require(self.table != END && self.last_key < key, "its rows are out of order")?;
         // So a wrong length allocates no more than a row may take.
         require(value_bytes <= VALUE_BYTES_MAX, "a row is too long")?;
-        let key = Bytes::from_reader(&mut self.stream, key_bytes)?;
-        let value = Bytes::from_reader(&mut self.stream, value_bytes)?;
-        Ok((key, value))
-    }
-
-    /// Returns a record as a row or a tombstone, and counts it. Fails if its key is not above the last one, if no table
-    /// has begun yet, or if a full snapshot has a tombstone.
-    fn accept_row(&mut self, key: Bytes, value: Bytes) -> io::Result<TableChange> {
-        require(self.table != END && self.last_key < key, "its rows are out of order")?;
-        let is_tombstone = value.is_empty();
         if self.header.is_full() {
-            require(!is_tombstone, "a row has no value")?;
+            require(value_bytes > 0, "a row has no value")?;
         }
         self.rows_read += 1;
-        self.bytes_read += Totals::row_bytes(&key, &value);
-        self.last_key = key.clone();
-        let value = if is_tombstone { None } else { Some(value) };
-        Ok((self.table, (key, value)))
+        self.bytes_read += Totals::row_bytes(&key, value_bytes);
+        self.last_key = key;
+        Ok(())
     }
 
     /// Moves on to the next table, which must have a higher id and be in the header.

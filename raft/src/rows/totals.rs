@@ -22,8 +22,8 @@ pub(crate) struct Totals {
 
 impl Totals {
     /// What one row adds to [`Totals::bytes`].
-    pub(super) fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
-        (key.len() + value.len()) as u64 + ROW_OVERHEAD_BYTES
+    pub(super) fn row_bytes(key: &[u8], value_bytes: usize) -> u64 {
+        (key.len() + value_bytes) as u64 + ROW_OVERHEAD_BYTES
     }
 
     /// What one row adds to the totals. The value must be CBOR that was just encoded or decoded, because nothing here
@@ -33,7 +33,13 @@ impl Totals {
         let mut hasher = ValueHasher { rest: value, fields: 0 };
         // With the key as the seed, the sum changes if two rows swap their values.
         let value_hash = hasher.hash_item(key_hash);
-        Self { rows: 1, bytes: Self::row_bytes(key, value), keys: key_hash, fields: hasher.fields, values: value_hash }
+        Self {
+            rows: 1,
+            bytes: Self::row_bytes(key, value.len()),
+            keys: key_hash,
+            fields: hasher.fields,
+            values: value_hash,
+        }
     }
 
     pub(super) fn plus(self, other: Self) -> Self {

@@ -7,6 +7,7 @@ use std::time::Instant;
 use super::*;
 use crate::rows::header::TableInfo;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
+use crate::rows::merge::merge;
 use crate::rows::totals::Totals;
 
 const MIB: u64 = 1 << 20;
@@ -51,7 +52,7 @@ fn open(path: &Path, needed: RangeInclusive<Index>) -> io::Result<Engine> {
 }
 
 fn rows_of(view: Arc<dyn BaseView>) -> BTreeMap<u32, (Index, usize)> {
-    let changes = view.iter(1, &KeyRange::all(), Direction::Forward);
+    let changes = merge(vec![view.iter(1, &KeyRange::all(), Direction::Forward)], Direction::Forward);
     let row =
         |key: Bytes, value: Bytes| (u32::from_be_bytes(*key.first_chunk().unwrap()), (value[0].into(), value.len()));
     changes.map(Result::unwrap).filter_map(|(key, value)| Some(row(key, value?))).collect()
@@ -230,7 +231,9 @@ fn large_rows_read_as_they_were_written_and_leave_no_chunks_behind() {
         rig.check();
 
         let view = rig.engine.view();
-        let reversed = view.clone().iter(1, &KeyRange::all(), Direction::Reverse).map(Result::unwrap);
+        // The second layer is hidden by the first.
+        let layers = [(); 2].map(|()| view.clone().iter(1, &KeyRange::all(), Direction::Reverse));
+        let reversed = merge(layers.into(), Direction::Reverse).map(Result::unwrap);
         let mut rows: Vec<_> = reversed.filter_map(|(key, value)| Some((key, value?))).collect();
         rows.reverse();
         assert_eq!(rows.len(), rig.rows.len());

@@ -16,7 +16,7 @@ use super::policy::FileSizes;
 use crate::rows::base::BaseView;
 use crate::rows::header::TableId;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
-use crate::rows::merge::{Change, LayerIter, merge};
+use crate::rows::merge::{Change, Layer, LayerIter, merge};
 use crate::services::raft::Index;
 
 /// The table whose only row, with an empty key, is the index of the base. It sorts last, where most changes are.
@@ -88,9 +88,8 @@ impl EngineView {
     }
 
     /// The value of a row, from what is stored under its key.
-    fn whole_value(&self, table: TableId, key: &[u8], stored: Option<Bytes>) -> io::Result<Option<Bytes>> {
-        let Some(stored) = stored else { return Ok(None) };
-        chunks::join(key, stored, |chunk_key| self.get_record(table, chunk_key)).map(Some)
+    fn whole_value(&self, table: TableId, key: &[u8], stored: Bytes) -> io::Result<Bytes> {
+        chunks::join(key, stored, |chunk_key| self.get_record(table, chunk_key))
     }
 }
 
@@ -106,21 +105,17 @@ impl BaseView for EngineView {
     }
 
     fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
-        let stored = self.get_record(table, key)?;
-        self.whole_value(table, key, stored)
+        let Some(stored) = self.get_record(table, key)? else { return Ok(None) };
+        self.whole_value(table, key, stored).map(Some)
     }
 
-    /// Merges the runs first, and then joins the chunks of each large row. So it holds one such row at a time, however
-    /// many runs have one.
-    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> LayerIter {
+    /// Merges the runs, and yields only the head of a large row.
+    fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> Layer {
         let keys = engine_key(table, &range.start)..engine_key(table, &range.end);
-        let runs = self.runs.iter().map(|run| iter_run(run.clone(), keys.clone(), direction)).collect();
+        let runs = self.runs.iter().map(|run| Layer::whole(iter_run(run.clone(), keys.clone(), direction))).collect();
         let heads = merge(runs, direction).filter(|record| !is_chunk(record));
-        Box::new(heads.map(move |record| {
-            let (key, stored) = record?;
-            let value = self.whole_value(table, &key, stored)?;
-            Ok((key, value))
-        }))
+        let complete = move |key: &Bytes, stored| self.whole_value(table, key, stored);
+        Layer { changes: Box::new(heads), complete: Some(Box::new(complete)) }
     }
 
     fn file_bytes(&self) -> u64 {

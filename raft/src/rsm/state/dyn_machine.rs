@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use super::header::SnapshotHeader;
 use crate::rows::serde_context::{self, RestoredTables};
-use crate::rows::{Backend, RowStore, TablesHeader, read_rows};
+use crate::rows::{Backend, RowStore, TablesHeader, read_rows, skip_rows};
 use crate::rsm::machine::parts;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::{InvalidInput, PartType, RawStateMachine, Tree};
@@ -91,17 +91,18 @@ impl MachineType {
         }
         let tables = header.read_plain(&mut snapshot, &mut |plain| self.check_plain(purpose, &header, plain))?;
 
-        if let Some(tables_header) = &header.tables {
-            // Reading the rows checks their order and their number.
-            for change in read_rows(tables_header, &mut snapshot) {
-                let (table, (key, value)) = change?;
-                // A change without a value is a removed row, which has nothing to decode.
-                if purpose.decodes_rows()
-                    && let Some(value) = value
-                {
-                    tables.check_row(table, &key, &value).map_err(invalid)?;
+        // Reading the rows checks their order and their number.
+        match &header.tables {
+            Some(tables_header) if purpose.decodes_rows() => {
+                for change in read_rows(tables_header, &mut snapshot) {
+                    // A change without a value is a removed row, which has nothing to decode.
+                    if let (table, (key, Some(value))) = change? {
+                        tables.check_row(table, &key, &value).map_err(invalid)?;
+                    }
                 }
             }
+            Some(tables_header) => skip_rows(tables_header, &mut snapshot)?,
+            None => {}
         }
         Ok(header.tables)
     }
