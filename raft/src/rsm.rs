@@ -105,7 +105,7 @@ pub use machine::state_machine::{RawStateMachine, StateMachine};
 pub use machine::supported::program_versions;
 pub use machine::version::MACHINERY;
 pub(crate) use memory::memory_limit;
-pub(crate) use space::shares::server_limits;
+pub(crate) use space::shares::{backups_max, server_limits};
 pub(crate) use state::dyn_machine::{DynMachine, MachineType, Use};
 pub(crate) use state::parts::Parts;
 pub(crate) use state::run::silence_tracing;

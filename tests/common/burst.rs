@@ -24,6 +24,9 @@ pub(crate) const MEMORY_BYTES: u64 = 256 << 20;
 /// This many megabytes do not fit in that memory.
 pub(crate) const TOO_MANY_MEGABYTES: u64 = 330;
 
+/// A small node accepts a few more connections than this.
+pub(crate) const CONNECTIONS_MAX: u64 = 1_000;
+
 /// How much is kept of a response. The rest is discarded as it arrives.
 const KEPT_BYTES: u64 = 4 << 10;
 
@@ -78,12 +81,12 @@ pub(crate) async fn restart_all(machines: &mut Machines) {
     catch_up(machines).await;
 }
 
-/// Has this program take the two backups that a node serves at once.
-pub(crate) async fn take_two_backups(program: PathBuf, url: String) {
+/// Has this program take two backups at once. A small node serves only one, so the other comes from another node.
+pub(crate) async fn take_two_backups(program: PathBuf, urls: Vec<String>) {
     let folder = tempfile::tempdir().unwrap();
     let backup = async |name| {
         let mut command = new_command(&program);
-        command.args(["backup", "--endpoints", &url, "--out"]).arg(folder.path().join(name));
+        command.args(["backup", "--endpoints", &urls.join(","), "--out"]).arg(folder.path().join(name));
         let output = within(BURST_PATIENCE, "a backup", command.output()).await.unwrap();
         promised!(output.status.success(), "a backup fails: {output:?}");
     };

@@ -2,7 +2,7 @@
 //!
 //! A backup reads the node's state from memory, frozen when the backup begins. It writes nothing to the node's disk,
 //! and so works even if that is full. A command that changes a part of the state copies this part first if a backup has
-//! yet to read it. The backups of a node therefore take at most [`BACKUPS_MAX`] times the memory of its state.
+//! yet to read it. Each backup can therefore take as much memory as the state, and a node serves only one or two.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -16,11 +16,10 @@ use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult};
 
 use crate::RaftHandle;
+use crate::rsm::{backups_max, memory_limit};
 use crate::services::backup::{BackupPiece, ReadBackupArgs};
 use crate::services::raft::SnapshotBytes;
 
-/// The greatest number of backups of one node at a time.
-const BACKUPS_MAX: usize = 2;
 /// How long a node keeps a backup that nobody reads.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How long a node keeps a backup in any case.
@@ -54,11 +53,15 @@ struct Running {
 
 impl Default for Backups {
     fn default() -> Self {
-        Self { slots: Arc::new(Semaphore::new(BACKUPS_MAX)), running: Mutex::default() }
+        Self::with_slots(backups_max(memory_limit()))
     }
 }
 
 impl Backups {
+    fn with_slots(count: usize) -> Self {
+        Self { slots: Arc::new(Semaphore::new(count)), running: Mutex::default() }
+    }
+
     fn running(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Running>>> {
         self.running.lock()
     }
@@ -71,10 +74,9 @@ impl Backups {
     /// Reserves room for a backup.
     pub(super) fn reserve(&self) -> RpcResult<OwnedSemaphorePermit> {
         self.slots.clone().try_acquire_owned().map_err(|_| {
-            RpcError::resource_exhausted(format!(
-                "this node already serves {BACKUPS_MAX} backups: wait until one ends, or ask another node"
-            ))
-            .not_executed()
+            let message =
+                "this node already serves as many backups as it can: wait until one ends, or ask another node";
+            RpcError::resource_exhausted(message).not_executed()
         })
     }
 
@@ -254,7 +256,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn backups_are_few_and_end_when_nobody_reads_them() {
-        let backups = Arc::new(Backups::default());
+        let backups = Arc::new(Backups::with_slots(2));
         let (first, second) = (insert(&backups), insert(&backups));
         let refused = backups.reserve().unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
@@ -277,16 +279,16 @@ mod tests {
         }
         sleep(Duration::from_millis(1)).await;
         assert!(backups.running().is_empty());
-        assert_eq!(backups.slots.available_permits(), BACKUPS_MAX);
+        assert_eq!(backups.slots.available_permits(), 2);
     }
 
     /// A node that has ended leaves no task behind.
     #[tokio::test(start_paused = true)]
     async fn backups_end_with_their_node() {
-        let backups = Arc::new(Backups::default());
+        let backups = Arc::new(Backups::with_slots(2));
         insert(&backups);
         let slots = backups.slots.clone();
         drop(backups);
-        assert_eq!(slots.available_permits(), BACKUPS_MAX);
+        assert_eq!(slots.available_permits(), 2);
     }
 }

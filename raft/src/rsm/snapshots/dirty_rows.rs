@@ -3,11 +3,12 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::reason::SnapshotReason;
+use crate::rsm::space::shares::flexible_bytes;
 
 /// The usual checkpoint size. A checkpoint is due after this much of changed rows, or of log.
 pub(in crate::rsm) const CHECKPOINT_BYTES: usize = 16 << 20;
 
-/// The checkpoint size is at most this part of the memory, so that changed rows take at most an eighth.
+/// The checkpoint size is at most this part of the flexible memory, so that changed rows take at most an eighth.
 const CHECKPOINT_MEMORY_PART: u64 = 32;
 
 /// It is also at most this part of the room on the disk. A checkpoint and its flush each write all stalled changes.
@@ -54,7 +55,7 @@ impl Resources {
 
     /// Each checkpoint writes the plain state again, so a larger one makes them rarer, as far as the memory allows.
     fn checkpoint_bytes_with_ample_disk(&self) -> u64 {
-        let by_memory = self.memory.map_or(u64::MAX, |memory| memory / CHECKPOINT_MEMORY_PART);
+        let by_memory = flexible_bytes(self.memory).map_or(u64::MAX, |memory| memory / CHECKPOINT_MEMORY_PART);
         self.plain_bytes.max(CHECKPOINT_BYTES as u64).min(by_memory.max(CHECKPOINT_BYTES_MIN))
     }
 
@@ -226,7 +227,7 @@ mod tests {
             (0, None, None, 16, 64, usize::MAX),
             (40, Some(4_096), None, 40, 160, usize::MAX),
             (40, Some(512), None, 16, 64, usize::MAX),
-            (0, Some(192), Some(8_000), 6, 24, 1_000),
+            (0, Some(320), Some(8_000), 8, 32, 1_000),
             (0, Some(4_096), Some(128), 8, 64, 16),
             (0, Some(4_096), Some(0), 1, 64, 1),
         ] {

@@ -27,7 +27,11 @@ const MEMORY_PER_STREAM: u64 = 256 << 10;
 
 /// A node accepts one connection for this much of its memory. One that has sent a request takes 32 KiB, and more with
 /// TLS.
-const MEMORY_PER_CONNECTION: u64 = 128 << 10;
+const MEMORY_PER_CONNECTION: u64 = 192 << 10;
+
+/// From this size on, a node serves a second backup at once. Each keeps the changed rows from its beginning in memory,
+/// and a few more rows while it reads and checks them.
+const MEMORY_FOR_TWO_BACKUPS: u64 = 1 << 30;
 
 /// The cache of tables stops at this size, since the system's cache of files does the rest.
 const TABLE_CACHE_BYTES_MAX: u64 = 256 << 20;
@@ -49,11 +53,11 @@ const TIMERS_RESERVED_PART: u64 = 4;
 /// Timers take at most this part of the memory, whatever the quota. Installing a snapshot needs the rest.
 const TIMERS_PART: u64 = 2;
 
-/// The memory that the shares of caches and replies are parts of. From 512 MiB on, this is all of it.
+/// The memory that the shares of caches, replies and changed rows are parts of. From 512 MiB on, this is all of it.
 ///
 /// Threads, the copies of a few large commands, and what the allocator keeps do not shrink with a node. So below
 /// 512 MiB this falls faster than the memory, down to a quarter of that. It is 171 of 256 MiB.
-fn flexible_bytes(memory: Option<u64>) -> Option<u64> {
+pub(in crate::rsm) fn flexible_bytes(memory: Option<u64>) -> Option<u64> {
     let memory = memory?;
     let spare = memory.saturating_sub(OVERHEAD_BYTES);
     Some(spare.saturating_add(spare / 3).clamp(memory / 4, memory))
@@ -88,6 +92,11 @@ pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
         .connections(usual.connections.min(divided(memory, MEMORY_PER_CONNECTION)))
 }
 
+/// How many backups a node serves at once.
+pub(crate) fn backups_max(memory: Option<u64>) -> usize {
+    if memory.is_some_and(|memory| memory < MEMORY_FOR_TWO_BACKUPS) { 1 } else { 2 }
+}
+
 /// The memory divided by a number, or no limit if it is unknown.
 fn divided(memory: Option<u64>, by: u64) -> usize {
     memory.and_then(|memory| usize::try_from(memory / by).ok()).unwrap_or(usize::MAX)
@@ -118,8 +127,8 @@ mod tests {
     fn calls_in_flight_take_less_on_a_small_node() {
         // Bodies, those of peers, unread replies, requests of HTTP/2, and uncommitted entries.
         for (memory_mib, expected_mib, streams, connections) in [
-            (Some(192), [12, 16, 21, 10, 12], 768, 1_536),
-            (Some(512), [32, 32, 96, 64, 32], 2_048, 4_096),
+            (Some(192), [12, 16, 21, 10, 12], 768, 1_024),
+            (Some(512), [32, 32, 96, 64, 32], 2_048, 2_730),
             (Some(4_096), [64, 32, 96, 96, 64], 4_096, 4_608),
             (None, [64, 32, 96, 96, 64], 4_096, 4_608),
         ] {
@@ -136,6 +145,11 @@ mod tests {
             assert_eq!(bytes.map(|bytes| bytes >> 20), expected_mib, "{memory_mib:?}");
             assert_eq!((it.streams, it.connections), (streams, connections), "{memory_mib:?}");
         }
+    }
+
+    #[test]
+    fn a_small_node_serves_one_backup_at_a_time() {
+        assert_eq!([Some(1_023 * MIB), Some(1_024 * MIB), None].map(backups_max), [1, 2, 2]);
     }
 
     #[test]

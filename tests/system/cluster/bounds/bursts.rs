@@ -2,7 +2,7 @@
 
 use super::model::{Caller, Keys, Work, effects};
 use crate::common::burst::{
-    BURST_PATIENCE, TOO_MANY_MEGABYTES, catch_up, restart_all, small_cluster, take_two_backups,
+    BURST_PATIENCE, CONNECTIONS_MAX, TOO_MANY_MEGABYTES, catch_up, restart_all, small_cluster, take_two_backups,
 };
 use crate::common::machines::binary;
 use crate::common::wait::until;
@@ -25,9 +25,8 @@ impl Shape {
         let none = Work::default();
         match self {
             Self::LargeReplies => Work { reply_bytes: 1_000_000, ..none },
-            // These calls need nearly all the connections of a node.
-            Self::ManyReplies => Work { reply_bytes: 240_000, ..none },
-            Self::AddedRows => Work::rows(16, 10_000),
+            Self::ManyReplies => Work { reply_bytes: 260_000, ..none },
+            Self::AddedRows => Work::rows(33, 10_000),
             Self::RewrittenRows => Work::rows(1, 1_000_000),
             Self::Events => Work { events: 4, event_bytes: 250_000, ..none },
             Self::PendingTimers => Work { timers: 10, timer_bytes: 100_000, timer_delay_ms: DAY_MS, ..none },
@@ -53,7 +52,7 @@ enum Target {
 async fn outlive(shape: Shape, target: Target, keys: Keys) {
     let mut machines = small_cluster(3, binary("model")).await;
     let (caller, work) = (Caller::default(), shape.work());
-    let count = TOO_MANY_MEGABYTES * 1_000_000 / work.bytes();
+    let count = CONNECTIONS_MAX.min(TOO_MANY_MEGABYTES * 1_000_000 / work.bytes());
     if shape == Shape::RewrittenRows {
         caller.insist(&machines, machines.leader().await, &work, 0..count, Keys::With).await;
     }
@@ -84,7 +83,7 @@ async fn rows_of_8_mib_beside_backups() {
     let caller = Caller::default();
     let work = Work::rows(1, 8 << 20);
     caller.burst(&mut machines, &[1, 2, 3], &work, 60, Keys::Without).await;
-    let backups = take_two_backups(binary("model"), machines.url(1));
+    let backups = take_two_backups(binary("model"), machines.urls());
     tokio::join!(backups, caller.burst(&mut machines, &[1, 2, 3], &work, 60, Keys::Without));
     catch_up(&mut machines).await;
     restart_all(&mut machines).await;

@@ -37,8 +37,7 @@ async fn a_full_store_outlives_200_transactions_that_read_a_large_value() {
         if number % 4 < 2 { call.reading_late() } else { call }
     };
     let reads = burst((0..200).map(read).collect());
-    let follower = machines.leader().await % 3 + 1;
-    let (outcomes, ()) = tokio::join!(reads, take_two_backups(traitwire(), machines.url(follower)));
+    let (outcomes, ()) = tokio::join!(reads, take_two_backups(traitwire(), machines.urls()));
     assert_all_run(&mut machines);
     promised!(outcomes.iter().any(Outcome::is_done), "no call has succeeded: {:?}", outcomes[0]);
 
