@@ -34,7 +34,7 @@ pub(in crate::cli) struct NodeOptions {
     /// faster, but needs more disk and a longer start.
     #[arg(long, value_name = "N", default_value_t = RsmConfig::default().snapshot_ratio)]
     pub(super) snapshot_ratio: usize,
-    /// Keep this much of the log in memory, and at most an eighth of all memory. Older entries are read from the disk
+    /// Keep this much of the log in memory, and at most a sixteenth of all memory. Older entries are read from the disk
     /// when they are needed.
     #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>, default_value_t = LOG_CACHE_BYTES)]
     pub(super) log_cache_bytes: usize,

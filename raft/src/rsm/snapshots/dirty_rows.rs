@@ -226,8 +226,8 @@ mod tests {
         for (plain, memory, room, checkpoint, dirty_max, rows_in_flight) in [
             (0, None, None, 16, 64, usize::MAX),
             (40, Some(4_096), None, 40, 160, usize::MAX),
-            (40, Some(512), None, 16, 64, usize::MAX),
-            (0, Some(320), Some(8_000), 8, 32, 1_000),
+            (40, Some(1_024), None, 16, 64, usize::MAX),
+            (0, Some(320), Some(8_000), 5, 20, 1_000),
             (0, Some(4_096), Some(128), 8, 64, 16),
             (0, Some(4_096), Some(0), 1, 64, 1),
         ] {

@@ -53,14 +53,15 @@ const TIMERS_RESERVED_PART: u64 = 4;
 /// Timers take at most this part of the memory, whatever the quota. Installing a snapshot needs the rest.
 const TIMERS_PART: u64 = 2;
 
-/// The memory that the shares of caches, replies and changed rows are parts of. From 512 MiB on, this is all of it.
+/// The memory that the shares of caches, replies and changed rows are parts of. This is half of it, because all shares
+/// can be used up at once, beside the state and the commands on their way.
 ///
-/// Threads, the copies of a few large commands, and what the allocator keeps do not shrink with a node. So below
-/// 512 MiB this falls faster than the memory, down to a quarter of that. It is 171 of 256 MiB.
+/// Threads and what the allocator keeps do not shrink with a node. So below 205 MiB this falls faster than the memory,
+/// down to a quarter of that. It is 85 of 192 MiB.
 pub(in crate::rsm) fn flexible_bytes(memory: Option<u64>) -> Option<u64> {
     let memory = memory?;
     let spare = memory.saturating_sub(OVERHEAD_BYTES);
-    Some(spare.saturating_add(spare / 3).clamp(memory / 4, memory))
+    Some(spare.saturating_add(spare / 3).clamp(memory / 4, memory / 2))
 }
 
 /// The size of the log cache.
@@ -128,7 +129,7 @@ mod tests {
         // Bodies, those of peers, unread replies, requests of HTTP/2, and uncommitted entries.
         for (memory_mib, expected_mib, streams, connections) in [
             (Some(192), [12, 16, 21, 10, 12], 768, 1_024),
-            (Some(512), [32, 32, 96, 64, 32], 2_048, 2_730),
+            (Some(512), [32, 32, 64, 32, 32], 2_048, 2_730),
             (Some(4_096), [64, 32, 96, 96, 64], 4_096, 4_608),
             (None, [64, 32, 96, 96, 64], 4_096, 4_608),
         ] {
@@ -156,10 +157,10 @@ mod tests {
     fn everything_beside_the_state_takes_its_share() {
         for (memory_mib, quota_mib, log, tables, keys, replies, timers) in [
             (Some(128), None, 4, 4, 8, 2, Some(10)),
-            (Some(320), None, 32, 32, 20, 16, Some(40)),
-            (Some(512), None, 64, 64, 32, 32, Some(80)),
-            (Some(1_024), Some(100), 128, 128, 25, 64, Some(125)),
-            (Some(1_024), Some(0), 128, 128, 64, 64, Some(512)),
+            (Some(320), None, 20, 20, 20, 10, Some(40)),
+            (Some(512), None, 32, 32, 32, 16, Some(80)),
+            (Some(1_024), Some(100), 64, 64, 25, 32, Some(125)),
+            (Some(1_024), Some(0), 64, 64, 64, 32, Some(512)),
             (Some(32_768), None, 128, 256, 2_048, 64, Some(6_800)),
             (None, None, 128, 256, 256, 64, None),
         ] {
