@@ -5,6 +5,7 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use lsm_tree::compaction::{Choice, CompactionStrategy, Leveled, PullDown};
 use lsm_tree::{AbstractTree, AnyTree, SeqNo};
 
 use super::EngineInner;
-use super::directory::bytes_from;
+use super::directory::{bytes_from, remove_unlisted};
 use super::gate::Writer;
+use super::manifest::Manifest;
 use super::policy::{self, Compaction, DiskUsage, Plan};
 use super::view::{call_engine, file_bytes};
 
@@ -83,6 +85,9 @@ impl EngineInner {
                     self.activity.lock().failures_in_a_row = 0;
                     // One compaction may make the next one due.
                     if !has_compacted {
+                        if !has_old_views {
+                            self.remove_replaced_files();
+                        }
                         thread::park_timeout(if has_old_views { OLD_VIEW_PAUSE } else { IDLE_PAUSE });
                     }
                 }
@@ -102,6 +107,24 @@ impl EngineInner {
                 }
             }
         }
+    }
+
+    /// Removes the replaced files that are still there. The engine tries to delete each only once, so after a passing
+    /// error they would take their space until the next start.
+    fn remove_replaced_files(&self) {
+        let tree = self.tree.read();
+        let activity = self.activity.lock();
+        // The manifest in memory lacks the files of a flush that runs, and those of one whose commit has failed. The
+        // latter may be in the manifest on the disk.
+        if activity.is_flushing || self.needs_reopening.load(Ordering::Relaxed) {
+            return;
+        }
+        // Any later flush gives its files this id or a higher one.
+        let end_id = tree.lsm.next_table_id();
+        drop(activity);
+        let Ok(manifest) = call_engine(|| Ok(Manifest::of(&tree.lsm))) else { return };
+        // After an error, the next round tries again.
+        let _ = remove_unlisted(&self.directory, &manifest, end_id);
     }
 
     /// Whether a flush should wait for the compaction that is running, or is about to.

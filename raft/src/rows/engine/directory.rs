@@ -42,10 +42,16 @@ pub(super) fn remove_leftovers(directory: &Path, manifest: &Manifest) -> io::Res
             remove(&directory.join(name))?;
         }
     }
+    remove_unlisted(directory, manifest, u64::MAX)
+}
+
+/// Removes the files with an id below `end_id` that `manifest` lacks. `current` must durably name it or a later one,
+/// and none of those files may still be written.
+pub(super) fn remove_unlisted(directory: &Path, manifest: &Manifest, end_id: u64) -> io::Result<()> {
     let listed: BTreeSet<u64> = manifest.runs().flatten().map(|file| file.id).collect();
     let files = directory.join(FILES_NAME);
     for name in RealDisk::view(&files).list()? {
-        if name.parse::<u64>().is_ok_and(|id| !listed.contains(&id)) {
+        if name.parse::<u64>().is_ok_and(|id| id < end_id && !listed.contains(&id)) {
             remove(&files.join(name))?;
         }
     }

@@ -205,6 +205,21 @@ fn an_idle_base_drops_its_garbage_after_a_restart() {
 }
 
 #[test]
+fn a_replaced_file_that_could_not_be_deleted_goes_later() {
+    let path = tempfile::tempdir().unwrap();
+    let (mut rig, _) = Rig::new(path.path(), u64::MAX);
+    let first_file = path.path().join("tables/0");
+    rig.write(0..100, Some(100_000)).unwrap();
+    rig.write(1..100, None).unwrap();
+    until("a compaction", || !first_file.exists());
+
+    fs::write(&first_file, "as if it had never been deleted").unwrap();
+    rig.write(1..2, Some(10)).unwrap();
+    until("its removal", || !first_file.exists());
+    rig.restart();
+}
+
+#[test]
 fn long_keys_are_counted_and_do_not_stay_in_memory() {
     let path = tempfile::tempdir().unwrap();
     let mut rig = Rig { key_bytes: 4_096, ..Rig::with_runs(path.path(), 0) };
