@@ -1,7 +1,7 @@
 //! The task that writes one snapshot to its file, and then flushes its rows.
 
 use std::fmt::Display;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl SaveJob {
         let began = Instant::now();
         if let Err(error) = raft.save_as(*index, snapshot, saving, obsolete_up_to).await {
             // A state that cannot be encoded fails on all nodes alike, and another leader would not help.
-            if matches!(&error, StorageError::Io { error, .. } if is_of_disk(error)) {
+            if is_of_disk(&error) {
                 self.failures.note_failed_snapshot();
             }
             self.report("a snapshot could not be saved, so the log keeps growing", &error);
@@ -107,7 +107,34 @@ impl SaveJob {
     }
 }
 
-/// Whether an error comes from the system, and not from the state that was being read.
-fn is_of_disk(error: &std::io::Error) -> bool {
-    error.raw_os_error().is_some() || error.kind() == std::io::ErrorKind::StorageFull
+/// Whether an error in saving comes from this node's disk, and not from the state that was being read.
+fn is_of_disk(error: &StorageError) -> bool {
+    match error {
+        StorageError::Io { error, .. } => error.raw_os_error().is_some() || error.kind() == ErrorKind::StorageFull,
+        // The new file could not be read back, or had other bytes than were written.
+        StorageError::Damaged { .. } | StorageError::Foreign { .. } => true,
+        StorageError::InUse { .. } | StorageError::Panicked | StorageError::Poisoned { .. } => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_errors_of_the_disk_are_a_reason_to_hand_over() {
+        let of_io = |error| StorageError::Io { path: "snapshot".into(), error };
+        let unreadable = StorageError::Damaged { path: "snapshot".into(), offset: 0, what: String::new(), advice: "" };
+        for (error, expected) in [
+            (of_io(io::Error::from_raw_os_error(crate::storage::EIO)), true),
+            (of_io(ErrorKind::StorageFull.into()), true),
+            (unreadable, true),
+            (of_io(io::Error::other("the state cannot be read back")), false),
+            (StorageError::Panicked, false),
+        ] {
+            assert_eq!(is_of_disk(&error), expected, "{error}");
+        }
+    }
 }

@@ -23,6 +23,8 @@ const RING_ROWS: u64 = 128;
 enum Fault {
     Log,
     Snapshots,
+    /// Snapshots are written, and cannot be read back.
+    UnreadableSnapshots,
     Tables,
     SmallFiles,
     /// No file gets its final name, and no directory is created. So rows reach neither a snapshot, nor `tables-*`, nor
@@ -38,7 +40,9 @@ impl Fault {
         let numbered = |name: &dyn Fn(u64) -> String| Vec::from_iter((0..FILE_NUMBERS).map(|it| data.join(name(it))));
         match self {
             Self::Log => numbered(&|number| format!("wal-{number:016}.log")),
-            Self::Snapshots | Self::SlowSnapshots => numbered(&|number| format!("snapshot-{number}.tmp")),
+            Self::Snapshots | Self::UnreadableSnapshots | Self::SlowSnapshots => {
+                numbered(&|number| format!("snapshot-{number}.tmp"))
+            }
             Self::Tables => {
                 let mut names =
                     std::fs::read_dir(data).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
@@ -54,6 +58,7 @@ impl Fault {
     async fn begin(self, machines: &Machines, id: u64) -> Process {
         let (calls, effect) = match self {
             Self::Log | Self::Snapshots | Self::Tables | Self::SmallFiles => (WRITES, "error=EIO"),
+            Self::UnreadableSnapshots => ("pread64", "error=EIO"),
             Self::AllButLog => ("/^(mkdir|rename)", "error=ENOSPC"),
             Self::SlowSnapshots => (SYNCS, "delay_enter=5s"),
             Self::SlowSyncs => (SYNCS, "delay_enter=300ms"),
@@ -168,6 +173,7 @@ faults! {
     a_follower_that_can_write_only_its_log_stays_within_its_memory: at_a_follower, AllButLog;
     a_leader_that_cannot_write_its_log_makes_way: at_the_leader, Log;
     a_leader_that_cannot_write_snapshots_makes_way: at_the_leader, Snapshots;
+    a_leader_that_cannot_read_its_new_snapshots_makes_way: at_the_leader, UnreadableSnapshots;
     a_leader_that_cannot_write_its_tables_makes_way: at_the_leader, Tables;
     a_leader_that_cannot_write_its_small_files_stops_no_write: at_the_leader, SmallFiles;
 }
