@@ -1,4 +1,4 @@
-//! Asks Linux how much memory this process may use, and how much it holds.
+//! How much memory this process may use and how much it holds, as Linux tells, and how much of it is flexible.
 
 use std::fs::read_to_string;
 use std::path::Path;
@@ -8,6 +8,9 @@ use crate::platform;
 
 /// What `ulimit` counts beside the memory in use: the stacks of threads, and pages that the allocator has reserved.
 const RESERVED_BYTES: u64 = 64 << 20;
+
+/// What a node needs beside its state: its log cache, the latest events, and the messages in flight.
+pub(super) const OVERHEAD_BYTES: u64 = 128 << 20;
 
 /// The files that limit the memory of a control group, each with its controller. Version 2 of cgroups has no name for
 /// it.
@@ -26,6 +29,17 @@ pub(super) fn resident_bytes() -> u64 {
 pub(crate) fn memory_limit() -> Option<u64> {
     static LIMIT: LazyLock<Option<u64>> = LazyLock::new(read_memory_limit);
     if platform::is_simulated() { None } else { *LIMIT }
+}
+
+/// The memory that the shares of caches, replies and changed rows are parts of. This is half of it, because all shares
+/// can be used up at once, beside the state and the commands on their way.
+///
+/// Threads and what the allocator keeps do not shrink with a node. So below 205 MiB this falls faster than the memory,
+/// down to a quarter of that. It is 85 of 192 MiB.
+pub(super) fn flexible_bytes(memory: Option<u64>) -> Option<u64> {
+    let memory = memory?;
+    let spare = memory.saturating_sub(OVERHEAD_BYTES);
+    Some(spare.saturating_add(spare / 3).clamp(memory / 4, memory / 2))
 }
 
 fn read_memory_limit() -> Option<u64> {

@@ -1,4 +1,7 @@
-//! The engine on real files: small disks, lost manifests and failing system calls.
+//! The engine on real files: small disks and lost manifests.
+
+mod large_rows;
+mod sweep;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -231,55 +234,6 @@ fn long_keys_are_counted_and_do_not_stay_in_memory() {
     rig.restart();
 }
 
-/// Rows grow, shrink and go, while compactions run. Some flushes store them whole, as during an upgrade.
-#[test]
-fn large_rows_read_as_they_were_written_and_leave_no_chunks_behind() {
-    const KEYS: u32 = 6;
-    let path = tempfile::tempdir().unwrap();
-    let (mut rig, _) = Rig::new(path.path(), u64::MAX);
-    let mut random = fastrand::Rng::with_seed(1);
-    for _ in 0..60 {
-        let first = random.u32(..KEYS);
-        let bytes = random.choice([None, Some(10), Some(256 << 10), Some(300_000), Some(900_000)]).unwrap();
-        rig.splits_values = random.u8(..5) > 0;
-        rig.write(first..KEYS.min(first + 3), bytes).unwrap();
-        rig.check();
-
-        let view = rig.engine.view();
-        // The second layer is hidden by the first.
-        let layers = [(); 2].map(|()| view.clone().iter(1, &KeyRange::all(), Direction::Reverse));
-        let reversed = merge(layers.into(), Direction::Reverse).map(Result::unwrap);
-        let mut rows: Vec<_> = reversed.filter_map(|(key, value)| Some((key, value?))).collect();
-        rows.reverse();
-        assert_eq!(rows.len(), rig.rows.len());
-        for ((key, value), (number, (mark, bytes))) in rows.into_iter().zip(&rig.rows) {
-            assert_eq!(*key, number.to_be_bytes());
-            assert!(*value == vec![*mark as u8; *bytes], "row {number} has chunks of another value");
-            assert!(view.get(1, &key).unwrap() == Some(value));
-        }
-    }
-    rig.restart();
-    rig.write(0..KEYS, None).unwrap();
-    rig.engine.close();
-    let engine = open(path.path(), rig.index..=rig.index).unwrap();
-    let compact = |lsm: &AnyTree| {
-        engine.inner.shared.gate.enter(Writer::Compaction)?;
-        lsm.major_compact(MIB, u64::MAX)
-    };
-    engine.inner.change_files(Writer::Compaction, compact).unwrap();
-    assert!(engine.view().file_bytes() < 10_000, "{} bytes are left", engine.view().file_bytes());
-}
-
-#[test]
-fn a_large_row_makes_a_large_block_only_if_it_may_not_be_split() {
-    for (splits_values, has_large_block) in [(true, false), (false, true)] {
-        let path = tempfile::tempdir().unwrap();
-        let mut rig = Rig { splits_values, ..Rig::with_runs(path.path(), 0) };
-        rig.write(0..2, Some(4 << 20)).unwrap();
-        assert_eq!(rig.engine.inner.view().sizes().largest_block_bytes > MIB, has_large_block);
-    }
-}
-
 #[test]
 fn our_manifest_is_that_of_the_engine() {
     let path = tempfile::tempdir().unwrap();
@@ -402,85 +356,5 @@ fn a_file_that_cannot_be_opened_is_not_verified() {
     for name in ["absent", "file/below"] {
         let verifier = || FileVerifier::new(&path.path().join(name), 0, damage.clone());
         assert!(verifier().verify_all().is_err() && verifier().step().is_none() && damage.get().is_none());
-    }
-}
-
-/// Names the directory for the child process of the sweep.
-const SWEEP_VARIABLE: &str = "TRAITWIRE_TEST_SWEPT_BASE";
-
-/// The write at `index` sets the rows `index` and `index + 1`.
-fn swept_rows(index: Index) -> BTreeMap<u32, (Index, usize)> {
-    (1..=index + 1).map(|key| (key as u32, (key.min(index), 10))).collect()
-}
-
-/// Flushes and compacts in turn on one thread, so that the n-th call is the same in each run. Reports through its exit
-/// code how far it has got, and whether its last write has failed.
-fn sweep_child(path: &Path) -> ! {
-    let Ok(engine) =
-        open(path, 1..=1).inspect_err(|error| assert!(!is_damage(error) || error.raw_os_error().is_some()))
-    else {
-        std::process::exit(3)
-    };
-    *engine.compactor.lock() = Some(thread::spawn(|| ()));
-    let mut rig =
-        Rig { engine, path: path.to_owned(), rows: swept_rows(1), index: 1, key_bytes: 4, splits_values: true };
-    let mut has_failed = false;
-    for round in 0..4 {
-        let key = rig.index as u32 + 1;
-        has_failed = rig.write(key..key + 2, Some(10)).inspect_err(|error| assert!(!is_damage(error))).is_err();
-        if round == 1 {
-            let inner = &rig.engine.inner;
-            let _ = inner.change_files(Writer::Compaction, |lsm| {
-                inner.shared.gate.enter(Writer::Compaction)?;
-                lsm.major_compact(MIB, u64::MAX)
-            });
-        }
-        rig.check();
-    }
-    std::process::exit(2 * rig.index as i32 + i32::from(has_failed))
-}
-
-#[test]
-#[ignore = "needs strace"]
-fn each_file_operation_fails_once_or_from_then_on() {
-    if let Some(path) = std::env::var_os(SWEEP_VARIABLE) {
-        // A new thread has made no calls yet, and strace counts them for each thread.
-        thread::spawn(move || sweep_child(path.as_ref())).join().unwrap();
-    }
-    let calls =
-        ["fsync:error=EIO", "write:error=ENOSPC", "/^rename:error=EIO", "/^unlink:error=EIO", "openat:error=EMFILE"];
-    for (call, lasting) in calls.into_iter().flat_map(|call| [(call, ""), (call, "+")]) {
-        for nth in 1.. {
-            let directory = tempfile::tempdir().unwrap();
-            let path = directory.path().join("base");
-            let trace = directory.path().join("trace");
-            Rig::with_runs(&path, 0).write(1..3, Some(10)).unwrap();
-            let mut strace = std::process::Command::new("strace");
-            strace.args(["-f", "-o"]).arg(&trace).arg(format!("--inject={call}:when={nth}{lasting}"));
-            // Only calls on the base count, and not those with which the program starts.
-            if call.starts_with(['o', 'w']) {
-                let files = (0..9).flat_map(|it| [format!("v{it}"), format!("tables/{it}")]);
-                for name in files.chain(["current".into(), "tables".into()]) {
-                    strace.arg("-P").arg(path.join(name));
-                }
-                strace.arg("-P").arg(&path);
-            }
-            strace.arg(std::env::current_exe().unwrap()).args(["--ignored", "each_file_operation_fails"]);
-            let output = strace.env(SWEEP_VARIABLE, &path).output().expect("strace is installed");
-            let case = format!("{call} {nth}{lasting}: {output:?}");
-            let code = output.status.code().filter(|code| (2..=10).contains(code)).expect(&case) as u64;
-            let index = code / 2;
-            let has_failed = code % 2 == 1;
-            // A single error costs at most the start or one write.
-            assert!(lasting == "+" || code == 3 || index >= 4, "{case}");
-            // A release that cannot rebuild `current` could start too.
-            Manifest::read_current(&path).expect(&case);
-            let view = open(&path, index..=index + u64::from(has_failed)).expect(&case).view();
-            assert_eq!(rows_of(view.clone()), swept_rows(view.index()), "{case}");
-            if !fs::read_to_string(trace).unwrap().contains("INJECTED") {
-                assert!(nth > 2 && code == 10, "{case}");
-                break;
-            }
-        }
     }
 }

@@ -3,7 +3,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::reason::SnapshotReason;
-use crate::rsm::space::shares::flexible_bytes;
+use crate::rsm::memory::flexible_bytes;
 
 /// The usual checkpoint size. A checkpoint is due after this much of changed rows, or of log.
 pub(in crate::rsm) const CHECKPOINT_BYTES: usize = 16 << 20;

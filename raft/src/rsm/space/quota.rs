@@ -1,8 +1,7 @@
 //! How large the state of a node may get.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-/// What a node needs beside its state: its log cache, the latest events, and the messages in flight.
-pub(super) const OVERHEAD_BYTES: u64 = 128 << 20;
+use crate::rsm::memory::OVERHEAD_BYTES;
 
 /// On a small node the overhead would leave nothing, so the default quota is at least this part of the memory.
 const DEFAULT_PART_MIN: u64 = 16;

@@ -3,8 +3,9 @@
 
 use traitwire::Limits;
 
-use super::quota::{OVERHEAD_BYTES, Quota};
+use super::quota::Quota;
 use crate::rsm::idempotency::KEY_BYTES_DEFAULT;
+use crate::rsm::memory::flexible_bytes;
 use crate::services::raft::MemoryLimits;
 
 /// The log cache and the cache of tables each take at most this part of the flexible memory.
@@ -52,17 +53,6 @@ const TIMERS_RESERVED_PART: u64 = 4;
 
 /// Timers take at most this part of the memory, whatever the quota. Installing a snapshot needs the rest.
 const TIMERS_PART: u64 = 2;
-
-/// The memory that the shares of caches, replies and changed rows are parts of. This is half of it, because all shares
-/// can be used up at once, beside the state and the commands on their way.
-///
-/// Threads and what the allocator keeps do not shrink with a node. So below 205 MiB this falls faster than the memory,
-/// down to a quarter of that. It is 85 of 192 MiB.
-pub(in crate::rsm) fn flexible_bytes(memory: Option<u64>) -> Option<u64> {
-    let memory = memory?;
-    let spare = memory.saturating_sub(OVERHEAD_BYTES);
-    Some(spare.saturating_add(spare / 3).clamp(memory / 4, memory / 2))
-}
 
 /// The size of the log cache.
 pub(in crate::rsm) fn log_cache_bytes(configured: usize, memory: Option<u64>) -> usize {
