@@ -75,16 +75,17 @@ async fn outlive(shape: Shape, target: Target, keys: Keys) {
     catch_up(&mut machines).await;
 }
 
-/// The first burst adds the rows, and the second rewrites them, while backups and compactions merge their files.
+/// A burst adds rows, which are then rewritten while backups and compactions merge their files. Those calls are
+/// repeated, because a write stall rightly refuses them until the rows of the burst are flushed.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: two bursts of 500 MB"]
+#[ignore = "slow: a burst of 500 MB"]
 async fn rows_of_8_mib_beside_backups() {
     let mut machines = small_cluster(3, binary("model")).await;
     let caller = Caller::default();
     let work = Work::rows(1, 8 << 20);
     caller.burst(&mut machines, &[1, 2, 3], &work, 60, Keys::Without).await;
     let backups = take_two_backups(binary("model"), machines.urls());
-    tokio::join!(backups, caller.burst(&mut machines, &[1, 2, 3], &work, 60, Keys::Without));
+    tokio::join!(backups, caller.insist(&machines, 1, &work, 0..40, Keys::With));
     catch_up(&mut machines).await;
     restart_all(&mut machines).await;
     caller.check(&machines).await;
