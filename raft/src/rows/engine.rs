@@ -166,14 +166,14 @@ impl Engine {
         Ok(Self { inner: Arc::new(inner), compactor: Mutex::default() })
     }
 
-    /// Blocks while a compaction needs the time or the space more than a flush does. Fails only if the engine is
-    /// closed.
-    fn wait_for_compactions(&self) -> io::Result<()> {
+    /// Blocks while a compaction needs the time or the space more than a flush does, and then notes that one has begun.
+    /// Fails only if the engine is closed.
+    fn begin_flush(&self) -> io::Result<()> {
         let inner = &self.inner;
         if inner.flush_must_wait() {
             self.wake_compactor()?;
         }
-        while !inner.is_closed() && inner.flush_must_wait() {
+        while !inner.is_closed() && !inner.try_begin_flush() {
             thread::sleep(COMPACTION_POLL);
         }
         inner.shared.check_open()
@@ -227,9 +227,8 @@ impl Base for Engine {
 
     /// Adds the changes and `index` to the tree as one sorted run. It may first wait for compactions.
     fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()> {
-        self.wait_for_compactions()?;
+        self.begin_flush()?;
         let inner = &self.inner;
-        inner.activity.lock().is_flushing = true;
         let mut flushed_bytes = 0;
         let mut changes = changes.inspect(|change| {
             if let Ok((_, change)) = change {

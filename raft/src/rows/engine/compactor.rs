@@ -35,7 +35,9 @@ const LASTING_FAILURES_MIN: u32 = 2;
 #[derive(Default)]
 pub(super) struct Activity {
     running: Option<Running>,
-    pub(super) is_flushing: bool,
+    /// How many compactions have begun.
+    begun_count: u64,
+    is_flushing: bool,
     failures_in_a_row: u32,
     last_error: String,
 }
@@ -127,6 +129,18 @@ impl EngineInner {
         let _ = remove_unlisted(&self.directory, &manifest, end_id);
     }
 
+    /// Notes that a flush has begun, unless it must wait.
+    pub(super) fn try_begin_flush(&self) -> bool {
+        let begun_before = self.activity.lock().begun_count;
+        if self.flush_must_wait() {
+            return false;
+        }
+        let mut activity = self.activity.lock();
+        // A compaction that has begun meanwhile knows nothing of this flush, and may need its room.
+        activity.is_flushing = activity.begun_count == begun_before;
+        activity.is_flushing
+    }
+
     /// Whether a flush should wait for the compaction that is running, or is about to.
     pub(super) fn flush_must_wait(&self) -> bool {
         // The compactor of a damaged base may have ended.
@@ -160,6 +174,7 @@ impl EngineInner {
             return Ok(false);
         }
         activity.running = Some(running);
+        activity.begun_count += 1;
         drop(activity);
         match plan.compaction {
             Compaction::Major => self.compact_all(lsm)?,
