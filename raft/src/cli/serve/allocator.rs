@@ -3,10 +3,10 @@
 //! Once a large block has been freed, glibc takes all blocks up to that size from its heaps, and keeps them. Each
 //! thread has a heap of its own, so a node with rows of 8 MiB would come to hold twice the memory that it uses.
 
-/// With this much memory, a node can afford the heaps, which are faster than mapping each block anew.
+/// A node with at least this much memory keeps glibc's defaults, because reusing a block is faster than mapping it.
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 
-/// Whoever sets one of these variables tunes the allocator themselves.
+/// If one of these environment variables is set, the thresholds are left unchanged.
 const VARIABLES: [&str; 2] = ["MALLOC_MMAP_THRESHOLD_", "GLIBC_TUNABLES"];
 
 /// Fixes the size from which blocks are mapped on their own. It has no effect on a binary with another allocator.

@@ -56,10 +56,12 @@ fn each_file_operation_fails_once_or_from_then_on() {
             strace.args(["-f", "-o"]).arg(&trace).arg(format!("--inject={call}:when={nth}{lasting}"));
             // Only calls on the base count, and not those with which the program starts.
             if call.starts_with(['o', 'w']) {
-                let files = (0..9).flat_map(|it| [format!("v{it}"), format!("tables/{it}")]);
-                for name in files.chain(["current".into(), "tables".into()]) {
-                    strace.arg("-P").arg(path.join(name));
+                for number in 0..9 {
+                    strace.arg("-P").arg(path.join(format!("v{number}")));
+                    strace.arg("-P").arg(path.join(format!("tables/{number}")));
                 }
+                strace.arg("-P").arg(path.join("current"));
+                strace.arg("-P").arg(path.join("tables"));
                 strace.arg("-P").arg(&path);
             }
             strace.arg(std::env::current_exe().unwrap()).args(["--ignored", "each_file_operation_fails"]);
