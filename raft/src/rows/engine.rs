@@ -170,11 +170,11 @@ impl Engine {
     /// Fails only if the engine is closed.
     fn begin_flush(&self) -> io::Result<()> {
         let inner = &self.inner;
-        if inner.flush_must_wait() {
+        if !inner.try_begin_flush() {
             self.wake_compactor()?;
-        }
-        while !inner.is_closed() && !inner.try_begin_flush() {
-            thread::sleep(COMPACTION_POLL);
+            while !inner.is_closed() && !inner.try_begin_flush() {
+                thread::sleep(COMPACTION_POLL);
+            }
         }
         inner.shared.check_open()
     }

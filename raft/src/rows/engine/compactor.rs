@@ -34,19 +34,12 @@ const LASTING_FAILURES_MIN: u32 = 2;
 /// What others need to know of the compactor.
 #[derive(Default)]
 pub(super) struct Activity {
-    running: Option<Running>,
+    running: Option<Plan>,
     /// How many compactions have begun.
     begun_count: u64,
     is_flushing: bool,
     failures_in_a_row: u32,
     last_error: String,
-}
-
-/// The compaction that is running.
-#[derive(Clone, Copy)]
-struct Running {
-    /// What flushes can still add without taking its room.
-    spare_bytes: u64,
 }
 
 impl Activity {
@@ -59,7 +52,7 @@ impl Activity {
     pub(super) fn end_flush(&mut self, flushed_bytes: u64) {
         self.is_flushing = false;
         if let Some(running) = &mut self.running {
-            running.spare_bytes = running.spare_bytes.saturating_sub(flushed_bytes);
+            running.note_flush(flushed_bytes);
         }
     }
 
@@ -150,16 +143,17 @@ impl EngineInner {
         // Replaced files that nobody reads would hide the room of a compaction that is due.
         self.drop_unused_views();
         let running = self.activity.lock().running;
-        let spare_bytes = match running {
-            Some(running) => running.spare_bytes,
+        let plan = match running {
+            Some(plan) => plan,
             None => match call_engine(|| Ok(self.plan(&self.tree.read().lsm))) {
-                Ok(Some(plan)) => plan.spare_bytes,
+                Ok(Some(plan)) => plan,
                 // Another compaction may have begun meanwhile, and taken the files or the room.
                 _ => return self.activity.lock().running.is_some(),
             },
         };
         let view = self.view();
-        view.runs.len() >= policy::runs_max(&view.sizes(), self.cache_bytes) || !policy::has_room_for_flush(spare_bytes)
+        let has_too_many_runs = view.runs.len() >= policy::runs_max(&view.sizes(), self.cache_bytes);
+        has_too_many_runs || !plan.has_room_for_flush(self.expected_bytes())
     }
 
     /// Does one compaction, if one is due and has room. Returns whether there was one.
@@ -167,13 +161,13 @@ impl EngineInner {
         // No flush commits between the plan and the engine's choice of files. The filter then leaves the gate.
         self.shared.gate.enter(Writer::Compaction)?;
         let Some(plan) = self.plan(lsm) else { return Ok(false) };
-        let running = Running { spare_bytes: plan.spare_bytes };
+        let has_room_for_flush = plan.has_room_for_flush(self.expected_bytes());
         let mut activity = self.activity.lock();
         // A flush that has begun cannot wait, and the two do not fit together. It wakes the compactor when it ends.
-        if activity.is_flushing && !policy::has_room_for_flush(plan.spare_bytes) {
+        if activity.is_flushing && !has_room_for_flush {
             return Ok(false);
         }
-        activity.running = Some(running);
+        activity.running = Some(plan);
         activity.begun_count += 1;
         drop(activity);
         match plan.compaction {
@@ -212,32 +206,23 @@ impl EngineInner {
             let Some(level) = version.level(number) else { return 0 };
             level.iter().flat_map(|run| run.iter()).map(file_bytes).sum()
         });
-        let contents = self.shared.contents.lock().clone();
-        let estimated_bytes = contents.row_bytes.map(|row_bytes| self.view().sizes().expected_bytes(row_bytes));
         policy::choose_compaction(&DiskUsage {
             level_bytes,
             young_runs: version.l0().run_count(),
-            expected_bytes: estimated_bytes.map(|bytes| bytes.max(contents.measured_bytes)),
+            expected_bytes: self.expected_bytes(),
             leveled_bytes,
             free_bytes: (self.shared.free_bytes)(),
         })
+    }
+
+    /// The size that the files would have without garbage, if that is known.
+    fn expected_bytes(&self) -> Option<u64> {
+        let contents = self.shared.contents.lock().clone();
+        let estimated_bytes = self.view().sizes().expected_bytes(contents.row_bytes?);
+        Some(estimated_bytes.max(contents.measured_bytes))
     }
 }
 
 fn leveled() -> Leveled {
     Leveled::default().with_table_target_size(FILE_BYTES)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_flush_uses_up_the_spare_room_of_a_compaction() {
-        let mut activity = Activity { running: Some(Running { spare_bytes: 27 }), ..Activity::default() };
-        for left in [12, 0] {
-            activity.end_flush(15);
-            assert_eq!(activity.running.map(|running| running.spare_bytes), Some(left));
-        }
-    }
 }

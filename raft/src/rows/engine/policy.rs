@@ -57,8 +57,31 @@ pub(super) enum Compaction {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub(super) compaction: Compaction,
-    /// The free disk that neither it nor a major compaction after it needs.
-    pub(super) spare_bytes: u64,
+    /// What it is expected to write.
+    output_bytes: u64,
+    /// The free disk before it began, less what flushes have added since.
+    free_bytes: u64,
+}
+
+impl Plan {
+    /// Charges a flush that has run beside the compaction.
+    pub(super) fn note_flush(&mut self, flushed_bytes: u64) {
+        self.free_bytes = self.free_bytes.saturating_sub(flushed_bytes);
+    }
+
+    /// Whether a flush fits beside this compaction. It must also leave the room for a major one after it, which its
+    /// garbage may make due, unless that room is gone already.
+    ///
+    /// `expected_bytes` must be that of the rows as they are now, because they may grow during a slow compaction.
+    pub(super) fn has_room_for_flush(&self, expected_bytes: Option<u64>) -> bool {
+        let mut needed = needed_bytes(self.output_bytes);
+        if let Some(needed_by_major) = expected_bytes.map(needed_bytes)
+            && needed_by_major <= self.free_bytes
+        {
+            needed = needed.max(needed_by_major);
+        }
+        needed + FLUSH_BYTES <= self.free_bytes
+    }
 }
 
 /// What the choice of a compaction depends on.
@@ -95,13 +118,9 @@ pub(super) fn choose_compaction(usage: &DiskUsage) -> Option<Plan> {
             due.push((Compaction::Young { level: level - 1 }, young_bytes));
         }
     }
-    let spare_beside = |output_bytes| usage.free_bytes.checked_sub(needed_bytes(output_bytes));
-    // Flushes beside a small compaction must not take the room of a major one, which their garbage may make due.
-    let spare_beside_major = usage.expected_bytes.and_then(spare_beside).unwrap_or(u64::MAX);
-    due.into_iter().find_map(|(compaction, output_bytes)| {
-        let spare_bytes = spare_beside(output_bytes)?.min(spare_beside_major);
-        Some(Plan { compaction, spare_bytes })
-    })
+    let free_bytes = usage.free_bytes;
+    let (compaction, output_bytes) = due.into_iter().find(|(_, bytes)| needed_bytes(*bytes) <= free_bytes)?;
+    Some(Plan { compaction, output_bytes, free_bytes })
 }
 
 /// Whether the garbage exceeds the rows, or the room that is left beside the reserve. So the fuller the disk is, the
@@ -134,11 +153,6 @@ pub(in crate::rows) fn reserved_bytes(expected_bytes: u64) -> u64 {
 pub(super) fn runs_max(sizes: &FileSizes, cache_bytes: u64) -> usize {
     let blocks = cache_bytes.max(MERGED_BYTES_MIN) / sizes.largest_block_bytes.max(1);
     usize::try_from(blocks).unwrap_or(usize::MAX).clamp(RUNS_MIN, RUNS_MAX)
-}
-
-/// Whether a flush fits beside a compaction that leaves `spare_bytes` of the disk.
-pub(super) fn has_room_for_flush(spare_bytes: u64) -> bool {
-    spare_bytes >= FLUSH_BYTES
 }
 
 /// Sums over the files of a base.
@@ -222,15 +236,20 @@ mod tests {
 
     #[test]
     fn a_small_compaction_leaves_flushes_only_what_a_major_one_does_not_need() {
-        for (free, spare) in [(100, 2), (98, 0), (97, 97)] {
-            let usage = DiskUsage {
-                level_bytes: [4, 0, 0, 0, 0, 0, 80].map(|mib| mib * MIB),
-                young_runs: 1,
-                expected_bytes: Some(80 * MIB),
-                leveled_bytes: Some(0),
-                free_bytes: free * MIB,
-            };
-            assert_eq!(choose_compaction(&usage).unwrap().spare_bytes, spare * MIB, "{free} MiB are free");
+        for (case, output, free, flushed, expected, has_room) in [
+            ("room for the major one and a flush", 0, 114, 0, Some(80), true),
+            ("room only for the major one", 0, 113, 0, Some(80), false),
+            ("just that", 0, 98, 0, Some(80), false),
+            ("no room for it anyway", 0, 97, 0, Some(80), true),
+            ("no totals", 0, 16, 0, None, true),
+            ("its own output", 80, 113, 0, None, false),
+            ("earlier flushes have taken the room", 0, 128, 15, Some(80), false),
+            ("the rows have stayed small", 8, 182, 78, Some(8), true),
+            ("they have grown since the plan", 8, 182, 78, Some(72), false),
+        ] {
+            let mut plan = Plan { compaction: Leveled, output_bytes: output * MIB, free_bytes: free * MIB };
+            plan.note_flush(flushed * MIB);
+            assert_eq!(plan.has_room_for_flush(expected.map(|mib: u64| mib * MIB)), has_room, "{case}");
         }
     }
 
