@@ -10,7 +10,7 @@ use traitwire::CallOptions;
 use super::jobs::{JobsStub, connect, tables};
 use super::tables::{find, is_sound};
 use crate::common::machines::{Machines, PATIENCE, Program};
-use crate::common::process::new_command;
+use crate::common::process::{Process, new_command};
 use crate::common::wait::{soon, until};
 
 /// A checkpoint for each job of [`JOB_BYTES`].
@@ -184,6 +184,41 @@ async fn a_lone_node_starts_after_each_file_operation_has_failed_from_then_on() 
     for (call, error, count) in CALLS {
         sweep(call, error, count, "+").await;
     }
+}
+
+/// The first failure leaves `current` at a manifest that the engine has not adopted, and the next would destroy that.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
+async fn a_lone_node_starts_after_two_failed_syncs_of_its_directory() {
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
+    machines.start(1, &OPTIONS).await;
+    let jobs = connect(&machines);
+    let brief = with_timeout(&jobs, Duration::from_secs(1));
+    let mut added = BTreeSet::from([jobs.add("v".repeat(JOB_BYTES)).await.unwrap()]);
+    tables(&machines, 1).await;
+    for when in ["2", "1+"] {
+        let mut command = new_command("strace");
+        command.args(["-f", "-etrace=fsync", &format!("-einject=fsync:error=ENOSPC:when={when}"), "-P"]);
+        command.arg(find(&machines.data(1), &["tables-"]).remove(0));
+        let mut strace = Process::start(command.args(["-p", &machines.process(1).pid().to_string()])).unwrap();
+        strace.logged(&["attached"]).await;
+        let add = async {
+            loop {
+                added.extend(brief.add("v".repeat(JOB_BYTES)).await);
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::select! {
+            _ = strace.logged(&["(INJECTED)"]) => {}
+            () = add => {}
+        }
+        if when == "1+" {
+            machines.kill(1).await;
+        }
+        strace.kill().await;
+    }
+    machines.start(1, &OPTIONS).await;
+    assert!(drain(&jobs).await.is_superset(&added));
 }
 
 #[tokio::test(flavor = "multi_thread")]
