@@ -68,6 +68,8 @@ pub(crate) enum MachineProblem {
     Spill,
     /// Such writes, or compactions, keep failing. The node hands over if it leads, and is not ready.
     FailingDisk,
+    /// Such writes do not end, and commands wait for them. The node hands over if it leads.
+    WriteStall,
     /// The state machine cannot restore the snapshot of the leader.
     RefusedSnapshot,
     /// A file is damaged, and not replaced yet.
@@ -145,7 +147,7 @@ impl Problems {
     /// Whether the node cannot write its state, or cannot read its rows. It should not lead then, and no other node may
     /// rely on its data.
     pub(crate) fn has_disk_fault(&self) -> bool {
-        self.has(MachineProblem::FailingDisk) || self.has(MachineProblem::Rows)
+        self.has(MachineProblem::FailingDisk) || self.has(MachineProblem::WriteStall) || self.has(MachineProblem::Rows)
     }
 
     /// The problem of a disk that keeps failing, unless the node is also short of space. Callers must still reach a
@@ -257,11 +259,12 @@ mod tests {
 
     #[test]
     fn a_failing_disk_is_a_fault_and_a_full_one_keeps_the_node_ready() {
-        use MachineProblem::{Disk, FailingDisk, Rows, Snapshot, Space};
+        use MachineProblem::{Disk, FailingDisk, Rows, Snapshot, Space, WriteStall};
         for (kinds, has_fault, is_ready) in [
             (&[Snapshot][..], false, true),
             (&[Space, Disk], false, true),
             (&[Rows], true, true),
+            (&[WriteStall], true, true),
             (&[FailingDisk, Snapshot], true, false),
             (&[FailingDisk, Space], true, true),
             (&[FailingDisk, Disk], true, true),

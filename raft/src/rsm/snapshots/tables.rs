@@ -3,8 +3,10 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
 use super::dirty_rows::{DirtyRows, Resources, Sums};
@@ -40,6 +42,8 @@ struct Changes {
     average_row_bytes: u64,
     /// A tiny bound on the memory of changed rows, which only a test of the simulator sets.
     tiny_dirty_bytes: Option<u64>,
+    /// Since when commands have been waiting for changed rows to reach the disk, without a break.
+    blocked_since: Option<Instant>,
 }
 
 /// The changed rows that are in memory, on their way to a scratch tree.
@@ -65,6 +69,7 @@ impl Tables {
             resources: Resources { memory: memory_limit(), ..Resources::default() },
             average_row_bytes: 0,
             tiny_dirty_bytes: tiny_dirty_bytes(),
+            blocked_since: None,
         };
         Arc::new(Self {
             store,
@@ -118,9 +123,10 @@ impl Tables {
         let checkpoint_bytes = changes.resources.checkpoint_bytes();
         let result = change(&mut changes, checkpoint_bytes);
 
-        let Changes { dirty_rows, resources, average_row_bytes, tiny_dirty_bytes } = &*changes;
+        let Changes { dirty_rows, resources, average_row_bytes, tiny_dirty_bytes, blocked_since } = &mut *changes;
         let dirty_bytes_max = tiny_dirty_bytes.unwrap_or(resources.dirty_bytes_max());
-        self.fills_memory.store(dirty_rows.dirty_bytes() >= dirty_bytes_max, Ordering::Relaxed);
+        let fills_memory = dirty_rows.dirty_bytes() >= dirty_bytes_max;
+        self.fills_memory.store(fills_memory, Ordering::Relaxed);
         // Before the first command after a start, the size of the rows is all that is known.
         let change_bytes = dirty_rows.largest_change().max(*average_row_bytes);
         self.in_flight_max.store(resources.in_flight_max(change_bytes), Ordering::Relaxed);
@@ -129,7 +135,17 @@ impl Tables {
         if was_stalled && !stalls_writes {
             self.stall_ended.notify_waiters();
         }
+        if stalls_writes || fills_memory {
+            blocked_since.get_or_insert_with(Instant::now);
+        } else {
+            *blocked_since = None;
+        }
         result
+    }
+
+    /// For how long a write stall or a full memory has been holding up commands. `None` if neither does.
+    pub(in crate::rsm) fn blocked_for(&self) -> Option<Duration> {
+        self.changes.lock().blocked_since.map(|since| since.elapsed())
     }
 
     pub(in crate::rsm) fn note_command(&self, meter: &Meter) {

@@ -33,6 +33,9 @@ const AMPLE_ROOM_BYTES: u64 = 1 << 30;
 /// Waiting commands cause at most a hundred measurements a second, since each lists the data directory.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
+/// A flush takes a second or two. If commands wait for one much longer, the disk hangs, or is too slow for the load.
+const STALL_TIME_MAX: Duration = Duration::from_secs(5);
+
 pub(in crate::rsm) struct SpaceMonitor {
     rsm: Arc<DynRsm>,
     disk: Arc<dyn Disk>,
@@ -75,6 +78,7 @@ impl SpaceMonitor {
             self.protect_lone_voter(&mut allowance);
             self.rsm.budget.publish(start, allowance);
             self.report_failing_disk();
+            self.report_lasting_stall();
             // A short disk lowers the checkpoint size, and no further entry may come to notice that.
             if self.rsm.handles.tables.note_disk_room(measurement.own.room) {
                 self.rsm.handles.snapshot_requests.reconsider();
@@ -281,6 +285,16 @@ impl SpaceMonitor {
         };
         let text = cause.map(|cause| format!("the disk keeps failing, so another node should lead ({cause})"));
         self.rsm.raft.problems().set(self.rsm.raft.id(), MachineProblem::FailingDisk, text);
+    }
+
+    /// Reports that changed rows have been holding up commands for long, or that this is over. A write that hangs
+    /// returns no error, so only this shows it. The node hands over, but stays ready, since load may slow all nodes.
+    fn report_lasting_stall(&self) {
+        let is_lasting = self.rsm.handles.tables.blocked_for().is_some_and(|time| time >= STALL_TIME_MAX);
+        let text = is_lasting.then(|| {
+            format!("changed rows have been waiting for the disk for over {STALL_TIME_MAX:?}, and hold up commands")
+        });
+        self.rsm.raft.problems().set(self.rsm.raft.id(), MachineProblem::WriteStall, text);
     }
 
     /// Takes the budget away from the only voter of a cluster while its files are damaged. It could not start again

@@ -32,6 +32,8 @@ enum Fault {
     AllButLog,
     SlowSnapshots,
     SlowSyncs,
+    /// Syncs of `tables-*` do not return, while those of the log do.
+    HangingTables,
 }
 
 impl Fault {
@@ -43,7 +45,7 @@ impl Fault {
             Self::Snapshots | Self::UnreadableSnapshots | Self::SlowSnapshots => {
                 numbered(&|number| format!("snapshot-{number}.tmp"))
             }
-            Self::Tables => {
+            Self::Tables | Self::HangingTables => {
                 let mut names =
                     std::fs::read_dir(data).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
                 let tables = names.find(|name| name.starts_with("tables-")).expect("the node has tables");
@@ -62,6 +64,7 @@ impl Fault {
             Self::AllButLog => ("/^(mkdir|rename)", "error=ENOSPC"),
             Self::SlowSnapshots => (SYNCS, "delay_enter=5s"),
             Self::SlowSyncs => (SYNCS, "delay_enter=300ms"),
+            Self::HangingTables => (SYNCS, "delay_enter=1000s"),
         };
         let mut command = new_command("strace");
         command.args(["-f", "-s0", &format!("-etrace={calls}"), &format!("-einject={calls}:{effect}")]);
@@ -76,8 +79,11 @@ impl Fault {
 
     /// Ends the fault, which must have struck, and waits until the node is well. It may exit, but not abort.
     async fn end(self, mut strace: Process, machines: &mut Machines, id: u64) {
-        let is_slow = matches!(self, Self::SlowSnapshots | Self::SlowSyncs);
-        strace.logged(&[if is_slow { "(DELAYED)" } else { "(INJECTED)" }]).await;
+        let is_slow = matches!(self, Self::SlowSnapshots | Self::SlowSyncs | Self::HangingTables);
+        // strace logs a call once it returns. That one hangs shows in the node's problem.
+        if self != Self::HangingTables {
+            strace.logged(&[if is_slow { "(DELAYED)" } else { "(INJECTED)" }]).await;
+        }
         strace.kill().await;
         let began = Instant::now();
         within(BURST_PATIENCE, format!("node {id} to get well"), async {
@@ -136,7 +142,12 @@ async fn at_the_leader(fault: Fault) {
     };
     let has_made_way = async || {
         let leader = machines.status_of(healthy).await.leader;
-        leader.is_some_and(|leader| leader != failing) && !is_ready(&machines, failing).await
+        let shows_fault = if fault == Fault::HangingTables {
+            machines.status_of(failing).await.problem.is_some_and(|text| text.contains("waiting for the disk"))
+        } else {
+            !is_ready(&machines, failing).await
+        };
+        leader.is_some_and(|leader| leader != failing) && shows_fault
     };
     // No command waits for a small file, so its errors are no reason to hand over.
     if fault != Fault::SmallFiles {
@@ -175,5 +186,6 @@ faults! {
     a_leader_that_cannot_write_snapshots_makes_way: at_the_leader, Snapshots;
     a_leader_that_cannot_read_its_new_snapshots_makes_way: at_the_leader, UnreadableSnapshots;
     a_leader_that_cannot_write_its_tables_makes_way: at_the_leader, Tables;
+    a_leader_whose_tables_hang_makes_way: at_the_leader, HangingTables;
     a_leader_that_cannot_write_its_small_files_stops_no_write: at_the_leader, SmallFiles;
 }
