@@ -89,13 +89,19 @@ impl LeaderTasks {
             let work = async {
                 tokio::join!(self.lead(term), self.hand_over_while_unfit(), self.handles.clock.tick(term));
             };
-            tokio::select! {
+            let has_stopped = tokio::select! {
                 biased;
-                _ = raft_status.wait_for(|status| status.role != RaftRole::Leader || status.term != term) => {}
-                () = work => {}
-            }
+                ended = raft_status.wait_for(|status| status.role != RaftRole::Leader || status.term != term) => {
+                    ended.is_err()
+                }
+                () = work => false,
+            };
             // Commands that still wait go on, and learn that this node does not lead.
             self.ready_term.set(term);
+            // The last status of a stopped leader still says that it leads, so the loop would spin.
+            if has_stopped {
+                return;
+            }
         }
     }
 
