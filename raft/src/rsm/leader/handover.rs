@@ -20,6 +20,10 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long such a leader waits for a voter. Nobody waits for this search, so it can allow for a slow link.
 const DISK_FAULT_SEARCH_TIME: Duration = Duration::from_secs(2);
 
+/// How much more room than a full leader its successor must have. The room varies with each node's snapshots, so with
+/// less, nodes that are all nearly full would hand over back and forth.
+const ROOM_GAIN_BYTES_MIN: u64 = 64 << 20;
+
 impl LeaderTasks {
     /// Hands the leadership over, if possible to a healthy voter that has applied the log. Otherwise Raft chooses one.
     pub(in crate::rsm) async fn hand_over(&self) {
@@ -36,18 +40,24 @@ impl LeaderTasks {
         tokio::join!(self.hand_over_while_behind(), self.hand_over_while_disk_fails());
     }
 
-    /// Keeps trying to hand over while this node's disk has a fault. Only a healthy voter may take over, so the
-    /// leadership stays where it is if all disks fail. Never returns.
+    /// Keeps trying to hand over while this node's disk has a fault, or is full. Only a healthy voter with more room
+    /// may take over, so the leadership stays where it is if all disks fail. Never returns.
     async fn hand_over_while_disk_fails(&self) {
         loop {
             sleep(DISK_CHECK_INTERVAL).await;
-            if !self.raft.problems().has_disk_fault() {
+            let has_fault = self.raft.problems().has_disk_fault();
+            let full_room = self.reporter.budget.allowance().room_if_disk_is_full();
+            if !has_fault && full_room.is_none() {
                 continue;
             }
             // This node may have stopped applying, so its own applied index would ask too little.
             let committed = self.raft.status().commit_index;
-            if let Some(successor) = self.find_successor(committed, DISK_FAULT_SEARCH_TIME).await {
-                tracing::warn!(to = successor, "hands the leadership over, because its disk has a fault");
+            let is_better = |report: &NodeReport| {
+                can_stand_in(report, committed) && (has_fault || has_more_room(report.room_bytes, full_room))
+            };
+            if let Some(successor) = self.find_voter(is_better, DISK_FAULT_SEARCH_TIME).await {
+                let reason = if has_fault { "has a fault" } else { "is full" };
+                tracing::warn!(to = successor, "hands the leadership over, because its disk {reason}");
                 self.raft.transfer(Some(successor)).await;
             }
         }
@@ -98,6 +108,11 @@ impl LeaderTasks {
 
     /// Another voter that reports within `time` that it is healthy, and has applied the log up to `index`.
     async fn find_successor(&self, index: Index, time: Duration) -> Option<NodeId> {
+        self.find_voter(|report| can_stand_in(report, index), time).await
+    }
+
+    /// Another voter that sends a fitting report within `time`.
+    async fn find_voter(&self, fits: impl Fn(&NodeReport) -> bool, time: Duration) -> Option<NodeId> {
         let mut voters = self.raft.membership().borrow().membership.voters.clone();
         voters.retain(|voter| *voter != self.raft.id());
         // The poll keeps asking all members for their reports. `next` waits for one more answer, and `has_failed` says
@@ -108,7 +123,7 @@ impl LeaderTasks {
                 poll.next().await;
                 let reports = poll.reports();
                 for voter in &voters {
-                    if reports.get(voter).is_some_and(|report| can_stand_in(report, index)) {
+                    if reports.get(voter).is_some_and(&fits) {
                         return Some(*voter);
                     }
                 }
@@ -124,9 +139,22 @@ pub(in crate::rsm) fn can_stand_in(report: &NodeReport, index: Index) -> bool {
     report.applied >= index && !report.has_disk_fault
 }
 
+/// Whether a node is known to have clearly more room on its disk than this one.
+fn has_more_room(other: Option<u64>, own: Option<u64>) -> bool {
+    let (Some(other), Some(own)) = (other, own) else { return false };
+    other.saturating_sub(own) >= ROOM_GAIN_BYTES_MIN
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_leader_makes_way_only_for_clearly_more_room() {
+        for (other_mib, expected) in [(Some(66), true), (Some(65), false), (Some(0), false), (None, false)] {
+            assert_eq!(has_more_room(other_mib.map(|mib: u64| mib << 20), Some(2 << 20)), expected, "{other_mib:?}");
+        }
+    }
 
     #[test]
     fn only_a_healthy_node_that_has_applied_the_log_stands_in() {

@@ -30,6 +30,14 @@ pub(in crate::rsm) struct Allowance {
     pub(in crate::rsm) is_filled_by_replies: bool,
 }
 
+impl Allowance {
+    /// The room on this node's disk, if commands are refused for a full disk.
+    pub(in crate::rsm) fn room_if_disk_is_full(&self) -> Option<u64> {
+        let is_full = self.status.refuses_growth && self.obstacle == Some(Obstacle::Disk);
+        if is_full { self.own_limits.room } else { None }
+    }
+}
+
 /// Counts the bytes of commands since the node started, so that no command needs a lock.
 ///
 /// Invariant: `ended <= admitted`, and the difference is in flight.

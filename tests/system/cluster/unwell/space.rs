@@ -157,11 +157,14 @@ async fn nodes_on_small_disks_outlive_any_number_of_writes() {
 async fn deletes_free_the_space_of_the_last_snapshot() {
     let mut machines = Machines::new(1).await;
     machines.mount_small_disks().await;
-    machines.start(1, &[]).await;
+    // A stopping node gives its last snapshot up if that takes long, so the test waits for one before.
+    machines.start(1, &["--snapshot-log-bytes=1", "--snapshot-ratio=0"]).await;
     let kv = machines.client([1]).with_timeout(PATIENCE);
     for key in 0..6 {
         kv.try_put(&key.to_string(), &"v".repeat(2_000_000), 0, PATIENCE).await.unwrap();
     }
+    let applied = machines.status_of(1).await.applied_index;
+    machines.status_when(1, "a snapshot", |status| status.snapshot_index >= applied).await;
     machines.process(1).signal("TERM").await;
     machines.ended(1).await;
     let other = machines.data(1).join("other");
@@ -208,6 +211,21 @@ async fn the_room_of_a_dead_voter_does_not_count() {
     std::fs::write(machines.data(small).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
     machines.problem(leader, &["the disk is full"]).await;
     assert_eq!(create(&machines, "more", 10).await.unwrap_err().executed(), Executed::No);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn a_leader_whose_disk_alone_is_full_makes_way() {
+    const DISK_BYTES: usize = 160 << 20;
+    let mut machines = Machines::new(3).await;
+    machines.mount_disks(DISK_BYTES).await;
+    machines.start_all(&[]).await;
+    machines.settled().await;
+    let full = machines.leader().await;
+    machines.write(&[full], "before").await;
+    std::fs::write(machines.data(full).join("other"), vec![0; DISK_BYTES]).unwrap_err();
+    machines.status_when(full % 3 + 1, "another leader", |status| status.leader.is_some_and(|id| id != full)).await;
+    create(&machines, "more", 10).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
