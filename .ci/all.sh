@@ -68,9 +68,11 @@ step_slow() {
 step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
 
 step_upgrade() {
+    # One build makes all three, so that their dependencies are compiled once.
+    TRAITWIRE_RELEASE_MODEL=$(.ci/build-commit b6070811 traitwire jobs model | tail -n 1)
     TRAITWIRE_RELEASE=$(release_programs)
     TRAITWIRE_RELEASE_JOBS=$(release_jobs)
-    export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS
+    export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS TRAITWIRE_RELEASE_MODEL
     timeout "$TESTS_MAX" cargo test --test releases -- --ignored rolling::
 }
 

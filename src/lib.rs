@@ -75,6 +75,8 @@ mod guide {
     mod streams {}
     #[doc = include_str!("../docs/tables.md")]
     mod tables {}
+    #[doc = include_str!("../docs/embed.md")]
+    mod embed {}
     #[doc = include_str!("../docs/grpc.md")]
     mod grpc {}
     #[doc = include_str!("../docs/layers.md")]

@@ -4,6 +4,7 @@
 //!   client (the stub), a mock, and a descriptor from which each message gets its JSON Schema. With the option
 //!   `replicated`, it also derives a state machine for Raft.
 //! - The derive [`macro@ServiceError`] chooses what callers see of an error type.
+//! - The derive [`macro@Key`] makes a type the key of a table. It is used through `traitwire_raft::table`.
 //!
 //! Use them through the crate `traitwire`, as in `#[traitwire::service]`, because the generated code needs it. The
 //! tests of that crate run the examples here.
@@ -22,4 +23,13 @@ pub fn service(attribute: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_derive(ServiceError, attributes(rpc))]
 pub fn service_error(item: TokenStream) -> TokenStream {
     traitwire_schema::codegen::derive_service_error(item.into()).into()
+}
+
+/// Makes a struct or an enum whose fields are keys the key of a table. It sorts as with `#[derive(Ord)]`.
+///
+/// Stored keys hold no names, so fields must keep their order, and variants their discriminants: add a new variant
+/// last. A node refuses a release in which a name has moved.
+#[proc_macro_derive(Key)]
+pub fn key(item: TokenStream) -> TokenStream {
+    traitwire_schema::codegen::derive_key(item.into()).into()
 }

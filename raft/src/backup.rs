@@ -18,6 +18,6 @@ pub use jump::REVISION_JUMP_MIN;
 pub(crate) use read_back::ReadBack;
 pub use reader::Reader;
 pub use recover::{Recovered, recover, skip_entry};
-#[cfg(feature = "cli")]
-pub(crate) use restore::restore_dyn;
 pub use restore::{NewNode, RestoredNode, restore};
+#[cfg(feature = "cli")]
+pub(crate) use restore::{Restored, restore_dyn};

@@ -178,7 +178,11 @@ pub trait Replicated: Send + 'static {
     /// The parts of the state that snapshots name.
     #[doc(hidden)]
     fn part_types() -> Tree<PartType> {
-        Tree::Leaf(PartType { services: Self::services(), check: Self::State::check_snapshot })
+        Tree::Leaf(PartType {
+            services: Self::services(),
+            check: Self::State::check_snapshot,
+            survey: Self::State::survey_snapshot,
+        })
     }
 
     /// Those parts, in the same order.

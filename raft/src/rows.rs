@@ -17,12 +17,14 @@
 mod backend;
 mod base;
 mod damage;
+mod decoding;
 mod disk;
 #[cfg(feature = "tables")]
 mod engine;
 mod frozen;
 mod gaps;
 mod header;
+mod key_kind;
 mod key_range;
 mod layers;
 mod memory;
@@ -37,14 +39,18 @@ mod totals;
 
 pub(crate) use backend::Backend;
 pub(crate) use damage::FileVerifier;
-pub(crate) use frozen::FrozenRows;
-pub(crate) use header::TablesHeader;
 #[cfg(feature = "tables")]
-pub(crate) use key_range::{Bytes, Direction, KeyRange};
+pub(crate) use decoding::RowType;
+pub(crate) use decoding::{RowTypes, TableDecoder, UnreadableRows, decode_ends};
+pub(crate) use frozen::FrozenRows;
+pub(crate) use header::{TableId, TablesHeader};
+pub(crate) use key_range::Direction;
+#[cfg(feature = "tables")]
+pub(crate) use key_range::{Bytes, KeyRange};
 #[cfg(feature = "tables")]
 pub(crate) use raw::{RawScan, RawTable};
 pub(crate) use store::RowStore;
 #[cfg(feature = "tables")]
 pub use stream::VALUE_BYTES_MAX;
 pub(crate) use stream::{read_rows, skip_rows};
-pub(crate) use totals::Totals;
+pub(crate) use totals::{RowHashes, Totals};

@@ -64,6 +64,8 @@ use self::log::decision::Decision;
 use self::log::entry::Action;
 pub(crate) use self::log::entry::runs_command;
 use self::space::budget::Budget;
+use self::state::dropped::DropRules;
+use self::state::dyn_machine::invalid;
 use self::state::lock::StateLock;
 use self::state::{AppliedState, StateHandles};
 use self::status::ApplyStatus;
@@ -98,14 +100,16 @@ pub use machine::context::Effect;
 pub use machine::digest::Digest;
 #[doc(hidden)]
 pub use machine::hints;
-#[doc(hidden)]
-pub use machine::parts::{PartType, Tree};
 pub use machine::snapshot::Snapshot;
 pub use machine::state_machine::{RawStateMachine, StateMachine};
 pub use machine::supported::program_versions;
 pub use machine::version::MACHINERY;
+#[doc(hidden)]
+pub use machine::{cbor::Survey, parts::PartType, parts::Tree};
 pub(crate) use memory::memory_limit;
 pub(crate) use space::shares::{backups_max, server_limits};
+#[cfg(feature = "cli")]
+pub(crate) use state::dyn_machine::CheckedSnapshot;
 pub(crate) use state::dyn_machine::{DynMachine, MachineType, Use};
 pub(crate) use state::parts::Parts;
 pub(crate) use state::run::silence_tracing;
@@ -161,7 +165,8 @@ impl DynRsm {
     fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start, config: RsmConfig) -> Arc<Self> {
         let machine_type = start.state.machine.machine_type();
         let supported = start.state.supported.clone();
-        let holds_version = AtomicBool::new(start.holds_version);
+        let holds_version = AtomicBool::new(start.drop_rules.holds_version);
+        let declared = start.drop_rules.declared.clone();
         // Only a test of the simulator shrinks the limits.
         let limits = tiny_limits().unwrap_or(start.limits);
         let waiters = Waiters::default();
@@ -182,7 +187,13 @@ impl DynRsm {
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
         // full snapshots for followers, and one answers the leader's polls.
-        raft.check_snapshots(|snapshot| machine_type.check_for(Use::Receive, snapshot).map(drop));
+        let receiver = reporter.clone();
+        raft.check_snapshots(move |snapshot| {
+            let checked = machine_type.check_for(Use::Receive, snapshot)?;
+            let holds_version = receiver.holds_version.load(Ordering::Relaxed);
+            let rules = DropRules { declared: declared.clone(), holds_version };
+            rules.check(&checked, &receiver.supported).map_err(invalid)
+        });
         let access = raft.snapshot_access();
         access.sender.get_or_init(|| Box::new(Transfers::new(access.snapshots.clone(), handles.tables.store.clone())));
         let polled = reporter.clone();

@@ -28,8 +28,9 @@
 //! These mistakes panic with their remedy, and the command has no effect:
 //!
 //! - A command changes more than [`CHANGE_BYTES_MAX`], or a row exceeds [`KEY_BYTES_MAX`] or [`VALUE_BYTES_MAX`].
-//! - A value contains a table.
-//! - A stored row does not fit its type any more.
+//! - A value contains a table, or serde cannot read it back as it has written it.
+//! - A stored row does not fit its type any more. [`Table::try_get`], [`Table::set`] and [`Table::delete`] can repair
+//!   it.
 //!
 //! A read error of the disk does not abort the command: the node exits, and fetches the state at its next start.
 
@@ -39,12 +40,17 @@ mod map;
 mod row;
 mod serde_impls;
 mod set;
+mod unreadable;
+mod write;
+
+pub use traitwire_macros::Key;
 
 pub use self::codec::{KEY_BYTES_MAX, Value};
-pub use self::key::{CustomKey, HasPrefix, Key};
+pub use self::key::{CustomKey, HasParts, HasPrefix, Key, StartsWithParts};
 pub use self::map::Table;
 pub use self::row::{Entry, Iter, RowMut};
 pub use self::set::TableSet;
+pub use self::unreadable::UnreadableRow;
 pub use crate::rows::VALUE_BYTES_MAX;
 pub use crate::rows::meter::CHANGE_BYTES_MAX;
 

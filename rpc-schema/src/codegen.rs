@@ -11,6 +11,7 @@ mod diagnostics;
 mod expand;
 mod fingerprint;
 pub mod index;
+mod key;
 pub mod model;
 mod names;
 mod parse;
@@ -23,6 +24,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 
 use diagnostics::Diagnostics;
+pub use key::derive_key;
 use parse::Parsed;
 pub use print::pretty;
 pub use service_error::derive_service_error;

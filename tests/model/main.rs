@@ -45,6 +45,7 @@ struct Work {
     first_row: u64,
     rows: u64,
     row_bytes: usize,
+    has_unreadable_rows: bool,
     events: u64,
     event_bytes: usize,
     timers: u64,
@@ -64,6 +65,15 @@ struct Effects {
 struct Row {
     writer: u64,
     padding: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    flaw: Option<Unreadable>,
+}
+
+/// serde writes this without its field, and then misses that.
+#[derive(Default, Serialize, Deserialize)]
+struct Unreadable {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    text: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -77,7 +87,8 @@ impl Model for State {
     fn work(&mut self, cx: &ModelContext, id: u64, work: Work) -> String {
         self.ids.push(id);
         for row in work.first_row..work.first_row + work.rows {
-            self.rows.insert(row, Row { writer: id, padding: "r".repeat(work.row_bytes) });
+            let flaw = work.has_unreadable_rows.then(Unreadable::default);
+            self.rows.insert(row, Row { writer: id, padding: "r".repeat(work.row_bytes), flaw });
         }
         for _ in 0..work.events {
             cx.emit("e".repeat(work.event_bytes));

@@ -1,6 +1,7 @@
 //! A cluster under load goes from the program of a release to today's, node by node.
 
 mod overloaded;
+mod unreadable;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -41,7 +41,7 @@ pub struct RestoredNode {
 }
 
 /// Restores a backup of a state machine `M` to a directory. Revisions continue far above all that the old cluster can
-/// have reached, as long as the clock of this machine is about right.
+/// have reached, as long as the clock of this machine is about right. Rows that `M` cannot decode are kept, and logged.
 ///
 /// # Errors
 /// If the backup is not intact, or if the directory is not empty or cannot be written. The directory is unchanged then.
@@ -50,7 +50,17 @@ pub fn restore<M: RawStateMachine>(
     backup: &mut Reader<impl Read>,
     node: &NewNode,
 ) -> Result<RestoredNode, BackupError> {
-    restore_dyn(directory, backup, node, MachineType::for_machine::<M>())
+    let Restored { node, warning } = restore_dyn(directory, backup, node, MachineType::for_machine::<M>())?;
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+    Ok(node)
+}
+
+/// A restored node, with what its operator should know.
+pub(crate) struct Restored {
+    pub(crate) node: RestoredNode,
+    pub(crate) warning: Option<String>,
 }
 
 /// [`restore()`] without the type of the state machine. After a failure it removes what it has written, and the
@@ -60,7 +70,7 @@ pub(crate) fn restore_dyn(
     backup: &mut Reader<impl Read>,
     node: &NewNode,
     machine_type: &MachineType,
-) -> Result<RestoredNode, BackupError> {
+) -> Result<Restored, BackupError> {
     let failed = |error| StorageError::Io { path: directory.to_owned(), error };
     let is_new = match fs::read_dir(directory) {
         Ok(entries) => {
@@ -114,7 +124,7 @@ fn restore_into(
     backup: &mut Reader<impl Read>,
     node: &NewNode,
     machine_type: &MachineType,
-) -> Result<RestoredNode, BackupError> {
+) -> Result<Restored, BackupError> {
     {
         // The lock keeps this from clearing a directory in use. It ends with the block: the log takes it again.
         let _lock = lock(&**disk)?;
@@ -136,7 +146,8 @@ fn restore_into(
         return Err(backup.failure().unwrap_or(BackupError::Storage(error)));
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
-    machine_type.check_for(Use::Restore, &mut state).map_err(BackupError::State)?;
+    let checked = machine_type.check_for(Use::Restore, &mut state).map_err(BackupError::State)?;
+    let warning = checked.unreadable_rows().map(|rows| format!("{rows}. All rows were restored as they are"));
     // The new log has only the term and the snapshot. Once it is synced, the closure removes the marker.
     let vote = Op::Vote { term: last_term, voted_for: None };
     let install = Op::Install { snapshot: snapshot.clone(), keep_suffix: false };
@@ -144,7 +155,7 @@ fn restore_into(
         IdentityFile::create(disk.clone(), identity.clone())?;
         Unfinished::done(&**disk)
     })?;
-    Ok(RestoredNode { cluster_id: cluster_id(&identity), snapshot })
+    Ok(Restored { node: RestoredNode { cluster_id: cluster_id(&identity), snapshot }, warning })
 }
 
 /// Writes and syncs the beginning of a log, and then calls `finish`, all while the directory is locked.

@@ -10,7 +10,7 @@ use clap::{Arg, ArgMatches, Command};
 use traitwire::ServiceDescriptor;
 
 use super::extras::{Extras, Started};
-use crate::backup::{BackupError, NewNode, Reader, Recovered, RestoredNode};
+use crate::backup::{BackupError, NewNode, Reader, Recovered, Restored};
 use crate::program_name::{self, program_name};
 use crate::rsm::{NodeConfig, OpenError};
 use crate::services::rsm::VersionInfo;
@@ -42,13 +42,12 @@ pub(super) trait Service {
     /// Starts a node, or without a configuration a server that keeps its state in memory.
     fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, OpenError>;
 
-    fn restore(&self, data: &Path, from: &mut Reader<&mut dyn Read>, to: &NewNode)
-    -> Result<RestoredNode, BackupError>;
+    fn restore(&self, data: &Path, from: &mut Reader<&mut dyn Read>, to: &NewNode) -> Result<Restored, BackupError>;
 
     fn recover(&self, data: &Path) -> Result<Recovered, BackupError>;
 
     /// Checks that the state in a snapshot can be read, and describes its tables.
-    fn check_state(&self, state: &mut dyn Read) -> io::Result<Option<crate::rows::TablesHeader>>;
+    fn check_state(&self, state: &mut dyn Read) -> io::Result<crate::rsm::CheckedSnapshot>;
 }
 
 impl Default for Application {

@@ -13,7 +13,7 @@ use traitwire_schema::doc_comment::first_paragraph;
 use super::application::{Application, Service};
 use super::extras::{Extras, Started};
 use super::{Failure, ReadOwnCommand};
-use crate::backup::{self, BackupError, NewNode, Reader, Recovered, RestoredNode};
+use crate::backup::{self, BackupError, NewNode, Reader, Recovered, Restored};
 use crate::replicated::{DynLocalServer, DynReplica, Leading, LocalServer, Machine, Replica, Replicated, Task};
 use crate::rsm::{MachineType, NodeConfig, OpenError, program_versions};
 use crate::services::rsm::VersionInfo;
@@ -116,7 +116,7 @@ impl<R: Replicated> Program<R> {
     /// Adds an option with a value to `serve` and `cluster`, with a variable like the others. Tasks and layers read it
     /// with [`setting`](super::setting). Commands of the service must not, since nodes may have different values.
     ///
-    /// If a setting is called `threads` or `mcp`, the built-in option becomes `--node-threads` or `--node-mcp`.
+    /// If a setting is called `threads`, `mcp` or `drop-field`, the built-in option gets the prefix `node-`.
     pub fn setting(mut self, name: &'static str, help: &'static str) -> Self {
         self.application.settings.push((name, help));
         self
@@ -221,12 +221,7 @@ impl<R: Replicated> Service for Parts<R> {
         additions.start(config, &open, &local)
     }
 
-    fn restore(
-        &self,
-        data: &Path,
-        from: &mut Reader<&mut dyn Read>,
-        to: &NewNode,
-    ) -> Result<RestoredNode, BackupError> {
+    fn restore(&self, data: &Path, from: &mut Reader<&mut dyn Read>, to: &NewNode) -> Result<Restored, BackupError> {
         restore(data, from, to, MachineType::for_machine::<Machine<R>>())
     }
 
@@ -234,7 +229,7 @@ impl<R: Replicated> Service for Parts<R> {
         backup::recover(data, Machine::<R>::new((self.first)()))
     }
 
-    fn check_state(&self, state: &mut dyn Read) -> io::Result<Option<crate::rows::TablesHeader>> {
+    fn check_state(&self, state: &mut dyn Read) -> io::Result<crate::rsm::CheckedSnapshot> {
         MachineType::for_machine::<Machine<R>>().check_for(crate::rsm::Use::Inspect, state)
     }
 }
@@ -293,6 +288,6 @@ fn restore(
     from: &mut Reader<&mut dyn Read>,
     to: &NewNode,
     machine_type: &MachineType,
-) -> Result<RestoredNode, BackupError> {
+) -> Result<Restored, BackupError> {
     backup::restore_dyn(data, from, to, machine_type)
 }

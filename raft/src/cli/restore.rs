@@ -87,7 +87,10 @@ impl Restore {
         let restored = keeping_owner(&self.data, || service.restore(&self.data, &mut backup, &node))
             .map_err(|error| Failure::new(format!("{name}: {error}")))?;
         progress.finish_and_clear();
-        let RestoredNode { cluster_id, snapshot } = restored;
+        if let Some(warning) = restored.warning {
+            note(format_args!("warning: {warning}"));
+        }
+        let RestoredNode { cluster_id, snapshot } = restored.node;
         if self.json {
             print_line(json!({
                 "data": self.data.display().to_string(),

@@ -12,6 +12,7 @@ use self::survey::{Answer, Survey};
 use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
 use super::output::{note, print_line, readable};
+use crate::rsm::machine::version::{MACHINERY, RsmVersion, TABLE};
 use crate::services::rsm::{
     Agreement, KeyHolder, KeySpace, LoadStep, OverviewReply, SnapshotLoad, SpaceReply, StateCheck, StatusReply,
     TimerCount, UnreachablePeer, VersionInfo, VersionsReply,
@@ -250,7 +251,17 @@ fn versions(survey: &Survey) -> Option<String> {
     let releases = Vec::from_iter(releases).join(" and ");
     let versions: Vec<_> = furthest.versions.iter().map(|current| describe_version(current, survey)).collect();
     let timers: String = furthest.timers.iter().map(timers_line).collect();
-    Some(format!("release: {releases}\nversions: {}{timers}", versions.join(", ")))
+    let rows = if compares_rows_partly(&furthest.versions) { ROWS_COMPARED_PARTLY } else { "" };
+    Some(format!("release: {releases}\nversions: {}{rows}{timers}", versions.join(", ")))
+}
+
+const ROWS_COMPARED_PARTLY: &str =
+    "\nrows: until `rsm` is 5, checks overlook the order of lists, and all values once fields or map keys differ";
+
+/// Whether a cluster with these versions has tables, and compares them as release 0.1.3 does.
+fn compares_rows_partly(versions: &[VersionInfo]) -> bool {
+    let is_old_rsm = |info: &VersionInfo| info.name == MACHINERY && !RsmVersion(info.version).compares_changed_rows();
+    versions.iter().any(is_old_rsm) && versions.iter().any(|info| info.name.starts_with(TABLE))
 }
 
 /// The version of one service. During an upgrade, also the nodes that know the next one, and those that hold it back.

@@ -82,9 +82,15 @@ impl Due<'_> {
     /// Sets the timer to call this method with these arguments.
     ///
     /// # Panics
-    /// If JSON cannot hold the arguments. The command has no effect then.
+    /// If JSON cannot hold the arguments, or serde cannot read them back. The command has no effect then.
     pub fn call<M: Method<INDEX>, const INDEX: usize>(self, method: &MethodDescriptor, arguments: &M::Arguments) {
         let arguments = encode_message(method, arguments).unwrap_or_else(|error| panic!("{error}"));
+        // Every node would exit when the timer is due.
+        if self.cx.refuses_unreadable_timers()
+            && let Err(error) = serde_json::from_str::<M::Arguments>(&arguments)
+        {
+            panic!("the arguments of the timer `{}` could not be read back: {error}", method.name);
+        }
         (self.set)(self.cx, method.name, self.key, self.due_ms, member(method.name, &arguments));
     }
 }

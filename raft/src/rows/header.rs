@@ -90,6 +90,11 @@ impl TablesHeader {
         }
     }
 
+    /// The number of rows of a table, or 0 if there is no such table.
+    pub(crate) fn rows_of(&self, table: TableId) -> u64 {
+        self.tables.get(&table).map_or(0, |info| info.totals.rows)
+    }
+
     /// The totals of all tables together.
     pub(crate) fn totals(&self) -> Totals {
         self.tables.values().fold(Totals::default(), |sum, table| sum.plus(table.totals))

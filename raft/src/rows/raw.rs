@@ -18,7 +18,7 @@ use super::key_range::{Bytes, Direction, KeyRange};
 use super::merge::{Change, Changes, LayerIter, iter_layer, merge};
 use super::meter::{self, CHANGE_OVERHEAD_BYTES};
 use super::store::RowStore;
-use super::totals::Totals;
+use super::totals::{RowHashes, Totals};
 
 /// A sorted map of bytes. If the base cannot be read, its methods unwind; see [`meter`].
 ///
@@ -86,7 +86,7 @@ impl RawTable {
     /// Writes a row, or removes it if `new` is `None`. `old` must be its value so far, which the totals need.
     ///
     /// Panics, and changes nothing, if the running command has written too much.
-    pub(crate) fn set(&mut self, key: Bytes, old: Option<&[u8]>, new: Option<Bytes>) {
+    pub(crate) fn set(&mut self, key: Bytes, old: Option<&[u8]>, new: Option<Bytes>, hashes: RowHashes) {
         let key_bytes = key.len();
         let written_bytes = change_bytes(key_bytes, new.as_ref());
         // These three steps may unwind, so they come before any row changes.
@@ -99,8 +99,8 @@ impl RawTable {
         // A removal leaves a tombstone only if it may have to hide an older value of the row.
         let needs_tombstone = new.is_none() && inner.lower_layers_may_contain(&key);
 
-        let old_totals = row_totals(&key, old);
-        let new_totals = row_totals(&key, new.as_deref());
+        let old_totals = row_totals(&key, old, hashes);
+        let new_totals = row_totals(&key, new.as_deref(), hashes);
         inner.totals = inner.totals.minus(old_totals).plus(new_totals);
         // Scans skip the gaps, so a new row must not stay within one.
         if old.is_none() {
@@ -185,9 +185,9 @@ fn change_bytes(key_bytes: usize, value: Option<&Bytes>) -> u64 {
 }
 
 /// What a row adds to the totals, which is nothing if it does not exist.
-fn row_totals(key: &[u8], value: Option<&[u8]>) -> Totals {
+fn row_totals(key: &[u8], value: Option<&[u8]>, hashes: RowHashes) -> Totals {
     match value {
-        Some(value) => Totals::for_row(key, value),
+        Some(value) => Totals::for_row(key, value, hashes),
         None => Totals::default(),
     }
 }

@@ -4,35 +4,34 @@
 //! each table consults that. Without a context, a table is a map.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::decoding::{RowType, RowTypes};
 use super::frozen::FrozenRows;
 use super::header::{TableId, TableInfo, TablesHeader};
-use super::key_range::{Direction, KeyRange};
-use super::merge::{LayerIter, merge};
+use super::key_kind;
 use super::raw::RawTable;
 use super::store::RowStore;
 use super::totals::Totals;
 
-/// The only field that a table has in a digest.
+/// The field by which a digest knows a table.
 pub(crate) const PLACEHOLDER_FIELD: &str = "<table>";
+
+/// The other field that a table has in a digest: the sum of the hashes of its keys.
+pub(crate) const KEYS_FIELD: &str = "<keys>";
 
 /// A stored table is saved as this text and its id. It is a sentence, because a binary that expects a map there quotes
 /// it in its error.
 const REFERENCE_PREFIX: &str = "keep this a `Table`: its rows are on disk, as table ";
 
-/// Checks that a key and a value can be decoded with the types of their table.
-pub(crate) type CheckRow = fn(&[u8], &[u8]) -> Result<(), String>;
-
 /// Why the node calls serde, with what the tables need for that, and what they have reported so far.
 enum SerdeContext {
-    /// The state is saved. Each table freezes its changes, and adds itself to `header`.
-    Freeze { store: Arc<RowStore>, stores_new_tables: bool, header: TablesHeader },
-    /// A saved state is loaded or checked. Each reference is looked up in `header`, and added to `restored`.
-    Restore { store: Arc<RowStore>, header: TablesHeader, restored: RestoredTables },
-    /// The state is hashed. Each table counts itself, and adds its totals.
-    Digest { table_count: u64, totals: Totals },
+    /// The state is saved. Each table freezes its changes, and adds itself to `header` and `types`.
+    Freeze { store: Arc<RowStore>, stores_new_tables: bool, header: TablesHeader, types: RowTypes },
+    /// A saved state is loaded or checked. Each reference is looked up in `header`, and added to `types`.
+    Restore { store: Arc<RowStore>, header: TablesHeader, types: RowTypes },
+    /// The state is hashed. Each table adds its totals.
+    Digest { totals: Totals },
     /// The value of a row is encoded. It must contain no table, because a freeze would never find that.
     Row,
 }
@@ -81,9 +80,11 @@ fn with_context<T>(context: SerdeContext, work: impl FnOnce() -> T) -> (T, Optio
 pub(crate) fn freeze<T>(store: &Arc<RowStore>, stores_new_tables: bool, save: impl FnOnce() -> T) -> (T, FrozenRows) {
     // The tables label their new layers with this number, so that a flush knows which layers it has written.
     store.lower.lock().last_freeze += 1;
-    let context = SerdeContext::Freeze { store: store.clone(), stores_new_tables, header: TablesHeader::default() };
+    let header = TablesHeader::default();
+    let context = SerdeContext::Freeze { store: store.clone(), stores_new_tables, header, types: RowTypes::new() };
     let (saved, context) = with_context(context, save);
-    let Some(SerdeContext::Freeze { header, .. }) = context else { unreachable!("contexts nest") };
+    let Some(SerdeContext::Freeze { header, types, .. }) = context else { unreachable!("contexts nest") };
+    *store.row_types.lock() = types;
     (saved, FrozenRows::new(store.clone(), header))
 }
 
@@ -96,25 +97,20 @@ pub(crate) fn has_frozen_tables() -> bool {
 }
 
 /// Runs `load`, which deserializes the state. Each reference to a table in `header` becomes a table that reads its rows
-/// from `store`. Returns the result of `load`, and the tables that it has found.
-pub(crate) fn restore<T>(
-    store: &Arc<RowStore>,
-    header: &TablesHeader,
-    load: impl FnOnce() -> T,
-) -> (T, RestoredTables) {
-    let restored = RestoredTables::default();
-    let context = SerdeContext::Restore { store: store.clone(), header: header.clone(), restored };
+/// from `store`, which also gets the types of those tables.
+pub(crate) fn restore<T>(store: &Arc<RowStore>, header: &TablesHeader, load: impl FnOnce() -> T) -> T {
+    let context = SerdeContext::Restore { store: store.clone(), header: header.clone(), types: RowTypes::new() };
     let (loaded, context) = with_context(context, load);
-    let Some(SerdeContext::Restore { restored, .. }) = context else { unreachable!("contexts nest") };
-    (loaded, restored)
+    let Some(SerdeContext::Restore { types, .. }) = context else { unreachable!("contexts nest") };
+    *store.row_types.lock() = types;
+    loaded
 }
 
-/// Returns the number of tables that `hash` serializes, and the sum of their totals. No row is read.
-pub(crate) fn digest(hash: impl FnOnce()) -> (u64, Totals) {
-    let context = SerdeContext::Digest { table_count: 0, totals: Totals::default() };
-    let ((), context) = with_context(context, hash);
-    let Some(SerdeContext::Digest { table_count, totals }) = context else { unreachable!("contexts nest") };
-    (table_count, totals)
+/// Returns the sum of the totals of the tables that `hash` serializes. No row is read.
+pub(crate) fn digest(hash: impl FnOnce()) -> Totals {
+    let ((), context) = with_context(SerdeContext::Digest { totals: Totals::default() }, hash);
+    let Some(SerdeContext::Digest { totals }) = context else { unreachable!("contexts nest") };
+    totals
 }
 
 /// Runs `encode` for the value of a row. Any table that it serializes fails.
@@ -123,81 +119,34 @@ pub(crate) fn in_row<T>(encode: impl FnOnce() -> T) -> T {
     encoded
 }
 
-/// The stored tables that this binary has found in a snapshot, each with the check for its types.
-#[derive(Default)]
-pub(crate) struct RestoredTables(BTreeMap<TableId, CheckRow>);
-
-impl RestoredTables {
-    /// Checks that this binary can decode a row. Any row of a table that its state lacks passes: nothing will read it.
-    pub(crate) fn check_row(&self, table: TableId, key: &[u8], value: &[u8]) -> Result<(), String> {
-        match self.0.get(&table) {
-            Some(check) => check(key, value),
-            None => Ok(()),
-        }
-    }
-
-    /// Checks that this binary can decode a sample of the rows: the first and the last ones of each table, about
-    /// `bytes_max` in all. With 2 tables and 4 MiB, that is 1 MiB at each end of each table.
-    pub(crate) fn check_ends(&self, store: &RowStore, bytes_max: u64) -> Result<(), String> {
-        let end_count = 2 * self.0.len().max(1);
-        let bytes_per_end = bytes_max / end_count as u64;
-        for &table in self.0.keys() {
-            for direction in [Direction::Forward, Direction::Reverse] {
-                let changes = merge(store.layer_iters(table, &KeyRange::all(), direction), direction);
-                self.check_first_rows(table, changes, bytes_per_end)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that this binary can decode the rows among `changes`, until they add up to `bytes_max`. Tombstones are
-    /// skipped.
-    fn check_first_rows(&self, table: TableId, changes: LayerIter, bytes_max: u64) -> Result<(), String> {
-        let mut checked_bytes = 0;
-        for change in changes {
-            // A read error says nothing about this binary. It is left to the scrub, the task that checks the node's
-            // files in the background.
-            let Ok((key, value)) = change else { break };
-            if checked_bytes >= bytes_max {
-                break;
-            }
-            if let Some(value) = value {
-                checked_bytes += Totals::row_bytes(&key, value.len());
-                self.check_row(table, &key, &value)?;
-            }
-        }
-        Ok(())
-    }
-}
-
 /// How a table is serialized in the current context.
 pub(crate) enum Representation {
     /// As a map or a set, with all its rows.
     Inline,
     /// As this text, which names a stored table.
     Reference(String),
-    /// As a struct whose only field is [`PLACEHOLDER_FIELD`].
+    /// As a struct with the fields [`PLACEHOLDER_FIELD`] and [`KEYS_FIELD`].
     Placeholder,
     /// Not at all: the table is within a row, which is an error.
     Nested,
 }
 
-/// Reports a table to this thread's context, and returns how to serialize it. `key_kind` names the encoding of its
-/// keys, such as `(text, integer)`.
+/// Reports a table to this thread's context, and returns how to serialize it.
 ///
 /// During a freeze, this moves the table's recent changes into the store, and lists the table in the header. During a
 /// digest, it adds the table's totals. While the value of a row is encoded, it returns `Nested`, which fails the
 /// encoding: a row must not contain a table. At any other time, the table is serialized as a map (`Inline`).
-pub(crate) fn representation(table: &RawTable, key_kind: fn() -> String) -> Representation {
+pub(crate) fn representation(table: &RawTable, row_type: RowType) -> Representation {
     CONTEXT.with_borrow_mut(|context| match context {
-        Some(SerdeContext::Freeze { store, stores_new_tables, header }) => {
+        Some(SerdeContext::Freeze { store, stores_new_tables, header, types }) => {
             // A table gets no id if it may not be stored yet, or belongs to another store. It is saved with its rows.
             let Some(id) = table.freeze(store, *stores_new_tables) else { return Representation::Inline };
-            header.tables.insert(id, TableInfo { key: key_kind(), totals: table.totals(), gaps: table.saved_gaps() });
+            let key = (row_type.key_kind)();
+            header.tables.insert(id, TableInfo { key, totals: table.totals(), gaps: table.saved_gaps() });
+            types.insert(id, row_type);
             Representation::Reference(format!("{REFERENCE_PREFIX}{id}"))
         }
-        Some(SerdeContext::Digest { table_count, totals }) => {
-            *table_count += 1;
+        Some(SerdeContext::Digest { totals }) => {
             *totals = totals.plus(table.totals());
             Representation::Placeholder
         }
@@ -211,24 +160,30 @@ pub(crate) fn is_restoring() -> bool {
     CONTEXT.with_borrow(|context| matches!(context, Some(SerdeContext::Restore { .. })))
 }
 
+/// The id in a [`Representation::Reference`]. `None` for any other text.
+pub(crate) fn referenced_table(text: &str) -> Option<TableId> {
+    text.strip_prefix(REFERENCE_PREFIX)?.parse().ok()
+}
+
 /// The table that a [`Representation::Reference`] names, or an error if its keys are not of the expected kind.
 ///
-/// The table is recorded as restored, with `check` for its rows. Returns `None` if no restore runs, or the text is not
-/// a reference to a table of its snapshot.
-pub(crate) fn resolve(reference: &str, key_kind: &str, check: CheckRow) -> Option<Result<RawTable, String>> {
+/// The table is recorded as restored, with its types. Returns `None` if no restore runs, or the text is not a reference
+/// to a table of its snapshot.
+pub(crate) fn resolve(reference: &str, row_type: RowType) -> Option<Result<RawTable, String>> {
     CONTEXT.with_borrow_mut(|context| {
-        let Some(SerdeContext::Restore { store, header, restored }) = context else { return None };
-        let id = reference.strip_prefix(REFERENCE_PREFIX)?.parse().ok()?;
+        let Some(SerdeContext::Restore { store, header, types }) = context else { return None };
+        let id = referenced_table(reference)?;
         let info = header.tables.get(&id)?;
+        let key_kind = (row_type.key_kind)();
         // `info.key` is the kind of keys with which the table was stored. `Excerpt` makes it fit for a message.
-        if info.key != key_kind {
+        if !key_kind::fits(&info.key, &key_kind) {
             let stored_kind = traitwire::log::Excerpt(&info.key);
             return Some(Err(format!(
                 "a table has keys of the kind `{stored_kind}`, and this binary expects `{key_kind}`: keep its key \
                  type, and move the rows to a new table"
             )));
         }
-        restored.0.insert(id, check);
+        types.insert(id, row_type);
         Some(Ok(RawTable::restored(store.clone(), id, info)))
     })
 }

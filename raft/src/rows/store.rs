@@ -1,7 +1,7 @@
 //! What the tables of one node share: their frozen layers, and their base.
 
 use std::io::{self, Read};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
 
 use traitwire::sync::Mutex;
@@ -9,6 +9,7 @@ use traitwire::sync::Mutex;
 use super::backend::{Backend, OpenBase};
 use super::base::{BaseView, TableChanges};
 use super::damage::{FileVerifier, is_damage};
+use super::decoding::RowTypes;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::layers::{FrozenLayers, Loaded, load_rows};
@@ -34,6 +35,9 @@ pub(crate) struct RowStore {
     /// Held while the base is written or replaced.
     writing: Mutex<()>,
     is_closed: AtomicBool,
+    /// The types of the tables that the last freeze or restore has found.
+    pub(crate) row_types: Mutex<RowTypes>,
+    replacement_count: AtomicU64,
 }
 
 /// All that is below the current changes. A clone shares the rows.
@@ -58,7 +62,19 @@ impl LowerLayers {
 impl RowStore {
     /// A store without rows. It touches the backend only when it first opens or creates a base.
     pub(crate) fn new(backend: Backend) -> Arc<Self> {
-        Arc::new(Self { backend, lower: Mutex::default(), writing: Mutex::default(), is_closed: false.into() })
+        Arc::new(Self {
+            backend,
+            lower: Mutex::default(),
+            writing: Mutex::default(),
+            is_closed: false.into(),
+            row_types: Mutex::default(),
+            replacement_count: AtomicU64::new(0),
+        })
+    }
+
+    /// How many full snapshots have replaced all rows. After each, an id may stand for another table.
+    pub(crate) fn replacement_count(&self) -> u64 {
+        self.replacement_count.load(Ordering::Relaxed)
     }
 
     /// The value of a row in the lower layers. `None` if the row does not exist or was removed.
@@ -153,6 +169,7 @@ impl RowStore {
         self.set_frozen(FrozenLayers::default());
         self.lower.lock().last_id = header.last_id;
         if header.is_full() {
+            self.replacement_count.fetch_add(1, Ordering::Relaxed);
             // This closes the old base, and leaves its files.
             self.set_base(None);
         } else {

@@ -6,6 +6,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
 /// About what a row takes in a file beside its key and its value.
 const ROW_OVERHEAD_BYTES: u64 = 8;
 
+/// Which hashes a write updates.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum RowHashes {
+    /// [`Totals::fields`] and [`Totals::values`] stay as they are, and mean nothing from then on.
+    Key,
+    /// Nodes compare those two until `rsm` has version 5.
+    KeyAndValue,
+}
+
 /// Sums over rows. They wrap, so a row can be subtracted again, and the order of writes does not matter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Totals {
@@ -28,18 +37,16 @@ impl Totals {
 
     /// What one row adds to the totals. The value must be CBOR that was just encoded or decoded, because nothing here
     /// limits its depth.
-    pub(super) fn for_row(key: &[u8], value: &[u8]) -> Self {
-        let key_hash = hash(key, 0);
-        let mut hasher = ValueHasher { rest: value, fields: 0 };
-        // With the key as the seed, the sum changes if two rows swap their values.
-        let value_hash = hasher.hash_item(key_hash);
-        Self {
-            rows: 1,
-            bytes: Self::row_bytes(key, value.len()),
-            keys: key_hash,
-            fields: hasher.fields,
-            values: value_hash,
+    pub(super) fn for_row(key: &[u8], value: &[u8], hashes: RowHashes) -> Self {
+        let mut totals =
+            Self { rows: 1, bytes: Self::row_bytes(key, value.len()), keys: hash(key, 0), ..Self::default() };
+        if hashes == RowHashes::KeyAndValue {
+            let mut hasher = ValueHasher { rest: value, fields: 0 };
+            // With the key as the seed, the sum changes if two rows swap their values.
+            totals.values = hasher.hash_item(totals.keys);
+            totals.fields = hasher.fields;
         }
+        totals
     }
 
     pub(super) fn plus(self, other: Self) -> Self {

@@ -1,6 +1,6 @@
 //! The settings of a node, and what can be wrong with them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -60,6 +60,8 @@ pub struct NodeConfig {
     pub accepts_changed_replies: bool,
     /// See [`NodeConfig::quota_bytes`](#method.quota_bytes).
     pub quota_bytes: Option<u64>,
+    /// See [`NodeConfig::drop_field`].
+    pub dropped_fields: BTreeSet<String>,
 }
 
 /// The settings of an [`RsmHandle`](super::RsmHandle).
@@ -105,6 +107,7 @@ impl NodeConfig {
             holds_version: false,
             accepts_changed_replies: false,
             quota_bytes: None,
+            dropped_fields: BTreeSet::new(),
         }
     }
 
@@ -152,6 +155,15 @@ impl NodeConfig {
     #[must_use]
     pub fn hold_version(mut self) -> Self {
         self.holds_version = true;
+        self
+    }
+
+    /// Declares that this release has removed a table or another field of the state, such as `shop.notes`, so that its
+    /// data may go. Without that, a node refuses to drop data if the release also has a new field, which looks like a
+    /// rename, or while the version is held.
+    #[must_use]
+    pub fn drop_field(mut self, name: impl Into<String>) -> Self {
+        self.dropped_fields.insert(name.into());
         self
     }
 

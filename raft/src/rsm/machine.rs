@@ -12,3 +12,5 @@ pub(super) mod state_machine;
 pub(crate) mod supported;
 pub(super) mod timer_turn;
 pub(crate) mod version;
+#[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "only tables write rows"))]
+pub(crate) mod written;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::apply::Start;
 use super::apply::marker::{AppliedMarker, MarkerWriter, binary_id};
-use super::apply::replay::{Unfit, check_rows, check_timers, check_versions, new_row_store, open_base, verify_replay};
+use super::apply::replay::{
+    Unfit, check_fields, check_rows, check_timers, check_versions, new_row_store, open_base, verify_replay,
+};
 use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::{MembershipKeeper, identity};
@@ -15,6 +17,7 @@ use super::space::monitor::SpaceMonitor;
 use super::space::quota::{Quota, SavedBy};
 use super::space::shares::{log_cache_bytes, memory_limits, uncommitted_bytes};
 use super::state::AppliedState;
+use super::state::dropped::DropRules;
 use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
 use crate::rows::RowStore;
@@ -205,8 +208,7 @@ fn resume(
     state.supported.check().map_err(refused)?;
     check_versions(&state, log).map_err(refused)?;
     let mut start = Start::new(state, log.restored.snapshot.as_ref());
-    // Whether an operator keeps the cluster from raising its versions.
-    start.holds_version = config.holds_version;
+    start.drop_rules = DropRules { declared: config.dropped_fields.clone(), holds_version: config.holds_version };
     if config.accepts_changed_replies {
         start.accept_replies_up_to(log.restored.last_index());
     }
@@ -215,6 +217,9 @@ fn resume(
     let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
     let binary = binary_id((start.state.machine.machine_type().name)());
     let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == binary);
+    if !is_same_binary {
+        check_fields(&start.state, log, &start.drop_rules).map_err(refused)?;
+    }
     if let Some(marker) = &marker
         && (!is_same_binary || is_quick_to_replay(&*disk, &log.restored))
     {

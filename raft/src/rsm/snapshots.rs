@@ -7,6 +7,7 @@ pub(super) mod dirty_rows;
 pub(super) mod failures;
 pub(super) mod freeze_time;
 pub(super) mod policy;
+pub(super) mod readability;
 pub(super) mod reason;
 pub(super) mod requests;
 pub(super) mod tables;

@@ -4,6 +4,7 @@
 //! command does, `decisions` what a decision does, and `snapshot` saves and restores it all.
 
 mod decisions;
+pub(super) mod dropped;
 pub(super) mod dyn_machine;
 pub(super) mod halt;
 pub(super) mod header;

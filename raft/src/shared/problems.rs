@@ -76,6 +76,8 @@ pub(crate) enum MachineProblem {
     Damage,
     /// Rows cannot be read. Only another node has them.
     Rows,
+    /// Rows are intact, and do not fit their type.
+    UnreadableRows,
     /// The log has no space for entries.
     Disk,
     /// A write to the log does not return.

@@ -7,12 +7,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use traitwire::log::Excerpt;
 
-use super::key::{Key, describe};
+use super::key::{Key, StartsWithParts, describe};
 use crate::rows::{Bytes, KeyRange, VALUE_BYTES_MAX, serde_context};
 use crate::rsm::machine::cbor;
 
 /// The longest key: 32 KiB. A string counts as three bytes more than it has, and each zero in it twice.
 pub const KEY_BYTES_MAX: usize = 32 << 10;
+
+const USUAL_KEY_BYTES: usize = 32;
 
 /// What can be the value of a row: anything that serde writes and reads, except for a table.
 pub trait Value: Serialize + DeserializeOwned {}
@@ -21,10 +23,21 @@ impl<T: Serialize + DeserializeOwned> Value for T {}
 
 /// A key as bytes that sort as the keys do.
 pub(super) fn encode_key<K: Key + ?Sized>(key: &K) -> Bytes {
-    const USUAL_KEY_BYTES: usize = 32;
     let mut bytes = Vec::with_capacity(USUAL_KEY_BYTES);
     key.write_key(&mut bytes);
     bytes.into()
+}
+
+/// The bytes of a key or of its beginning, given its parts.
+pub(super) fn encode_parts<K: StartsWithParts<P>, P>(parts: P) -> Bytes {
+    let mut bytes = Vec::with_capacity(USUAL_KEY_BYTES);
+    K::write_parts(parts, &mut bytes);
+    bytes.into()
+}
+
+/// Names the types of a table's rows. A table does not know its own name, so its digest goes by this one.
+pub(super) fn row_type<K, V>() -> &'static str {
+    type_name::<(K, V)>()
 }
 
 /// Converts any bounds into a range of encoded keys that includes its start and excludes its end.

@@ -2,12 +2,18 @@
 //!
 //! - An integer is a byte for its sign and length, and then its significant bytes. So its type can be widened.
 //! - A text is 0x02, its bytes with 0xff after each zero, and two zeros. Bytes are written like a text.
-//! - A tuple is its parts in turn, and `Reverse` inverts all bits.
+//! - A UUID is 0x03 and its 16 bytes.
+//! - A tuple or a struct is its parts in turn, and `Reverse` inverts all bits. A variant begins with its discriminant.
 //!
 //! These bytes are stored, so the encoding must never change.
 
-use std::borrow::Borrow;
+mod parts;
+mod values;
+
 use std::cmp::Reverse;
+use std::sync::Arc;
+
+pub use self::parts::{HasParts, HasPrefix, StartsWithParts};
 
 /// The first byte of zero. That of other numbers is above or below it by their length.
 const ZERO: u8 = 0x80;
@@ -15,16 +21,35 @@ const ZERO: u8 = 0x80;
 /// The first byte of a text.
 const TEXT: u8 = 0x02;
 
+/// The first byte of a UUID.
+const UUID: u8 = 0x03;
+
 /// Within a text, a zero is followed by one of these. The end sorts lower, so a text comes before any longer one.
 const TEXT_END: u8 = 0x00;
 const ESCAPED_ZERO: u8 = 0xff;
 
-/// What can be the key of a table: integers, `bool`, strings, bytes, and tuples and [`Reverse`] of keys.
+/// What can be the key of a table: integers, `bool`, `char`, `Duration`, strings and bytes, and tuples, `Option` and
+/// [`Reverse`] of keys. The features `uuid` and `chrono` add the types of those crates.
 ///
-/// For a type of your own, implement [`CustomKey`].
+/// For a type of your own, [derive it](derive@super::Key). To wrap another crate's type, implement [`CustomKey`].
+///
+/// ```
+/// use traitwire_raft::table::{Key, TableSet};
+///
+/// #[derive(Debug, PartialEq, Key)]
+/// enum Owner {
+///     Bank,
+///     Customer { number: u64 },
+/// }
+///
+/// let owners = TableSet::from([Owner::Customer { number: 7 }, Owner::Bank]);
+/// assert_eq!(owners.first(), Some(Owner::Bank));
+/// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the key of a table, which needs to know its order",
-    note = "use an integer, `bool`, `String`, bytes or a tuple of those, or implement `table::CustomKey` for it"
+    note = "if it is a type of your own, add `#[derive(traitwire_raft::table::Key)]` to it",
+    note = "for `Uuid` or a type of `chrono`, enable the feature `uuid` or `chrono` of `traitwire-raft`",
+    note = "wrap any other type in a struct of your own, and implement `table::CustomKey` for that struct"
 )]
 pub trait Key {
     /// Appends the encoded key.
@@ -44,7 +69,7 @@ pub trait Key {
         Self: Sized;
 }
 
-/// Makes a type of your own a [`Key`]. It sorts as its parts do.
+/// Makes a type of your own a [`Key`](trait@Key) by a conversion, if its fields are not keys. It sorts as its parts do.
 ///
 /// ```
 /// use traitwire_raft::table::{CustomKey, Table};
@@ -76,13 +101,6 @@ pub trait CustomKey {
 
     /// The inverse of [`CustomKey::to_parts`].
     fn from_parts(parts: Self::Parts) -> Self;
-}
-
-/// A key that can begin with a `P`: a string with another string, and a tuple with its first part.
-pub trait HasPrefix<P: ?Sized> {
-    /// Appends the bytes with which all encoded keys with this prefix begin.
-    #[doc(hidden)]
-    fn write_prefix(prefix: &P, bytes: &mut Vec<u8>);
 }
 
 #[diagnostic::do_not_recommend]
@@ -203,6 +221,13 @@ fn read_text(bytes: &mut &[u8]) -> Option<Vec<u8>> {
     }
 }
 
+/// Decodes a UUID, and advances `bytes` past it. `None` if they do not begin with one.
+fn read_uuid(bytes: &mut &[u8]) -> Option<[u8; 16]> {
+    let (uuid, rest) = bytes.strip_prefix(&[UUID])?.split_first_chunk()?;
+    *bytes = rest;
+    Some(*uuid)
+}
+
 /// Shows an encoded key in a message, such as `("ada", 300)`, without knowing its type. A reversed number shows as its
 /// complement.
 pub(super) fn describe(mut bytes: &[u8]) -> String {
@@ -213,11 +238,15 @@ pub(super) fn describe(mut bytes: &[u8]) -> String {
     format!("({})", traitwire::log::Excerpt(&parts.join(", ")))
 }
 
-/// Decodes and shows one text or integer. `None` at the end, or if the bytes are neither.
+/// Decodes and shows one text, UUID or integer. `None` at the end, or if the bytes are none of those.
 fn describe_next_part(bytes: &mut &[u8]) -> Option<String> {
     if *bytes.first()? == TEXT {
         let text = read_text(bytes)?;
         return Some(format!("{:?}", String::from_utf8_lossy(&text)));
+    }
+    if let Some(uuid) = read_uuid(bytes) {
+        let hex = format!("{:032x}", u128::from_be_bytes(uuid));
+        return Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"));
     }
     match read_integer(bytes)? {
         Integer::NonNegative(number) => Some(number.to_string()),
@@ -238,16 +267,17 @@ impl Key for str {
     }
 }
 
-/// Implements [`Key`] and [`HasPrefix`] for types that are encoded as texts. `where N` declares an array's length.
+/// Implements `Key` and [`HasPrefix`] for types that are encoded as texts. Each is read as the type after `from`, and
+/// `where N` declares an array's length.
 macro_rules! texts {
-    ($($kind:literal: $type:ty $(where $length:ident)?),*) => {
+    ($($kind:literal: $type:ty, from $read:ty $(where $length:ident)?;)*) => {
         $(impl<$(const $length: usize)?> Key for $type {
             fn write_key(&self, bytes: &mut Vec<u8>) {
                 self[..].write_key(bytes);
             }
 
             fn read_key(bytes: &mut &[u8]) -> Option<Self> {
-                read_text(bytes)?.try_into().ok()
+                <$read>::try_from(read_text(bytes)?).ok().map(Self::from)
             }
 
             fn key_kind() -> String {
@@ -263,7 +293,13 @@ macro_rules! texts {
     };
 }
 
-texts!("text": String, "bytes": Vec<u8>, "bytes": [u8; N] where N);
+texts! {
+    "text": String, from String;
+    "text": Arc<str>, from String;
+    "text": Box<str>, from String;
+    "bytes": Vec<u8>, from Vec<u8>;
+    "bytes": [u8; N], from [u8; N] where N;
+}
 
 impl<K: Key> Key for Reverse<K> {
     fn write_key(&self, bytes: &mut Vec<u8>) {
@@ -289,8 +325,8 @@ impl<K: Key> Key for Reverse<K> {
     }
 }
 
-/// Implements [`Key`] and [`HasPrefix`] for tuples. The first part is `A`, and each further one is given as its type
-/// parameter and its position.
+/// Implements `Key` for tuples. The first part is `A`, and each further one is given as its type parameter and its
+/// position.
 macro_rules! tuples {
     ($(($($part:ident $position:tt),*)),*) => {
         $(impl<A: Key, $($part: Key),*> Key for (A, $($part),*) {
@@ -305,12 +341,6 @@ macro_rules! tuples {
 
             fn key_kind() -> String {
                 format!("({})", [A::key_kind(), $($part::key_kind()),*].join(", "))
-            }
-        }
-
-        impl<P: Key + ?Sized, A: Borrow<P>, $($part),*> HasPrefix<P> for (A, $($part),*) {
-            fn write_prefix(prefix: &P, bytes: &mut Vec<u8>) {
-                prefix.write_key(bytes);
             }
         })*
     };

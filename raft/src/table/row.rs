@@ -4,75 +4,142 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 
-use super::codec::{Value, decode_key, decode_value, encode_value, or_panic};
+use super::codec::{Value, decode_key, decode_value, or_panic};
 use super::key::Key;
-use crate::rows::{Bytes, Direction, RawScan, RawTable};
+use super::write::Slot;
+use crate::rows::{Bytes, Direction, RawScan};
 
 /// The value of a row. A changed one is written back when this is dropped.
 pub struct RowMut<'a, V: Value> {
-    table: &'a mut RawTable,
-    key: Bytes,
+    slot: Slot<'a>,
     /// The encoded value that the table has, or `None` for a new row.
     old: Option<Bytes>,
-    value: V,
+    /// `None` once it has been written or removed, which ends the guard.
+    value: Option<V>,
     /// Whether the row is new, or its value has been borrowed mutably.
     is_changed: bool,
+}
+
+const HAS_VALUE: &str = "a guard has its value until it ends";
+
+impl<'a, V: Value> RowMut<'a, V> {
+    /// The row whose encoded value in the table is `old`.
+    fn existing(slot: Slot<'a>, old: Bytes) -> Self {
+        let value = or_panic(decode_value(&slot.key, &old));
+        Self { slot, old: Some(old), value: Some(value), is_changed: false }
+    }
+
+    /// Removes the row, and returns its value. It is not a method, so that it hides none of the value's.
+    pub fn remove(mut row: Self) -> V {
+        row.begin_change();
+        let value = row.value.take().expect(HAS_VALUE);
+        if row.old.is_some() {
+            row.slot.store(row.old.as_deref(), None);
+        }
+        value
+    }
+
+    /// Retires the value while it is still the one that the table has.
+    fn begin_change(&mut self) {
+        if !self.is_changed {
+            self.is_changed = true;
+            self.slot.retire(self.value.as_ref().expect(HAS_VALUE));
+        }
+    }
+
+    /// Writes the row if it has changed.
+    fn write_back(&mut self) {
+        if self.is_changed
+            && let Some(value) = self.value.take()
+        {
+            let new = or_panic(self.slot.encode_new(value));
+            self.slot.store(self.old.as_deref(), Some(new));
+        }
+    }
 }
 
 impl<V: Value> Deref for RowMut<'_, V> {
     type Target = V;
 
     fn deref(&self) -> &V {
-        &self.value
+        self.value.as_ref().expect(HAS_VALUE)
     }
 }
 
 impl<V: Value> DerefMut for RowMut<'_, V> {
     fn deref_mut(&mut self) -> &mut V {
-        self.is_changed = true;
-        &mut self.value
+        self.begin_change();
+        self.value.as_mut().expect(HAS_VALUE)
     }
 }
 
 impl<V: Value> Drop for RowMut<'_, V> {
     fn drop(&mut self) {
         // A write may panic, and a panic during another one would abort the process.
-        if self.is_changed && !std::thread::panicking() {
-            let new = or_panic(encode_value(&self.key, &self.value));
-            self.table.set(self.key.clone(), self.old.as_deref(), Some(new));
+        if !std::thread::panicking() {
+            self.write_back();
         }
     }
 }
 
 impl<V: Value + fmt::Debug> fmt::Debug for RowMut<'_, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.value.fmt(f)
+        V::fmt(self, f)
     }
 }
 
 /// A key that may have no row yet; see [`Table::entry`](super::Table::entry).
-#[must_use]
 pub struct Entry<'a, V> {
-    table: &'a mut RawTable,
-    key: Bytes,
+    slot: Slot<'a>,
     value: PhantomData<fn() -> V>,
 }
 
 impl<'a, V: Value> Entry<'a, V> {
-    pub(super) fn new(table: &'a mut RawTable, key: Bytes) -> Self {
-        Self { table, key, value: PhantomData }
+    pub(super) fn new(slot: Slot<'a>) -> Self {
+        Self { slot, value: PhantomData }
     }
 
-    /// The row, if it exists.
-    pub(super) fn existing(self) -> Option<RowMut<'a, V>> {
-        let old = self.table.get(&self.key)?;
-        Some(self.into_existing_row(old))
+    /// The row, if it exists. This stands for a `match` on the entry of a `BTreeMap`.
+    ///
+    /// ```
+    /// use traitwire_raft::table::{RowMut, Table};
+    ///
+    /// let mut stock = Table::from([(7, 1)]);
+    /// match stock.entry(7).occupied() {
+    ///     Ok(left) if *left == 1 => drop(RowMut::remove(left)),
+    ///     Ok(mut left) => *left -= 1,
+    ///     Err(vacant) => drop(vacant.insert_entry(-1)),
+    /// }
+    /// assert!(stock.is_empty());
+    /// ```
+    ///
+    /// # Errors
+    /// The entry itself, if it is vacant.
+    pub fn occupied(self) -> Result<RowMut<'a, V>, Self> {
+        match self.slot.read() {
+            Some(old) => Ok(RowMut::existing(self.slot, old)),
+            None => Err(self),
+        }
     }
 
-    /// The row whose encoded value in the table is `old`.
-    fn into_existing_row(self, old: Bytes) -> RowMut<'a, V> {
-        let value = or_panic(decode_value(&self.key, &old));
-        RowMut { table: self.table, key: self.key, old: Some(old), value, is_changed: false }
+    /// Changes the row if it exists.
+    pub fn and_modify(mut self, change: impl FnOnce(&mut V)) -> Self {
+        if let Some(old) = self.slot.read() {
+            let mut value = or_panic(self.slot.take_old(&old));
+            change(&mut value);
+            let new = or_panic(self.slot.encode_new(value));
+            self.slot.store(Some(&old), Some(new));
+        }
+        self
+    }
+
+    /// The row, with this value in place of any that it had.
+    pub fn insert_entry(self, value: V) -> RowMut<'a, V> {
+        let old = self.slot.read();
+        if let Some(old) = &old {
+            self.slot.discard_old::<V>(old);
+        }
+        RowMut { slot: self.slot, old, value: Some(value), is_changed: true }
     }
 
     /// The row, which begins with this value if it is new.
@@ -82,9 +149,9 @@ impl<'a, V: Value> Entry<'a, V> {
 
     /// The row, which begins with the result of `make` if it is new.
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> RowMut<'a, V> {
-        match self.table.get(&self.key) {
-            Some(old) => self.into_existing_row(old),
-            None => RowMut { table: self.table, key: self.key, old: None, value: make(), is_changed: true },
+        match self.occupied() {
+            Ok(row) => row,
+            Err(vacant) => RowMut { slot: vacant.slot, old: None, value: Some(make()), is_changed: true },
         }
     }
 

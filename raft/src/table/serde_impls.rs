@@ -8,11 +8,12 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{self, Serialize, SerializeMap, SerializeSeq, SerializeStruct, Serializer};
 
-use super::codec::{Value, decode_key, decode_value};
+use super::codec::{Value, decode_key, decode_value, row_type};
 use super::key::Key;
 use super::map::Table;
 use super::set::TableSet;
-use crate::rows::serde_context::{self, PLACEHOLDER_FIELD, Representation};
+use crate::rows::serde_context::{self, KEYS_FIELD, PLACEHOLDER_FIELD, Representation};
+use crate::rows::{Direction, KeyRange, RowType};
 
 const NESTED: &str =
     "it contains a table. Use one table whose key is a tuple of both keys, and `prefix` to read a part";
@@ -20,7 +21,7 @@ const NESTED: &str =
 /// Serializes a table with all its rows, by calling `write_rows`, unless the node is saving or hashing its state. For a
 /// snapshot, a stored table is frozen and written as a text that refers to it. For a digest, it is a placeholder.
 /// Within a row of another table, it is an error.
-fn serialize<K: Key, V, S: Serializer>(
+fn serialize<K: Key, V: Value, S: Serializer>(
     table: &Table<K, V>,
     serializer: S,
     write_rows: impl FnOnce(S) -> Result<S::Ok, S::Error>,
@@ -29,15 +30,25 @@ fn serialize<K: Key, V, S: Serializer>(
     if !serializer.is_human_readable() {
         return write_rows(serializer);
     }
-    match serde_context::representation(&table.raw, K::key_kind) {
+    match serde_context::representation(&table.raw, type_of_rows::<K, V>()) {
         Representation::Inline => write_rows(serializer),
         Representation::Reference(text) => serializer.serialize_str(&text),
         Representation::Placeholder => {
-            let mut placeholder = serializer.serialize_struct("Table", 1)?;
-            placeholder.serialize_field(PLACEHOLDER_FIELD, &())?;
+            let mut placeholder = serializer.serialize_struct("Table", 2)?;
+            placeholder.serialize_field(PLACEHOLDER_FIELD, &UnitStruct(row_type::<K, V>()))?;
+            placeholder.serialize_field(KEYS_FIELD, &table.raw.totals().keys)?;
             placeholder.end()
         }
         Representation::Nested => Err(ser::Error::custom(NESTED)),
+    }
+}
+
+/// A unit struct with this name. A digest notes the name, and adds nothing for it.
+struct UnitStruct(&'static str);
+
+impl Serialize for UnitStruct {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_unit_struct(self.0)
     }
 }
 
@@ -45,7 +56,10 @@ impl<K: Key + Serialize, V: Value> Serialize for Table<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serialize(self, serializer, |serializer| {
             let mut map = serializer.serialize_map(Some(self.len()))?;
-            for (key, value) in self {
+            let mut scan = self.raw.scan(KeyRange::all());
+            // An unreadable row fails the snapshot, as it would in a map. An iterator would panic, and end the node.
+            while let Some((key, value)) = scan.next(Direction::Forward) {
+                let (key, value) = decode_row::<K, V>(&key, &value).map_err(ser::Error::custom)?;
                 map.serialize_entry(&key, &value)?;
             }
             map.end()
@@ -73,7 +87,7 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Deserialize<'de> for Table<K, V> 
 
 impl<'de, K: Key + DeserializeOwned> Deserialize<'de> for TableSet<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        TableVisitor { table: Table::new(), set_value: Some(()) }.read(deserializer).map(Self)
+        TableVisitor { table: Table::new(), set_value: Some(|| ()) }.read(deserializer).map(Self)
     }
 }
 
@@ -81,8 +95,8 @@ impl<'de, K: Key + DeserializeOwned> Deserialize<'de> for TableSet<K> {
 struct TableVisitor<K, V> {
     /// Collects the rows.
     table: Table<K, V>,
-    /// For a `TableSet`, the value that each key gets, which is `()`. `None` for a `Table`.
-    set_value: Option<V>,
+    /// For a `TableSet`, this makes the value that each key gets, which is `()`. `None` for a `Table`.
+    set_value: Option<fn() -> V>,
 }
 
 impl<K: Key + DeserializeOwned, V: Value> TableVisitor<K, V> {
@@ -100,11 +114,14 @@ impl<K: Key + DeserializeOwned, V: Value> TableVisitor<K, V> {
     }
 }
 
-/// Checks that an encoded row has the types of a `Table<K, V>`.
-fn check_row<K: Key, V: Value>(key: &[u8], value: &[u8]) -> Result<(), String> {
-    decode_key::<K>(key)?;
-    decode_value::<V>(key, value)?;
-    Ok(())
+fn decode_row<K: Key, V: Value>(key: &[u8], value: &[u8]) -> Result<(K, V), String> {
+    Ok((decode_key(key)?, decode_value(key, value)?))
+}
+
+/// What a node needs to know of the types of a `Table<K, V>`.
+fn type_of_rows<K: Key, V: Value>() -> RowType {
+    let check = |key: &[u8], value: &[u8]| decode_row::<K, V>(key, value).map(drop);
+    RowType { name: row_type::<K, V>(), key_kind: K::key_kind, check }
 }
 
 impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, V> {
@@ -117,8 +134,8 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, 
     /// Reads a reference: the text that stands for a stored table in a snapshot. Any other text is an error.
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
         // `None`: the text refers to no table of a snapshot that is being restored. `Some(Err(..))`: it does, but the
-        // table has another kind of keys. `check_row` is not called here, but recorded for the rows of the table.
-        match serde_context::resolve(text, &K::key_kind(), check_row::<K, V>) {
+        // table has another kind of keys.
+        match serde_context::resolve(text, type_of_rows::<K, V>()) {
             Some(Ok(raw)) => Ok(Table::from_raw(raw)),
             Some(Err(message)) => Err(E::custom(message)),
             None => Err(E::invalid_type(de::Unexpected::Str(text), &self)),
@@ -127,18 +144,18 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, 
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut rows: A) -> Result<Self::Value, A::Error> {
         while let Some((key, value)) = rows.next_entry()? {
-            self.table.try_insert(&key, &value).map_err(de::Error::custom)?;
+            self.table.try_insert(&key, value).map_err(de::Error::custom)?;
         }
         Ok(self.table)
     }
 
     /// Reads the keys of a `TableSet`. For a `Table`, a sequence is an error.
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut keys: A) -> Result<Self::Value, A::Error> {
-        let Some(value) = self.set_value.take() else {
+        let Some(make_value) = self.set_value else {
             return Err(de::Error::invalid_type(de::Unexpected::Seq, &self));
         };
         while let Some(key) = keys.next_element()? {
-            self.table.try_insert(&key, &value).map_err(de::Error::custom)?;
+            self.table.try_insert(&key, make_value()).map_err(de::Error::custom)?;
         }
         Ok(self.table)
     }

@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::ops::RangeBounds;
 
-use super::key::{HasPrefix, Key};
+use super::key::{HasParts, HasPrefix, Key, StartsWithParts};
 use super::map::{SHOWN_MAX, Table};
 use super::row::Iter;
 
@@ -55,6 +55,15 @@ impl<K: Key> TableSet<K> {
         self.0.remove(key).is_some()
     }
 
+    /// Removes the first `keys_max` keys in a range; see [`Table::remove_range`].
+    #[must_use = "keys may be left"]
+    pub fn remove_range<Q: Key + ?Sized>(&mut self, range: impl RangeBounds<Q>, keys_max: usize) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.0.remove_range(range, keys_max)
+    }
+
     /// The lowest key.
     pub fn first(&self) -> Option<K> {
         self.iter().next()
@@ -94,6 +103,42 @@ impl<K: Key> TableSet<K> {
     /// All keys.
     pub fn iter(&self) -> Iter<'_, K> {
         self.0.keys()
+    }
+}
+
+/// For keys with several parts, which are given as a tuple of references.
+impl<K: Key> TableSet<K> {
+    /// See [`TableSet::contains`].
+    pub fn contains_by<P>(&self, parts: P) -> bool
+    where
+        K: HasParts<P>,
+    {
+        self.0.contains_key_by(parts)
+    }
+
+    /// See [`TableSet::remove`].
+    pub fn remove_by<P>(&mut self, parts: P) -> bool
+    where
+        K: HasParts<P>,
+    {
+        self.0.remove_by(parts).is_some()
+    }
+
+    /// The keys that begin with these whole parts.
+    pub fn prefix_by<P>(&self, parts: P) -> Iter<'_, K>
+    where
+        K: StartsWithParts<P>,
+    {
+        self.0.prefix_by(parts).keys()
+    }
+
+    /// Like [`TableSet::remove_range`], for the keys that begin with these whole parts.
+    #[must_use = "keys may be left"]
+    pub fn remove_prefix_by<P>(&mut self, parts: P, keys_max: usize) -> bool
+    where
+        K: StartsWithParts<P>,
+    {
+        self.0.remove_prefix_by(parts, keys_max)
     }
 }
 

@@ -14,6 +14,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::rows::meter::{self, Limit};
 use crate::rows::{Backend, FrozenRows, RowStore, TablesHeader, serde_context};
+use crate::rsm::machine::written::{self, WriteRules};
 use crate::rsm::{Digest, Snapshot};
 
 /// A snapshot: its index, the tables header, the plain state and the rows.
@@ -43,7 +44,7 @@ impl<S: Snapshot + Default> Node<S> {
     fn open(backend: Backend, Saved(index, header, rest, rows): &Saved) -> std::io::Result<Self> {
         let mut node = Self::new(backend);
         node.store.restore(*index, header, &mut &rows[..])?;
-        serde_context::restore(&node.store, header, || node.state.restore(&mut &rest[..])).0.map(|()| node)
+        serde_context::restore(&node.store, header, || node.state.restore(&mut &rest[..])).map(|()| node)
     }
 
     fn freeze(&self, index: u64) -> (Saved, FrozenRows) {
@@ -173,9 +174,13 @@ fn to_others_it_is_a_map_or_a_set() {
 }
 
 #[test]
-fn nodes_notice_other_rows_but_not_other_releases() {
+fn until_version_5_nodes_notice_other_rows_but_not_other_releases() {
     fn differ<A: Value + Send + 'static, B: Value + Send + 'static>(one: A, other: B) -> bool {
-        let digest = |state: &dyn Snapshot| Digest::without_rows(|digest| state.add_to_digest(digest)).0;
+        let digest = |state: &dyn Snapshot| {
+            let (mut digest, totals) = Digest::without_rows(|digest| state.add_to_digest(digest));
+            digest.add_table_totals(&totals);
+            digest
+        };
         digest(&one).difference(&digest(&other)).is_some()
     }
     let row = |value| Table::from([(1_u8, value)]);
@@ -190,12 +195,55 @@ fn nodes_notice_other_rows_but_not_other_releases() {
     assert!(!differ(unordered(), unordered()));
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn the_digest_of_changes_depends_only_on_the_rows_in_the_end(seed: u64) {
+        let sums = |command: &mut dyn FnMut()| {
+            let (mut rows, mut sums) = (None, BTreeMap::new());
+            written::run(&mut rows, WriteRules { refuses_unreadable_rows: true, digests_changes: true }, command);
+            rows.unwrap().add_sums_to(&mut sums, |_| "table".to_owned());
+            sums.retain(|_, sum| *sum != 0);
+            sums
+        };
+        let (mut table, mut random) = (Table::<u8, BTreeMap<u8, Vec<u8>>>::new(), fastrand::Rng::with_seed(seed));
+        let by_many_writes = sums(&mut || {
+            for _ in 0..300 {
+                let (key, value) = (random.u8(..20), BTreeMap::from([(random.u8(..3), vec![random.u8(..); 2])]));
+                match random.u8(..12) {
+                    0..3 => drop(table.insert(key, value)),
+                    3 => table.set(key, value),
+                    4 => drop(table.remove(&key)),
+                    5 => drop(table.delete(&key)),
+                    6 => drop(table.pop_first()),
+                    7 => drop(table.remove_range(key.., 2)),
+                    8 => drop(table.get_mut(&key)),
+                    9 => table.entry(key).or_default().extend(value),
+                    10 => drop(table.entry(key).and_modify(BTreeMap::clear).or_insert(value)),
+                    _ => drop(RowMut::remove(table.entry(key).insert_entry(value))),
+                }
+            }
+            table.set(99, BTreeMap::from([(0, Vec::new())]));
+        });
+        prop_assert!(!by_many_writes.is_empty());
+        prop_assert_eq!(by_many_writes, sums(&mut || drop(table.clone())));
+    }
+}
+
 #[test]
 fn mistakes_name_their_remedy() {
     let panic = |call: &mut dyn FnMut()| *meter::run(Limit::Command, call).0.unwrap_err().downcast::<String>().unwrap();
     assert!(panic(&mut || drop(Table::from([(1_u8, TableSet::<u8>::new())]))).contains("tuple of both keys"));
     assert!(panic(&mut || drop(TableSet::from(["k".repeat(KEY_BYTES_MAX)]))).contains("split the row"));
     assert!(panic(&mut || drop(Table::from_iter((0..32_u8).map(|it| (it, "v".repeat(1 << 20)))))).contains("in steps"));
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "kind")]
+    enum Money {
+        Cash { cents: i128 },
+    }
+    assert!(panic(&mut || drop(Table::from([(1_u8, Money::Cash { cents: 1 })]))).contains("could not be read back"));
 
     let node = Node { state: Table::from([(300_u16, "text".to_owned())]), store: RowStore::new(Backend::Memory) };
     let saved = node.checkpoint(1);

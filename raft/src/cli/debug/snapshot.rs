@@ -22,6 +22,8 @@ struct Counted {
     /// The number of keys, if the application is the store.
     keys: Option<u64>,
     tables: Option<TablesHeader>,
+    /// Describes the rows that this binary cannot decode.
+    unreadable_rows: Option<String>,
 }
 
 /// Check and describe the file of a backup or a snapshot.
@@ -42,13 +44,17 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// Checks the file, and prints its description as JSON or as text. Damage is a failure, with its offset if known.
     pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
-        let Contents { kind, state_bytes, state: Counted { keys, tables } } = self.read(service).map_err(|error| {
-            let failure = Failure::new(format!("{}: {error}", self.file.display()));
-            match error.offset() {
-                Some(offset) => failure.with("offset", offset),
-                None => failure,
-            }
-        })?;
+        let Contents { kind, state_bytes, state: Counted { keys, tables, unreadable_rows } } =
+            self.read(service).map_err(|error| {
+                let failure = Failure::new(format!("{}: {error}", self.file.display()));
+                match error.offset() {
+                    Some(offset) => failure.with("offset", offset),
+                    None => failure,
+                }
+            })?;
+        if let Some(rows) = unreadable_rows {
+            return Err(Failure::new(format!("{} is intact and can be restored, but {rows}", self.file.display())));
+        }
         let (name, index, term, membership) = match &kind {
             Kind::Backup(header) => ("backup", header.revision, header.term, &header.membership),
             Kind::Snapshot(meta) => ("snapshot", meta.last_index, meta.last_term, &*meta.membership),
@@ -99,11 +105,12 @@ impl Snapshot {
         // the state, and reports its tables.
         let Some(count_keys) = application().extras.count_keys else {
             return Contents::read_with_head(&self.file, |state| {
-                service.check_state(state).map(|tables| Counted { keys: None, tables })
+                let checked = service.check_state(state)?;
+                Ok(Counted { keys: None, unreadable_rows: checked.unreadable_rows(), tables: checked.tables })
             });
         };
         let Contents { kind, state_bytes, state } = count_keys(&self.file)?;
-        Ok(Contents { kind, state_bytes, state: Counted { keys: Some(state), tables: None } })
+        Ok(Contents { kind, state_bytes, state: Counted { keys: Some(state), tables: None, unreadable_rows: None } })
     }
 }
 

@@ -71,6 +71,10 @@ pub(in crate::cli) struct NodeOptions {
     /// with this option is enough. Start it without the option once all nodes run the new binary well.
     #[arg(long)]
     pub(super) hold_version: bool,
+    /// Allow this binary to drop the data of a table or another field that its state lacks, such as shop.notes. It is
+    /// needed only if the node refuses to start without it. Can be repeated.
+    #[arg(id = "dropped-fields", long = "drop-field", value_name = "NAME")]
+    pub(super) dropped_fields: Vec<String>,
     #[command(flatten)]
     pub(in crate::cli) log: LogOptions,
 }
@@ -103,6 +107,9 @@ impl NodeOptions {
         if self.opt_in_tools {
             arguments.push(format!("--{}", application().own_option("mcp")).into());
         }
+        for name in &self.dropped_fields {
+            arguments.push(format!("--{}={name}", application().own_option("drop-field")).into());
+        }
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
         for origin in items(&self.allow_origin) {
             arguments.extend(["--allow-origin".into(), origin.to_string().into()]);
@@ -124,6 +131,7 @@ impl NodeOptions {
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
             "hold_version": self.hold_version,
+            "drop_field": self.dropped_fields,
             "mcp": self.opt_in_tools,
             "allow_origin": items(&self.allow_origin).map(ToString::to_string).collect::<Vec<_>>(),
             "allow_host": items(&self.allow_host).map(ToString::to_string).collect::<Vec<_>>(),

@@ -7,13 +7,14 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use super::marker::AppliedMarker;
-use crate::rows::{Backend, RowStore, TablesHeader, serde_context};
+use crate::rows::{Backend, RowStore, TablesHeader, decode_ends, serde_context};
 use crate::rsm::InvalidInput;
 use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
 use crate::rsm::space::shares::table_cache_bytes;
-use crate::rsm::state::dyn_machine::DynMachine;
+use crate::rsm::state::dropped::DropRules;
+use crate::rsm::state::dyn_machine::{DynMachine, Use, invalid};
 use crate::rsm::state::halt::Halt;
 use crate::rsm::state::header::{SnapshotBody, SnapshotHeader};
 use crate::rsm::state::{AppliedState, PreparedEntry};
@@ -51,6 +52,10 @@ pub(crate) fn replay(
     let rows = new_row_store(&snapshots, None);
     open_base(&rows, &snapshots).map_err(|error| FatalError::Disk(error.into()))?;
     let mut state = AppliedState::new(machine, skipped, rows);
+    if let Err(refusal) = check_fields(&state, opened, &DropRules::default()) {
+        let index = opened.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index);
+        return Err(FatalError::Snapshot { index, error: invalid(refusal).into() });
+    }
     match replay_to(&mut state, opened, opened.restored.last_index()) {
         Ok(()) => Ok(Box::new(state.snapshot())),
         Err(ReplayError::Disk(error)) => Err(error),
@@ -137,6 +142,16 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
     Ok(())
 }
 
+/// Checks that this binary would drop no data of the snapshot by accident. The error is a message for the operator.
+pub(in crate::rsm) fn check_fields(state: &AppliedState, opened: &Opened, rules: &DropRules) -> Result<(), String> {
+    let Some(meta) = &opened.restored.snapshot else { return Ok(()) };
+    match state.machine.machine_type().check_for(Use::Start, &mut read_snapshot(opened, meta)) {
+        Ok(snapshot) => rules.check(&snapshot, &state.supported),
+        // The node finds that when it restores the snapshot, and exits with a better message.
+        Err(_unreadable) => Ok(()),
+    }
+}
+
 /// Checks that this binary can run the pending timers: those of the state if it was replayed, or else of the snapshot.
 /// The error is a message for the operator.
 ///
@@ -215,10 +230,19 @@ fn changed_replies(calls: &str) -> Unfit {
     ))
 }
 
-/// Checks that this binary can read the first and the last rows of the tables in a restored state.
+/// Checks that this binary is no worse than the last at reading the first and the last rows of a restored state. If
+/// nothing says how many rows that one could not read, any binary passes.
 pub(in crate::rsm) fn check_rows(state: &AppliedState) -> Result<(), String> {
-    let checked = state.restored.tables.check_ends(&state.handles.tables.store, CHECKED_ROW_BYTES);
-    checked.map_err(|mistake| format!("{mistake}. Nothing was changed: start the previous binary again"))
+    let Some(tolerated) = state.restored.unreadable_rows else { return Ok(()) };
+    let store = &state.handles.tables.store;
+    let types = store.row_types.lock().clone();
+    let found = decode_ends(store, &types, CHECKED_ROW_BYTES);
+    match found.describe(|table| state.supported.table_name(types[&table].name)) {
+        Some(mistake) if found.count > tolerated => {
+            Err(format!("{mistake}. Nothing was changed: start the previous binary again"))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// An empty store for the rows of a node with these snapshots and this much memory.
@@ -256,6 +280,5 @@ pub(crate) fn inspect_state<T>(
     header.effects.skip(&mut plain)?;
     header.skip_keys(&mut plain)?;
     // Within this call, each table that `inspect` deserializes finds its rows in `store`.
-    let (result, _tables) = serde_context::restore(&store, &tables_header, || inspect(&mut plain));
-    result
+    serde_context::restore(&store, &tables_header, || inspect(&mut plain))
 }

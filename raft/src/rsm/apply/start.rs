@@ -7,6 +7,7 @@ use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::space::quota::Quota;
 use crate::rsm::space::shares::memory_limits;
 use crate::rsm::state::AppliedState;
+use crate::rsm::state::dropped::DropRules;
 use crate::services::raft::{Index, MemoryLimits, SnapshotMeta};
 
 pub(in crate::rsm) struct Start {
@@ -15,7 +16,7 @@ pub(in crate::rsm) struct Start {
     pub(in crate::rsm) marker: Option<MarkerWriter>,
     /// What has gone wrong while the log was replayed. The node then opens, and exits with this.
     pub(in crate::rsm) failure: Option<FatalError>,
-    pub(in crate::rsm) holds_version: bool,
+    pub(in crate::rsm) drop_rules: DropRules,
     /// What this node asks its leader to write into the log.
     pub(in crate::rsm) limits: MemoryLimits,
 }
@@ -25,7 +26,7 @@ impl Start {
     pub(in crate::rsm) fn new(state: AppliedState, snapshot: Option<&SnapshotMeta>) -> Self {
         let initial = if snapshot.is_some() { InitialSnapshot::Gone } else { InitialSnapshot::freeze(&state) };
         let limits = memory_limits(&Quota::Unlimited, None);
-        Self { state, initial, marker: None, failure: None, holds_version: false, limits }
+        Self { state, initial, marker: None, failure: None, drop_rules: DropRules::default(), limits }
     }
 
     /// Accepts the replies of this binary to the entries up to an index, whatever was recorded.

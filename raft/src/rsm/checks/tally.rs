@@ -49,6 +49,7 @@ fn quorum_where(
 pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, check: Index) -> Option<Tally> {
     let mut reply_sums = BTreeMap::new();
     let mut state_sums = BTreeMap::new();
+    let mut row_sums = BTreeMap::new();
     for (node, report) in reports {
         let Some(digests) = &report.digests else { continue };
         // `mark` is the index of the check that the digests are for. Those of another format cannot be compared.
@@ -57,18 +58,23 @@ pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, ch
             if let Some(state) = &digests.state {
                 state_sums.insert(*node, state);
             }
+            if let Some(rows) = &digests.rows {
+                row_sums.insert(*node, rows);
+            }
         }
     }
     let replies = compare(&reply_sums, membership)?;
     // Not every check compares the states, so there is a result even without this one.
     let state = compare(&state_sums, membership);
+    let rows = compare(&row_sums, membership);
 
     let mut awaited = Vec::new();
-    if matches!(replies, Comparison::Disputed { .. }) || matches!(state, Some(Comparison::Disputed { .. })) {
+    let comparisons = [Some(&replies), state.as_ref(), rows.as_ref()];
+    if comparisons.iter().any(|comparison| matches!(comparison, Some(Comparison::Disputed { .. }))) {
         awaited = membership.nodes();
         awaited.retain(|node| membership.is_voter(*node) && !reply_sums.contains_key(node));
     }
-    Some(Tally { result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state }, awaited })
+    Some(Tally { result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state, rows }, awaited })
 }
 
 /// Whether no quorum can report digests for a check any more. A node that has installed a later snapshot has none.

@@ -7,15 +7,21 @@ use std::sync::Arc;
 
 use traitwire::log::Excerpt;
 
+use super::rows::RowSums;
 use crate::rsm::Digest;
 use crate::rsm::log::decision::{CheckResult, Comparison};
 use crate::rsm::machine::digest::{Calls, DIGEST_FORMAT, Sums, difference, differences};
+use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::machine::version::MACHINERY;
+use crate::rsm::machine::written::WrittenRows;
 use crate::services::raft::{Index, MarkDigests, NodeId};
 use crate::services::rsm::{Agreement, StateCheck};
 
 /// A message names at most this many methods, so that it stays one readable line.
 const NAMED_METHODS_MAX: usize = 3;
+
+/// Why states or rows differ.
+const CAUSE: &str = "A command depends on its node, or stores something else than before without a new `version`";
 
 /// Invariant: each reply since the last confirmed check is in either `since_check` or `before_check`.
 #[derive(Default)]
@@ -24,6 +30,10 @@ pub(in crate::rsm) struct DigestTracker {
     pub(in crate::rsm) since_check: Option<Box<Digest>>,
     /// The replies before that check which no quorum has confirmed yet.
     before_check: ReplyDigests,
+    /// The changes to rows since the last check began. `None` until a command has run.
+    pub(in crate::rsm) written_rows: Option<Box<WrittenRows>>,
+    /// The earlier ones that no quorum has matched.
+    row_sums: RowSums,
     /// What this node reports for the check that has begun, until its result.
     pub(in crate::rsm) open_check: Option<Arc<MarkDigests>>,
     /// The last check that has confirmed the replies of this node.
@@ -55,6 +65,8 @@ struct Findings {
     replies: Option<String>,
     /// Describes a difference in the states. It stays until a later check compares them again.
     state: Option<(Agreement, String)>,
+    /// Describes a difference in the rows of tables.
+    rows: Option<(Agreement, String)>,
 }
 
 /// Where the replies of a node stand.
@@ -93,11 +105,29 @@ impl DigestTracker {
         self.since_check.get_or_insert_default().add_reply(MACHINERY, index, step);
     }
 
-    /// Forgets the replies, because a snapshot has replaced the state. A snapshot holds only confirmed ones.
-    pub(in crate::rsm) fn reset(&mut self) {
+    /// Forgets the replies, because a snapshot has replaced the state. A snapshot holds only confirmed ones. It has its
+    /// own sums of rows.
+    pub(in crate::rsm) fn reset(&mut self, row_sums: RowSums) {
+        self.replace_row_sums(row_sums);
         self.since_check = None;
         self.before_check = ReplyDigests::default();
         self.open_check = None;
+    }
+
+    /// All changes to rows that no quorum has matched. `supported` names the tables.
+    pub(in crate::rsm) fn row_sums(&self, supported: &SupportedVersions) -> RowSums {
+        let mut sums = self.row_sums.clone();
+        if let Some(written) = &self.written_rows {
+            written.add_sums_to(&mut sums.since_check, |row_type| supported.table_name(row_type));
+        }
+        sums
+    }
+
+    fn replace_row_sums(&mut self, sums: RowSums) {
+        self.row_sums = sums;
+        if let Some(written) = &mut self.written_rows {
+            written.clear_sums();
+        }
     }
 
     /// Whether a quorum has confirmed this node's replies so far, and if not, what they wait for.
@@ -132,7 +162,9 @@ impl DigestTracker {
 
     /// Keeps the digests that this node reports for the check that begins at the index `check`. `state` is the digest
     /// of the state, if the check compares states too.
-    pub(in crate::rsm) fn begin_check(&mut self, check: Index, state: Option<Digest>) {
+    pub(in crate::rsm) fn begin_check(&mut self, check: Index, state: Option<Digest>, supported: &SupportedVersions) {
+        self.replace_row_sums(self.row_sums(supported));
+        let rows = self.row_sums.begin_check(check);
         self.before_check = self.unconfirmed();
         self.since_check = None;
         if let Some(state) = &state {
@@ -143,6 +175,7 @@ impl DigestTracker {
             mark: check,
             replies: self.before_check.sums.clone(),
             state: state.as_ref().map(Digest::sums),
+            rows: if rows.is_empty() { None } else { Some(rows) },
         }));
     }
 
@@ -152,11 +185,12 @@ impl DigestTracker {
     /// # Errors
     /// If a quorum has other replies, unless `on_mismatch` accepts that. A different state is only recorded.
     pub(in crate::rsm) fn end_check(&mut self, result: CheckResult, on_mismatch: OnMismatch) -> Result<bool, Mismatch> {
-        let CheckResult { check, digest_format, replies, state } = result;
-        // A snapshot is taken where a check begins. A node that has restored it meets the result without digests.
-        let Some(own) = self.open_check.take_if(|digests| digests.mark == check) else { return Ok(false) };
+        let CheckResult { check, digest_format, replies, state, rows } = result;
         // A release with another format of digests has written this result. It cannot be held against this node.
         let is_comparable = digest_format == DIGEST_FORMAT;
+        self.compare_rows(check, if is_comparable { rows } else { None });
+        // A snapshot is taken where a check begins. A node that has restored it meets the result without digests.
+        let Some(own) = self.open_check.take_if(|digests| digests.mark == check) else { return Ok(false) };
         // Traitwire's own steps are recorded under the name `MACHINERY`.
         let has_service_replies = self.before_check.calls.keys().any(|method| method != MACHINERY);
         self.findings.check = check;
@@ -184,6 +218,27 @@ impl DigestTracker {
         Ok(has_service_replies && self.confirmed_check == check)
     }
 
+    /// Compares the changes to rows with the result of a check, and records what that finds.
+    fn compare_rows(&mut self, check: Index, comparison: Option<Comparison>) {
+        let agreed = match comparison {
+            Some(Comparison::Disputed { field }) => {
+                self.findings.rows = Some(describe_state_dispute(check, &field));
+                return;
+            }
+            Some(Comparison::Agreed { sums, .. }) => sums,
+            None => Sums::new(),
+        };
+        self.row_sums.end_check(check, &agreed);
+        self.findings.rows = self.row_sums.first_difference().map(|field| {
+            let field = Excerpt(field);
+            let text = format!(
+                "at index {check} the rows of this node differ in `{field}` from those of a majority. {CAUSE}: correct \
+                 that, and start this node with an empty directory"
+            );
+            (Agreement::Differs, text)
+        });
+    }
+
     /// The result of the last check, for the status. `None` before the first.
     pub(in crate::rsm) fn last_result(&self) -> Option<StateCheck> {
         if self.findings.check == 0 {
@@ -198,7 +253,7 @@ impl DigestTracker {
         if let Some(text) = &self.findings.replies {
             return Some((Agreement::Disputed, text));
         }
-        let (agreement, text) = self.findings.state.as_ref()?;
+        let (agreement, text) = self.findings.state.as_ref().or(self.findings.rows.as_ref())?;
         Some((*agreement, text))
     }
 }
@@ -244,7 +299,6 @@ fn describe_dispute(check: Index, field: &str) -> String {
 
 /// How the state of this node differs, with a message for the operator. `None` if it is that of a quorum.
 fn describe_state_difference(check: Index, comparison: Comparison, own: &Sums) -> Option<(Agreement, String)> {
-    const CAUSE: &str = "A command depends on its node, or stores something else than before without a new `version`";
     match comparison {
         Comparison::Agreed { nodes, sums } => {
             // Without a field that differs, this node agrees with the quorum.
@@ -255,13 +309,15 @@ fn describe_state_difference(check: Index, comparison: Comparison, own: &Sums) -
             );
             Some((Agreement::Differs, text))
         }
-        Comparison::Disputed { field } => {
-            let field = Excerpt(&field);
-            let text = format!(
-                "at index {check} the states of the nodes differ in `{field}`, and no majority has the same. {CAUSE}: \
-                 correct that, and restore a backup of the right node"
-            );
-            Some((Agreement::Disputed, text))
-        }
+        Comparison::Disputed { field } => Some(describe_state_dispute(check, &field)),
     }
+}
+
+fn describe_state_dispute(check: Index, field: &str) -> (Agreement, String) {
+    let field = Excerpt(field);
+    let text = format!(
+        "at index {check} the states of the nodes differ in `{field}`, and no majority has the same. {CAUSE}: correct \
+         that, and restore a backup of the right node"
+    );
+    (Agreement::Disputed, text)
 }

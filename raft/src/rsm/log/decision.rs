@@ -91,6 +91,9 @@ pub(in crate::rsm) struct CheckResult {
     /// `None` if the check did not include the states, or no quorum has reported one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::rsm) state: Option<Comparison>,
+    /// The changes to the rows of tables. `None` if no quorum has reported any. Only format 5 has this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::rsm) rows: Option<Comparison>,
 }
 
 /// What the digests of the nodes say about replies, or about states.
@@ -125,7 +128,7 @@ impl Decision {
             Self::Begin(_)
             | Self::Raise { .. }
             | Self::BeginCheck { .. }
-            | Self::EndCheck(_)
+            | Self::EndCheck(CheckResult { rows: None, .. })
             | Self::Abort { .. }
             | Self::Ran { .. } => 2,
             Self::Bootstrap { limits: None, .. }
@@ -133,7 +136,10 @@ impl Decision {
             | Self::FreeKeys
             | Self::RetryTimers
             | Self::ResetDate { .. } => 4,
-            Self::Bootstrap { limits: Some(_), .. } | Self::Limits(_) | Self::DropKeys { .. } => 5,
+            Self::Bootstrap { limits: Some(_), .. }
+            | Self::EndCheck(CheckResult { rows: Some(_), .. })
+            | Self::Limits(_)
+            | Self::DropKeys { .. } => 5,
         }
     }
 
@@ -210,7 +216,7 @@ mod tests {
     #[test]
     fn decisions_keep_their_stored_names() {
         let replies = Comparison::Disputed { field: "a".into() };
-        let result = CheckResult { check: 5, digest_format: 2, replies, state: None };
+        let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None };
         for (decision, stored) in [
             (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),
             (Decision::EndCheck(result), r#"{"verdict":{"mark":5,"digests":2,"replies":{"disputed":{"field":"a"}}}}"#),

@@ -15,6 +15,7 @@
 
 mod checker;
 mod read;
+mod survey;
 mod write;
 
 use std::io::{self, Read};
@@ -22,6 +23,7 @@ use std::io::{self, Read};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::survey::Survey;
 use self::write::Written;
 use crate::rows::serde_context;
 use crate::rsm::Digest;
@@ -190,6 +192,15 @@ pub(in crate::rsm) fn load<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::
 /// Checks that [`load`] would succeed.
 pub(in crate::rsm) fn check<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<()> {
     checker::run(|bytes| decode::<T>(bytes).map(drop), read_whole(snapshot)?)
+}
+
+/// Like [`check`], and compares the saved fields with those of `T`. A snapshot in JSON has an empty survey.
+pub(in crate::rsm) fn survey<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<Survey> {
+    let take_survey = |bytes: &[u8]| match bytes.strip_prefix(&MAGIC) {
+        Some(cbor) => Ok(survey::survey::<T>(cbor)?),
+        None => decode::<T>(bytes).map(|_| Survey::default()),
+    };
+    checker::run(take_survey, read_whole(snapshot)?)
 }
 
 /// Reads a snapshot into memory, in steps of a quarter of what has been read. A single `read_to_end` would double its

@@ -348,6 +348,11 @@ impl ApplyContext {
         self.record(Effect::SetDate { key: key.clone(), date_ms, call }, method, &(key, date_ms));
     }
 
+    /// Whether a timer whose arguments cannot be read back makes its command panic. Without a log, it does.
+    pub(crate) fn refuses_unreadable_timers(&self) -> bool {
+        self.versions.as_ref().is_none_or(|versions| versions.rsm().refuses_unreadable_writes())
+    }
+
     /// Records that the timer with this key is removed.
     pub(crate) fn cancel_timer(&self, key: String) {
         self.record(Effect::Cancel { key: key.clone() }, CANCELLED, &key);

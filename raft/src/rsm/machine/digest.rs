@@ -30,6 +30,14 @@ const ROOT: FieldId = 0;
 /// A field outside the tree. It takes the values of all fields beyond [`FIELDS_MAX`].
 const UNCOMPARED: FieldId = 1;
 
+/// Whether a value is added to a digest, or subtracted from it.
+#[derive(Clone, Copy)]
+#[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "only tables write rows"))]
+pub(crate) enum Sign {
+    Plus,
+    Minus,
+}
+
 /// The sums of a digest by the paths of their fields, such as `seats.book/left`.
 pub(crate) type Sums = BTreeMap<String, u32>;
 
@@ -70,6 +78,8 @@ struct Field {
     sum: u64,
     /// For a method: the indices of its first and its last call.
     calls: Option<(Index, Index)>,
+    /// The name of the last unit struct here. In the placeholder of a table, it names the types of the rows.
+    unit_name: &'static str,
 }
 
 impl Default for Digest {
@@ -102,25 +112,48 @@ impl Digest {
     pub(crate) fn without_rows(add: impl FnOnce(&mut Self)) -> (Self, Totals) {
         let mut digest = Self::default();
         // Within this call, a table serializes as a placeholder, and its totals are summed up instead of its rows.
-        let (table_count, totals) = serde_context::digest(|| add(&mut digest));
-        if table_count > 0 {
-            digest.add_table_totals(&totals);
-        }
+        let totals = serde_context::digest(|| add(&mut digest));
         (digest, totals)
     }
 
-    /// Adds two fields: the sum of the hashes of the keys of all tables, and that of their values.
+    /// The tables of a digest [without rows](Digest::without_rows): the path of each, and the types of its rows.
+    pub(crate) fn tables(&self) -> Vec<(String, &'static str)> {
+        let table = |(path, field): (String, &Field)| {
+            let path = path.strip_suffix(PLACEHOLDER_FIELD)?.trim_end_matches('/');
+            Some((path.to_owned(), field.unit_name))
+        };
+        self.paths().into_iter().zip(&self.fields).filter_map(table).collect()
+    }
+
+    /// Adds the two fields by which nodes compare tables until `rsm` has version 5: the sum of the hashes of the keys
+    /// of all tables, and that of their values. Does nothing if there is no table.
     ///
     /// Releases may differ in their tables, or in the fields of their rows. So the names of the two fields include a
     /// hash of those, as in `the keys of tables (5f3a09c1)`, and only fields with equal names are compared. The keys
     /// are then compared only if two nodes have the same tables, and the values only if their rows also have the same
     /// fields.
-    fn add_table_totals(&mut self, totals: &Totals) {
+    pub(crate) fn add_table_totals(&mut self, totals: &Totals) {
         // Each table has left a placeholder field in the digest. `totals.fields` is a hash of the field names in rows.
-        let table_paths = self.sums().into_keys().filter(|path| path.ends_with(PLACEHOLDER_FIELD));
-        let paths_hash = table_paths.fold(0, |seed, path| Self::hash(seed, path.as_bytes()));
+        let table_paths: Vec<_> = self.sums().into_keys().filter(|path| path.ends_with(PLACEHOLDER_FIELD)).collect();
+        if table_paths.is_empty() {
+            return;
+        }
+        let paths_hash = table_paths.iter().fold(0, |seed, path| Self::hash(seed, path.as_bytes()));
         self.add(&format!("the keys of tables ({:08x})", paths_hash as u32), &totals.keys);
         self.add(&format!("the values of tables ({:08x})", (paths_hash ^ totals.fields) as u32), &totals.values);
+    }
+
+    /// Adds or subtracts the value of a row. The paths of its fields begin with a slash.
+    pub(super) fn add_row<T: Serialize>(&mut self, key: &[u8], value: &T, sign: Sign) {
+        let field = self.child(ROOT, "");
+        Walk::new(self, field, Self::hash(0, key)).with_sign(sign).value(value);
+    }
+
+    /// Sets all sums to zero, and keeps their fields.
+    pub(super) fn clear_sums(&mut self) {
+        for field in &mut self.fields {
+            field.sum = 0;
+        }
     }
 
     /// Puts all values that `add` adds below a name, so that their paths begin with it.
@@ -184,14 +217,7 @@ impl Digest {
     /// Adds the sum of each field to `sums`, under its path, such as `seats.book/left`. `sums` may already hold those
     /// of earlier entries.
     pub(crate) fn add_sums_to(&self, sums: &mut Sums) {
-        // Parents come before their children, so each field finds its path here when its turn comes.
-        let mut paths = vec![String::new(); self.fields.len()];
-        for (id, field) in self.fields.iter().enumerate() {
-            let path = std::mem::take(&mut paths[id]);
-            for &child in &field.children {
-                let name = &self.fields[child].name;
-                paths[child] = if id == ROOT { name.to_string() } else { format!("{path}/{name}") };
-            }
+        for (id, (field, path)) in self.fields.iter().zip(self.paths()).enumerate() {
             // A table has no sum, because another node may still have a map there, whose sum is that of its keys.
             if id == ROOT || id == UNCOMPARED || self.is_table(field) {
                 continue;
@@ -199,6 +225,19 @@ impl Digest {
             let sum = sums.entry(path).or_default();
             *sum = sum.wrapping_add(field.sum as u32);
         }
+    }
+
+    /// The path of each field, by its id.
+    fn paths(&self) -> Vec<String> {
+        let mut paths = vec![String::new(); self.fields.len()];
+        // Parents come before their children, so each field has its path when its turn comes.
+        for (id, field) in self.fields.iter().enumerate() {
+            for &child in &field.children {
+                let name = &self.fields[child].name;
+                paths[child] = if id == ROOT { name.to_string() } else { format!("{}/{name}", paths[id]) };
+            }
+        }
+        paths
     }
 
     /// Whether a field holds the placeholder of a table.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use traitwire::ServiceDescriptor;
 use traitwire::log::Excerpt;
 
+use super::cbor::Survey;
 use super::pieces;
 use crate::rsm::{Digest, Snapshot};
 use crate::storage::Check;
@@ -33,7 +34,11 @@ pub(crate) type Layout = Tree<String>;
 pub struct PartType {
     pub(crate) services: Vec<&'static ServiceDescriptor>,
     pub(crate) check: Check,
+    pub(crate) survey: TakeSurvey,
 }
+
+/// [`Snapshot::survey_snapshot`] of some type.
+pub(crate) type TakeSurvey = fn(&mut dyn Read) -> io::Result<Survey>;
 
 /// What a snapshot says about its parts.
 #[derive(Clone, Copy)]
@@ -49,6 +54,18 @@ pub(crate) fn check(types: &Tree<PartType>, described: SavedParts<'_>, snapshot:
     let types_by_position = types.leaves();
     read_parts(types, described, snapshot, &mut |position, part| (types_by_position[position].check)(part))?;
     Ok(())
+}
+
+/// Like [`check`], and returns the survey of all parts.
+pub(crate) fn survey(types: &Tree<PartType>, described: SavedParts<'_>, snapshot: &mut dyn Read) -> io::Result<Survey> {
+    let types_by_position = types.leaves();
+    let mut survey = Survey::default();
+    read_parts(types, described, snapshot, &mut |position, part| {
+        let part_type = types_by_position[position];
+        survey.add_part(&part_type.name(), (part_type.survey)(part)?);
+        Ok(())
+    })?;
+    Ok(survey)
 }
 
 /// Reads one part of a snapshot, given its position in this binary.

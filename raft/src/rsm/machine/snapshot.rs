@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::cbor;
+use super::cbor::{self, Survey};
 use crate::rsm::Digest;
 
 /// How a state is saved and restored.
@@ -63,6 +63,16 @@ pub trait Snapshot: Send + 'static {
         let _ = digest;
     }
 
+    /// Like [`Snapshot::check_snapshot`], and compares the saved fields with those of this type, if it knows them.
+    #[doc(hidden)]
+    fn survey_snapshot(snapshot: &mut dyn Read) -> io::Result<Survey>
+    where
+        Self: Sized,
+    {
+        Self::check_snapshot(snapshot)?;
+        Ok(Survey::default())
+    }
+
     /// The snapshot in the form that costs least to write.
     #[doc(hidden)]
     fn compact_snapshot(&self) -> Box<dyn Read + Send> {
@@ -94,6 +104,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
         cbor::check::<Self>(snapshot)
+    }
+
+    fn survey_snapshot(snapshot: &mut dyn Read) -> io::Result<Survey> {
+        cbor::survey::<Self>(snapshot)
     }
 
     fn add_to_digest(&self, digest: &mut Digest) {

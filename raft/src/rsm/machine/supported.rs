@@ -17,7 +17,7 @@ use crate::services::rsm::VersionInfo;
 /// | 2 | entries, snapshot headers and digests of format 2; states in CBOR |
 /// | 3 | entries and snapshot headers of format 3: callers, dates, timers and events |
 /// | 4 | entries and snapshot headers of format 4: idempotency keys, tables, and further kinds of timers |
-/// | 5 | entries and snapshot headers of format 5: limits from the log, the callers of idempotency keys, and gaps |
+/// | 5 | entries and snapshot headers of format 5: limits, callers of idempotency keys, gaps, and sums of rows |
 const RSM_VERSIONS: RangeInclusive<u32> = 1..=5;
 
 /// A table is a map in memory with version 1, and on disk with version 2.
@@ -34,7 +34,8 @@ pub(crate) struct SupportedVersions {
 /// The fields of an initial state, by the names that their versions would have as tables, such as `table:jobs.open`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fields {
-    pub(crate) tables: BTreeSet<String>,
+    /// With the types of the rows of each.
+    pub(crate) tables: BTreeMap<String, &'static str>,
     pub(crate) others: BTreeSet<String>,
 }
 
@@ -61,6 +62,18 @@ impl SupportedVersions {
         !self.fields.tables.is_empty()
     }
 
+    /// The tables of the initial state, by names such as `jobs.open`.
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &str> {
+        self.fields.tables.keys().map(|name| name.trim_start_matches(TABLE))
+    }
+
+    /// Names the tables whose rows have these types, such as `table:jobs.open`, or else the types themselves.
+    pub(crate) fn table_name(&self, row_type: &str) -> String {
+        let tables = self.fields.tables.iter().filter(|(_, its_type)| **its_type == row_type);
+        let names: Vec<&str> = tables.map(|(name, _)| name.trim_start_matches(TABLE)).collect();
+        if names.is_empty() { format!("{TABLE}{row_type}") } else { format!("{TABLE}{}", names.join(" or ")) }
+    }
+
     /// Whether other members may still have maps in place of all tables, because no table has a version in the log.
     pub(crate) fn may_meet_maps(&self, log: &Versions) -> bool {
         self.has_tables() && !log.iter().any(|(name, _)| name.starts_with(TABLE))
@@ -80,7 +93,7 @@ impl SupportedVersions {
 
     /// Each name with its range, in the order in which versions rise.
     fn all(&self) -> impl Iterator<Item = (&str, RangeInclusive<u32>)> {
-        let tables = self.fields.tables.iter().map(|name| (name.as_str(), TABLE_VERSIONS));
+        let tables = self.fields.tables.keys().map(|name| (name.as_str(), TABLE_VERSIONS));
         // Tables rise before services, whose upgrade methods may fill them.
         let (rsm, services) = self.ranges.split_at(1);
         rsm.iter().cloned().chain(tables).chain(services.iter().cloned())
@@ -144,7 +157,7 @@ impl SupportedVersions {
     /// Checks that a version in the log is not too new for this binary, and that a table in the log has not become
     /// another type of field. The error is a message for the operator.
     pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
-        if self.fields.others.contains(name) && !self.fields.tables.contains(name) {
+        if self.fields.others.contains(name) && !self.fields.tables.contains_key(name) {
             return Err(format!(
                 "the data has `{name}` on disk, and this binary has another type there. Start a binary in which it \
                  is a `Table` or a `TableSet`: only a field with a new name can take the rows back into memory"
@@ -152,7 +165,7 @@ impl SupportedVersions {
         }
         let newest = match self.ranges.iter().find(|(known, _)| *known == name) {
             Some((_, range)) => *range.end(),
-            // A table may be dropped like any other field, so this binary need not have it.
+            // This binary need not have the table. Whether it may drop its rows is a check of its own.
             None if name.starts_with(TABLE) => *TABLE_VERSIONS.end(),
             // Version 1 is the same as having no version.
             None if version <= 1 => return Ok(()),

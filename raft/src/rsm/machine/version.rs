@@ -188,6 +188,21 @@ impl RsmVersion {
         self.0 >= 5
     }
 
+    /// A command panics if it writes a row or sets a timer that cannot be read back.
+    pub(crate) fn refuses_unreadable_writes(self) -> bool {
+        self.0 >= 5
+    }
+
+    /// Checks compare the changes to rows field by field, in place of one sum over the values of all tables.
+    pub(crate) fn compares_changed_rows(self) -> bool {
+        self.0 >= 5
+    }
+
+    /// A snapshot says how many of its rows the binary cannot decode.
+    pub(crate) fn counts_unreadable_rows(self) -> bool {
+        self.0 >= 5
+    }
+
     /// A timer that sets one which is not later than itself makes that one due now, behind all that are due.
     pub(crate) fn queues_backdated_timers_last(self) -> bool {
         self.0 >= 5

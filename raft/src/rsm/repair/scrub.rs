@@ -43,7 +43,12 @@ pub(in crate::rsm) struct Scrub {
 impl Scrub {
     /// Never returns.
     pub(in crate::rsm) async fn run(self) {
-        tokio::join!(self.watch_contents(), self.watch_names(), super::rows::watch(&self.rsm));
+        tokio::join!(
+            self.watch_contents(),
+            self.watch_names(),
+            super::rows::watch(&self.rsm),
+            super::audit::watch(&self.rsm)
+        );
     }
 
     /// Reads all files in rounds. Damage that any task finds interrupts a round, and is repaired first. Never returns.

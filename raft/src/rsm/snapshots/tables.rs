@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
 use super::dirty_rows::{DirtyRows, Resources, Sums};
+use super::readability::Readability;
 use super::reason::SnapshotReason;
 use crate::bugs::bounds::tiny_dirty_bytes;
 use crate::rows::meter::Meter;
@@ -23,6 +24,7 @@ pub(in crate::rsm) struct Tables {
     pub(in crate::rsm) store: Arc<RowStore>,
     /// The size of the plain state, with its idempotency keys, in the last snapshot that was read to its end.
     pub(in crate::rsm) measured_plain_bytes: Arc<AtomicUsize>,
+    pub(in crate::rsm) readability: Mutex<Readability>,
     /// As of the last freeze or consistency check. `None` without stored tables.
     totals: Mutex<Option<Totals>>,
     changes: Mutex<Changes>,
@@ -74,6 +76,7 @@ impl Tables {
         Arc::new(Self {
             store,
             measured_plain_bytes: Arc::default(),
+            readability: Mutex::default(),
             totals: Mutex::default(),
             changes: Mutex::new(changes),
             stalls_writes: AtomicBool::new(false),

@@ -14,6 +14,7 @@ use crate::rsm::log::decision::{CheckResult, Decision, InitialState};
 use crate::rsm::machine::parts::SavedParts;
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::machine::version::is_service;
+use crate::rsm::machine::written;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::{Digest, Snapshot};
 use crate::services::raft::{Command, Index, SnapshotBytes, Term};
@@ -43,7 +44,7 @@ impl AppliedState {
                 // Hashing holds up commands, and no leader asks for the digest of a check that is only replayed.
                 let is_state_hashed = with_state && !self.lookahead.is_replayed(index);
                 let state = if is_state_hashed { Some(self.hash_state()) } else { None };
-                self.digests.begin_check(index, state);
+                self.digests.begin_check(index, state, &self.supported);
             }
             Decision::EndCheck(result) => self.end_check(index, result)?,
             // This `index` is not that of the entry: sessions that were last used up to it lose their stored replies.
@@ -130,14 +131,17 @@ impl AppliedState {
         let cx = self.command_context(index, self.handles.clock.applied_ms(), index);
         let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
         // A panic here stops all nodes, so the changes to tables have no limit.
-        let (returned, meter) = meter::run(Limit::None, || {
+        let rules = self.write_rules();
+        let upgrade = || {
             if !VersionBug::UpgradeLeftOut.is_seeded() {
                 self.machine.upgrade_service(&cx, service, to);
             }
-        });
+        };
+        let (returned, meter) =
+            written::run(&mut self.digests.written_rows, rules, || meter::run(Limit::None, upgrade));
         // `meter` has what the call did to tables, and this fails if it could not read a row. `returned` is an error if
         // the call has panicked.
-        self.account_for_rows(&meter)?;
+        self.account_for_rows(index, &meter)?;
         if returned.is_err() {
             let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
             return Err(Halt::Version { index, reason });
@@ -148,7 +152,10 @@ impl AppliedState {
 
     /// The digest of the state. This reads no rows: tables contribute their totals, which it also notes for the quota.
     fn hash_state(&self) -> Digest {
-        let (digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
+        let (mut digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
+        if !self.versions.rsm().compares_changed_rows() {
+            digest.add_table_totals(&totals);
+        }
         self.handles.tables.update_totals(totals);
         digest
     }

@@ -5,10 +5,11 @@ use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
 use super::header::SnapshotHeader;
-use crate::rows::serde_context::{self, RestoredTables};
-use crate::rows::{Backend, RowStore, TablesHeader, read_rows, skip_rows};
-use crate::rsm::machine::parts;
+use crate::rows::{Backend, RowStore, RowTypes, TablesHeader, UnreadableRows, read_rows, serde_context, skip_rows};
+use crate::rsm::machine::cbor::Survey;
+use crate::rsm::machine::parts::{self, TakeSurvey};
 use crate::rsm::machine::supported::SupportedVersions;
+use crate::rsm::machine::version::Versions;
 use crate::rsm::{InvalidInput, PartType, RawStateMachine, Tree};
 use crate::storage::Check;
 
@@ -43,6 +44,7 @@ pub(crate) struct MachineType {
     pub(crate) part_types: fn() -> Option<Tree<PartType>>,
     /// Checks the state machine's own part of a snapshot.
     pub(crate) check_snapshot: Check,
+    survey_snapshot: TakeSurvey,
     /// Checks that a snapshot of this node, with its header, can be restored.
     pub(crate) check_state: Check,
 }
@@ -60,6 +62,7 @@ impl MachineType {
                 check_timer: M::check_timer_call,
                 part_types: M::state_part_types,
                 check_snapshot: M::check_snapshot,
+                survey_snapshot: M::survey_snapshot,
                 check_state: |snapshot| Self::for_machine::<M>().check_for(Use::Own, snapshot).map(drop),
             }
         }
@@ -78,39 +81,63 @@ impl MachineType {
         }
     }
 
-    /// Checks that a snapshot is fit for a purpose, and changes nothing. Returns what its header says about tables, or
-    /// `None` if it has none.
+    /// Like [`MachineType::check_parts`], and compares the saved fields with those of this binary.
+    fn survey_parts(&self, header: &SnapshotHeader, bytes: &mut dyn Read) -> io::Result<Survey> {
+        if let Some(types) = (self.part_types)() {
+            return parts::survey(&types, header.saved_parts(), bytes);
+        }
+        let mut survey = Survey::default();
+        survey.add_part("state", (self.survey_snapshot)(bytes)?);
+        Ok(survey)
+    }
+
+    /// Checks that a snapshot is fit for a purpose, and changes nothing.
     ///
     /// Unless the snapshot is only inspected, this binary must be able to run its versions and timers. A snapshot that
-    /// is received or restored must hold all rows. Rows are decoded only if an operator restores or inspects it.
-    pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<Option<TablesHeader>> {
+    /// is received or restored must hold all rows. Rows that cannot be decoded are no error, so that they never stand
+    /// between an operator and the other data.
+    pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<CheckedSnapshot> {
         let mut snapshot = io::BufReader::new(snapshot);
         let header = SnapshotHeader::read(&mut snapshot)?;
         if purpose.needs_all_rows() && !header.tables_header().is_full() {
             return Err(invalid("it holds only the latest changes of its tables".to_owned()));
         }
-        let tables = header.read_plain(&mut snapshot, &mut |plain| self.check_plain(purpose, &header, plain))?;
+        // The tables connect to an empty store. That is enough to learn their types.
+        let store = RowStore::new(Backend::Memory);
+        let survey = header.read_plain(&mut snapshot, &mut |plain| {
+            self.check_records(purpose, &header, plain)?;
+            serde_context::restore(&store, &header.tables_header(), || {
+                // A node's own snapshot has the fields of its binary.
+                if purpose == Use::Own {
+                    return self.check_parts(&header, plain).map(|()| Survey::default());
+                }
+                self.survey_parts(&header, plain)
+            })
+        })?;
+        let row_types = store.row_types.lock().clone();
 
         // Reading the rows checks their order and their number.
+        let mut unreadable = UnreadableRows::default();
         match &header.tables {
             Some(tables_header) if purpose.decodes_rows() => {
                 for change in read_rows(tables_header, &mut snapshot) {
-                    // A change without a value is a removed row, which has nothing to decode.
-                    if let (table, (key, Some(value))) = change? {
-                        tables.check_row(table, &key, &value).map_err(invalid)?;
+                    // A removed row has nothing to decode, and nothing will read one of a table that this binary lacks.
+                    if let (table, (key, Some(value))) = change?
+                        && let Some(row_type) = row_types.get(&table)
+                    {
+                        unreadable.try_row(table, row_type, &key, &value);
                     }
                 }
             }
-            Some(tables_header) => skip_rows(tables_header, &mut snapshot)?,
-            None => {}
+            Some(tables_header) if purpose != Use::Start => skip_rows(tables_header, &mut snapshot)?,
+            Some(_) | None => {}
         }
-        Ok(header.tables)
+        Ok(CheckedSnapshot { tables: header.tables, versions: header.versions, survey, row_types, unreadable })
     }
 
-    /// Checks the timers and events, the idempotency keys and the state machine, which `plain` has in this order.
-    /// Returns the tables of that state.
-    fn check_plain(&self, purpose: Use, header: &SnapshotHeader, plain: &mut dyn Read) -> io::Result<RestoredTables> {
-        if purpose == Use::Inspect {
+    /// Consumes and checks the timers and events, and then the idempotency keys.
+    fn check_records(&self, purpose: Use, header: &SnapshotHeader, plain: &mut dyn Read) -> io::Result<()> {
+        if matches!(purpose, Use::Inspect | Use::Start) {
             header.effects.skip(plain)?;
         } else {
             self.supported_versions().can_run(&header.versions).map_err(invalid)?;
@@ -119,14 +146,28 @@ impl MachineType {
             let can_run_timers = header.effects.check(plain, self.check_timer)?;
             can_run_timers.map_err(invalid)?;
         }
-        header.skip_keys(plain)?;
+        header.skip_keys(plain)
+    }
+}
 
-        // The tables connect to an empty store. That is enough to learn their types.
-        let store = RowStore::new(Backend::Memory);
-        let (checked, tables) =
-            serde_context::restore(&store, &header.tables_header(), || self.check_parts(header, plain));
-        checked?;
-        Ok(tables)
+/// What a check has found in a snapshot.
+pub(crate) struct CheckedSnapshot {
+    /// `None` if it has no stored tables.
+    pub(crate) tables: Option<TablesHeader>,
+    pub(super) versions: Versions,
+    pub(super) survey: Survey,
+    /// The stored tables that this binary has.
+    pub(super) row_types: RowTypes,
+    unreadable: UnreadableRows,
+}
+
+impl CheckedSnapshot {
+    /// Describes the rows that were decoded in vain, if there are any.
+    pub(crate) fn unreadable_rows(&self) -> Option<String> {
+        self.unreadable.describe(|table| match self.survey.tables.get(&table) {
+            Some(name) => traitwire::log::Excerpt(name).to_string(),
+            None => self.row_types[&table].name.to_owned(),
+        })
     }
 }
 
@@ -135,6 +176,8 @@ impl MachineType {
 pub(crate) enum Use {
     /// This node has just saved it.
     Own,
+    /// A changed binary is about to start with it. Its versions, timers and rows have checks of their own.
+    Start,
     /// The leader has sent it.
     Receive,
     /// An operator restores it as a backup.

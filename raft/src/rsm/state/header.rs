@@ -6,7 +6,7 @@
 //! | 2 | `versions` and `panics`. The versions are also those of what follows: the state of each service |
 //! | 3 | `calendar`, and `effects`, whose records follow the header |
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
-//! | 5 | `limits`, the callers in the records of idempotency keys, and `gaps` and `splits_values` of tables |
+//! | 5 | `limits`, `row_sums`, `unreadable_rows`, the callers of idempotency keys, `gaps` and `splits_values` |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -19,6 +19,7 @@ use super::limits::Limits;
 use super::panics::Panics;
 use super::sessions::Sessions;
 use crate::rows::TablesHeader;
+use crate::rsm::checks::rows::RowSums;
 use crate::rsm::effects::{EffectsHeader, RecordReader};
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::log::calendar::CalendarSetting;
@@ -68,6 +69,12 @@ pub(in crate::rsm) struct SnapshotHeader {
     pub(super) key_bytes: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) limits: Option<Limits>,
+    /// The changes to rows that no quorum has matched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) row_sums: Option<RowSums>,
+    /// How many stored rows the binary that has saved this could not decode, if it knew.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unreadable_rows: Option<u64>,
     pub(super) sessions: Sessions,
 }
 
@@ -125,6 +132,8 @@ impl SnapshotHeader {
             tables: None,
             key_bytes: None,
             limits: None,
+            row_sums: None,
+            unreadable_rows: None,
             sessions: Sessions::default(),
         }
     }

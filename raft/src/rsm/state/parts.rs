@@ -11,7 +11,6 @@ use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::dyn_machine::DynMachine;
-use crate::rows::serde_context::PLACEHOLDER_FIELD;
 use crate::rsm::machine::parts::{Layout, PartType, SavedParts, Tree, join, read_parts};
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::machine::supported::Fields;
@@ -54,19 +53,14 @@ impl Parts {
             // as a placeholder below its own path.
             let take_digest = || {
                 let (digest, _) = Digest::without_rows(|digest| part.add_to_digest(digest));
-                digest.sums()
+                digest
             };
             // If the state's own code panics while it is hashed, this part lists no fields.
-            let sums = catch_unwind(AssertUnwindSafe(take_digest)).unwrap_or_default();
-            for path in sums.keys() {
-                let Some(path) = path.strip_prefix("state") else { continue };
-                let dotted_path = path.trim_end_matches(PLACEHOLDER_FIELD).trim_end_matches('/').replace('/', ".");
-                let name = format!("{TABLE}{service}{dotted_path}");
-                if path.ends_with(PLACEHOLDER_FIELD) {
-                    fields.tables.insert(name);
-                } else {
-                    fields.others.insert(name);
-                }
+            let digest = catch_unwind(AssertUnwindSafe(take_digest)).unwrap_or_default();
+            let name = |path: &str| Some(format!("{TABLE}{service}{}", path.strip_prefix("state")?.replace('/', ".")));
+            fields.others.extend(digest.sums().keys().filter_map(|path| name(path)));
+            for (path, row_type) in digest.tables() {
+                fields.tables.extend(name(&path).map(|name| (name, row_type)));
             }
         }
         fields

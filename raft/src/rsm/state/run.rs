@@ -19,7 +19,9 @@ use crate::rsm::ApplyContext;
 use crate::rsm::effects::Queue;
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::log::calendar::system_ms;
+use crate::rsm::machine::written::{self, WriteRules};
 use crate::rsm::outcome::{CommandOutcome, NOT_RUN, Outcome};
+use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
 
 /// What an entry says about the idempotency key of its command.
@@ -229,16 +231,19 @@ impl AppliedState {
         // The limit is on how much one command may change in tables. A member whose older binary has maps in their
         // place has no such limit, so this node must not have one either.
         let limit = if self.supported.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
-        // This catches a panic, and records in `meter` what the command does to tables.
-        let (returned, meter) = meter::run(limit, || {
+        let rules = self.write_rules();
+        let command_of_machine = || {
             if self.versions.rsm().checks_consistency() {
                 // This also adds the reply and the effects to the digest for the next consistency check.
                 cx.run_with_digest(&mut self.digests.since_check, || self.machine.apply_raw(cx, command))
             } else {
                 self.machine.apply_raw(cx, command)
             }
-        });
-        self.account_for_rows(&meter)?;
+        };
+        // This catches a panic, and records in `meter` what the command does to tables.
+        let (returned, meter) =
+            written::run(&mut self.digests.written_rows, rules, || meter::run(limit, command_of_machine));
+        self.account_for_rows(index, &meter)?;
         let reply = match returned {
             Ok(Ok(reply)) => reply,
             Ok(Err(invalid)) => return Err(Halt::Unknown { index, reason: invalid.0 }),
@@ -250,11 +255,21 @@ impl AppliedState {
         Ok(reply)
     }
 
-    /// Notes what a call has done to tables.
+    /// The rules for the rows that a command writes now.
+    pub(super) fn write_rules(&self) -> WriteRules {
+        let rsm = self.versions.rsm();
+        WriteRules {
+            // A member with a map in place of the table would run the command.
+            refuses_unreadable_rows: rsm.refuses_unreadable_writes() && !self.supported.may_meet_maps(&self.versions),
+            digests_changes: rsm.compares_changed_rows(),
+        }
+    }
+
+    /// Notes what the call at an index has done to tables.
     ///
     /// # Errors
     /// If it could not read a row. That is a fault of this node, so it must become neither a reply nor an abort.
-    pub(super) fn account_for_rows(&self, meter: &Meter) -> Result<(), Halt> {
+    pub(super) fn account_for_rows(&self, index: Index, meter: &Meter) -> Result<(), Halt> {
         let tables = &self.handles.tables;
         if meter.has_read_error
             && let Some(damage) = tables.store.damage()
@@ -266,6 +281,15 @@ impl AppliedState {
         if has_changed_rows && (tables.are_stored() || self.supported.stores_tables(&self.versions)) {
             // The changes count toward the next checkpoint, and toward a write stall.
             tables.note_command(meter);
+        }
+        if let Some(written) = &self.digests.written_rows {
+            if written.has_stored_unreadable {
+                tables.readability.lock().note_unreadable_row(index);
+            } else if written.has_repaired {
+                tables.readability.lock().make_audit_due(index);
+                // The audit sees the repair only after a checkpoint, and an operator waits for its report.
+                tables.note_rows_not_in_base();
+            }
         }
         Ok(())
     }

@@ -13,8 +13,7 @@ use super::{AppliedState, Position};
 use crate::bugs::RsmBug;
 use crate::bugs::bounds::BoundBug;
 use crate::bugs::versions::VersionBug;
-use crate::rows::serde_context::{self, RestoredTables};
-use crate::rows::{FrozenRows, TablesHeader};
+use crate::rows::{FrozenRows, TablesHeader, serde_context};
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::tables::{Flush, Spill};
@@ -31,7 +30,8 @@ const FREEZE_PART_OF_RESTORE: u32 = 3;
 pub(in crate::rsm) struct RestoredSnapshot {
     pub(in crate::rsm) index: Index,
     pub(in crate::rsm) extras: SnapshotExtras,
-    pub(in crate::rsm) tables: RestoredTables,
+    /// How many of its rows the binary that has saved it could not decode, if it knew.
+    pub(in crate::rsm) unreadable_rows: Option<u64>,
 }
 
 /// What a snapshot holds beside the state.
@@ -101,6 +101,9 @@ impl AppliedState {
         // `measured` notes the size of the keys and the machine once they have been read.
         let plain = effects.chain(measured(keys.chain(machine), tables.measured_plain_bytes.clone()));
         let has_tables = frozen_rows.totals().is_some();
+        if has_tables && self.versions.rsm().counts_unreadable_rows() {
+            header.unreadable_rows = tables.readability.lock().unreadable_rows;
+        }
         let rows = has_tables.then(|| read_rows(&frozen_rows));
         (header.into_snapshot(Box::new(plain), rows), tables.note_freeze(frozen_rows))
     }
@@ -148,6 +151,7 @@ impl AppliedState {
         header.held_ms = self.held_time_ms(header.time_ms);
         header.commands = self.handles.commands.get();
         header.panics = self.panics.clone();
+        header.row_sums = self.digests.row_sums(&self.supported).into_saved();
         if self.versions.rsm().names_state_parts() {
             header.parts = self.parts.layout();
         }
@@ -180,6 +184,7 @@ impl AppliedState {
             tables.note_rows_not_in_base();
         }
 
+        self.note_restored_rows(index, &header);
         self.handles.effects.restore(effects, index);
         self.machine.note_restored(index);
         self.restore_from_header(header);
@@ -191,6 +196,17 @@ impl AppliedState {
         Ok(())
     }
 
+    /// Makes an audit of the restored rows due, unless they are this node's own and were counted before.
+    fn note_restored_rows(&mut self, index: Index, header: &SnapshotHeader) {
+        // Without stored tables, each row has just been decoded from a map.
+        let saved_count = if header.tables.is_some() { header.unreadable_rows } else { Some(0) };
+        self.restored.unreadable_rows = saved_count;
+        let mut readability = self.handles.tables.readability.lock();
+        if header.tables_header().is_full() || readability.is_untouched() {
+            readability.note_new_rows(index, saved_count);
+        }
+    }
+
     /// Restores the idempotency keys and the state machine from `plain`, whose timers and events must have been read.
     /// The time that this takes also serves as a guess of how long a freeze will take.
     fn restore_keys_and_machine(&mut self, header: &SnapshotHeader, plain: &mut dyn Read) -> io::Result<()> {
@@ -198,12 +214,9 @@ impl AppliedState {
         self.dedup.keys = IdempotencyCache::default();
         self.dedup.keys = IdempotencyCache::read(plain, header.key_bytes.unwrap_or(0), header.time_ms)?;
         let began = Instant::now();
-        let (result, restored_tables) =
-            serde_context::restore(&self.handles.tables.store, &header.tables_header(), || {
-                self.parts.restore(&mut *self.machine, header.saved_parts(), plain)
-            });
-        result?;
-        self.restored.tables = restored_tables;
+        serde_context::restore(&self.handles.tables.store, &header.tables_header(), || {
+            self.parts.restore(&mut *self.machine, header.saved_parts(), plain)
+        })?;
         // With tables, most of that time may have gone into reading rows, which a freeze does not do.
         if self.machine.is_copied_by_snapshots() && header.tables.is_none() {
             self.handles.freeze_time.note_freeze(began.elapsed() / FREEZE_PART_OF_RESTORE);
@@ -213,8 +226,8 @@ impl AppliedState {
 
     /// Restores what the header itself holds, such as the clocks, the sessions and the versions. Forgets the digests of
     /// earlier replies.
-    fn restore_from_header(&mut self, header: SnapshotHeader) {
-        self.digests.reset();
+    fn restore_from_header(&mut self, mut header: SnapshotHeader) {
+        self.digests.reset(header.row_sums.take().unwrap_or_default());
         self.digests.first_format_crc = header.first_format_crc();
         self.handles.calendar.restore(header.calendar);
         // The calendar decides at which log time the timers that wait for a date are due.

@@ -74,4 +74,7 @@ pub struct MarkDigests {
     /// The digest of the state, if the check asks for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<BTreeMap<String, u32>>,
+    /// The digest of the changes to the rows of tables since the nodes last agreed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<BTreeMap<String, u32>>,
 }

@@ -26,6 +26,7 @@ mod keyed;
 mod later;
 mod load;
 mod log;
+mod matching;
 mod outcome;
 mod plan;
 mod program;

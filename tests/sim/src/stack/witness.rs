@@ -5,7 +5,7 @@
 //! applied it, which lies within the call that it belongs to. A query saw the state between two commands. The state is
 //! run once more, alone, through the same commands; it must give the same replies.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use traitwire_raft::services::raft::{Index, NodeId};
 use super::alike;
 use super::effects::{Expected, Tokens};
 use super::log::RunLog;
+use super::matching::Matching;
 use super::saved::digest_of;
 use crate::violation::{Rule, Violation};
 
@@ -217,50 +218,73 @@ fn moved_after(cx: &ApplyContext, last: Option<&Applied>) -> ApplyContext {
 /// Finds the call of each command in the log: exactly one, which was under way when the command took effect. Returns
 /// the ends of the answered calls and the indices of their commands.
 fn match_commands(records: &Records, expects: Expects, promises_hold: bool) -> Result<Vec<(Moment, Index)>, Violation> {
-    let mut open: HashMap<(&str, &str), Vec<&ClientCall>> = HashMap::new();
-    for call in records.calls.iter().filter(|call| !call.is_query) {
-        open.entry((&call.method, &call.arguments)).or_default().push(call);
+    let calls: Vec<&ClientCall> = records.calls.iter().filter(|call| !call.is_query).collect();
+    let mut alike_calls: HashMap<(&str, &str), Vec<usize>> = HashMap::new();
+    for (number, call) in calls.iter().enumerate() {
+        alike_calls.entry((&call.method, &call.arguments)).or_default().push(number);
     }
-    let mut answered = Vec::new();
+    let mut matching = Matching::default();
+    let mut matched_indices = Vec::new();
     // A command without a caller fits the calls of all clients, so it must not take the only one that fits another.
     let (named, anonymous): (Vec<_>, Vec<_>) = records.applied.iter().partition(|(_, it)| it.cx.caller().is_some());
     for (index, applied) in named.into_iter().chain(anonymous) {
         let Step::Command { method, arguments, outcome, is_timer: false } = &applied.step else { continue };
-        // A node that forwards a call may not know its caller.
-        let is_caller = |client| applied.cx.caller().is_none_or(|name| name == caller_name(client));
-        let calls = open.get_mut(&(method.as_str(), arguments.as_str()));
-        // An answer ties a call to commands with this outcome, and the one that ended first has the fewest left.
-        let rank = |call: &ClientCall| match (&call.ended, outcome) {
-            _ if call.began > applied.at || !is_caller(call.client) => None,
-            (Some((end, Ok(reply))), Ok(outcome)) => {
-                (*end > applied.at && expects.is_same_reply(reply, outcome)).then_some((0, *end))
-            }
-            (Some((_, Ok(_))), Err(_)) => None,
-            (Some((end, Err(error))), Err(outcome)) if error.code() == outcome.code() => Some((1, *end)),
-            (Some((_, Err(error))), _) if promises_hold && error.executed() == Executed::No => None,
-            // Of the calls without an answer, the one that began last fits the fewest commands.
-            (Some((_, Err(_))) | None, _) => Some((2, Moment::MAX - call.began)),
+        let mut alike = alike_calls.get(&(method.as_str(), arguments.as_str())).cloned().unwrap_or_default();
+        alike.retain(|number| calls[*number].may_have_caused(applied));
+        // A client may repeat a command that says that it has had no effect, so one call explains any number of those.
+        let is_explained = if outcome.as_ref().is_err_and(|error| error.executed() == Executed::No) {
+            !alike.is_empty()
+        } else {
+            let rank = |number: usize| Some((calls[number].rank(applied.at, outcome, expects, promises_hold)?, number));
+            let ranked: BTreeSet<_> = alike.into_iter().filter_map(rank).collect();
+            matched_indices.push(*index);
+            matching.add(ranked.into_iter().map(|(_, number)| number).collect())
         };
-        let best = calls.and_then(|calls| {
-            let ranked = calls.iter().enumerate().filter_map(|(place, call)| Some((rank(call)?, place)));
-            let (_, place) = ranked.min()?;
-            Some(calls.swap_remove(place))
-        });
-        let Some(call) = best else {
+        if !is_explained {
             let by = applied.cx.caller().map(|name| format!(" of the caller `{name}`")).unwrap_or_default();
             let what = format!("{method} {arguments} ran too often: no call{by} explains index {index} ({outcome:?})");
             return Err(Violation::new(Rule::AppliedOnce, what));
-        };
-        answered.extend(call.ended.iter().filter(|(_, result)| result.is_ok()).map(|(end, _)| (*end, *index)));
-    }
-    for call in open.into_values().flatten() {
-        if let Some((_, Ok(reply))) = &call.ended {
-            let ClientCall { client, method, arguments, .. } = call;
-            let what = format!("client {client} received {reply} for {method} {arguments}, which no node has run");
-            return Err(Violation::new(Rule::AppliedOnce, what));
         }
     }
+    let mut answered = Vec::new();
+    for (number, ClientCall { client, method, arguments, ended, .. }) in calls.into_iter().enumerate() {
+        let Some((end, Ok(reply))) = ended else { continue };
+        let Some(command) = matching.command_of(number) else {
+            let what = format!("client {client} received {reply} for {method} {arguments}, which no node has run");
+            return Err(Violation::new(Rule::AppliedOnce, what));
+        };
+        answered.push((*end, matched_indices[command]));
+    }
     Ok(answered)
+}
+
+impl ClientCall {
+    /// Whether this call had begun when a command ran, and has its caller. A forwarding node may not know the caller.
+    fn may_have_caused(&self, applied: &Applied) -> bool {
+        self.began <= applied.at && applied.cx.caller().is_none_or(|name| name == caller_name(self.client))
+    }
+
+    /// How well this call explains a command that had this outcome at this moment; the lowest rank is the best. `None`
+    /// if it cannot.
+    fn rank(
+        &self,
+        at: Moment,
+        outcome: &RpcResult<String>,
+        expects: Expects,
+        promises_hold: bool,
+    ) -> Option<(u8, Moment)> {
+        // An answer ties a call to commands with this outcome, and the one that ended first has the fewest left.
+        match (&self.ended, outcome) {
+            (Some((end, Ok(reply))), Ok(outcome)) => {
+                (*end > at && expects.is_same_reply(reply, outcome)).then_some((0, *end))
+            }
+            (Some((_, Ok(_))), Err(_)) => None,
+            (Some((end, Err(error))), Err(outcome)) if error.code() == outcome.code() && *end > at => Some((1, *end)),
+            (Some((_, Err(error))), _) if promises_hold && error.executed() == Executed::No => None,
+            // Of the calls without an answer, the one that began last fits the fewest commands.
+            (Some((_, Err(_))) | None, _) => Some((2, Moment::MAX - self.began)),
+        }
+    }
 }
 
 /// Runs the commands one after the other, and finds a moment for each query.

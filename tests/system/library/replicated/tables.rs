@@ -145,9 +145,8 @@ async fn a_backup_and_a_recovery_have_all_rows() {
     let (bytes, sizes) = (backup(client).await.unwrap(), (100, 4_950_001));
     stop_with(node, sizes).await;
     let (reader, new) = (|| Reader::open(&bytes[..]).unwrap(), NewNode { id: 1, cluster: "notes".to_owned() });
-    let said = restore::<Machine<Retyped>>(restored.path(), &mut reader(), &new).unwrap_err().to_string();
-    assert!(said.contains("the stored row (0) is not"), "{said}");
-    restore::<Machine<OnDisk>>(restored.path(), &mut reader(), &new).unwrap();
+    // A binary that cannot decode the rows still restores them whole.
+    restore::<Machine<Retyped>>(restored.path(), &mut reader(), &new).unwrap();
     recover(folder.path(), Machine::<OnDisk>::default()).unwrap();
     for path in [restored.path(), folder.path(), restored.path()] {
         stop_with(open::<OnDisk>(&config(path)).0, sizes).await;

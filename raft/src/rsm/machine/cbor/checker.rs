@@ -19,7 +19,7 @@ static JOBS: Mutex<Option<SyncSender<Job>>> = Mutex::new(None);
 /// Runs a check on the thread, after all earlier ones, and waits for it.
 ///
 /// The check behaves as if it ran on the calling thread: it gets the serde context of the caller, which gets its panic.
-pub(super) fn run(check: fn(&[u8]) -> io::Result<()>, bytes: Vec<u8>) -> io::Result<()> {
+pub(super) fn run<T: Send + 'static>(check: fn(&[u8]) -> io::Result<T>, bytes: Vec<u8>) -> io::Result<T> {
     let jobs = job_sender()?;
     let (reply_sender, reply_receiver) = sync_channel(1);
     // The serde context, which tells tables why they are decoded, is local to a thread. `detach` takes it from the
@@ -60,9 +60,10 @@ mod tests {
 
     #[test]
     fn checks_of_all_threads_run_on_one_that_outlives_their_panics() {
-        let thread_of_check = || run(|_| Err(io::Error::other(format!("{:?}", thread::current().id()))), Vec::new());
+        let thread_of_check =
+            || run::<()>(|_| Err(io::Error::other(format!("{:?}", thread::current().id()))), Vec::new());
         let first = thread_of_check().unwrap_err().to_string();
-        assert!(catch_unwind(|| run(|_| panic!("in a check"), Vec::new())).is_err());
+        assert!(catch_unwind(|| run::<()>(|_| panic!("in a check"), Vec::new())).is_err());
         assert_eq!(thread::spawn(thread_of_check).join().unwrap().unwrap_err().to_string(), first);
     }
 }

@@ -1,21 +1,37 @@
 //! Reads the CBOR that `write.rs` writes. Any other bytes are an error.
 
+use std::collections::BTreeMap;
+
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Visitor};
 
 use super::{DEPTH_MAX, Error, MAJOR_BITS, SOME, byte, major};
 
+/// A survey notes at most this many structs. Only a recursive type has more outer ones.
+const NOTED_STRUCTS_MAX: usize = 512;
+
 /// Decodes one value, which must use up all bytes. They do not include the magic bytes of a snapshot.
 pub(super) fn read<T: DeserializeOwned>(cbor: &[u8]) -> Result<T, Error> {
-    let mut reader = Reader { rest: cbor, depth: 0 };
-    let state = T::deserialize(&mut reader)?;
-    if reader.rest.is_empty() { Ok(state) } else { Err(Error::custom("bytes follow the state")) }
+    Reader::new(cbor).whole()
 }
 
-struct Reader<'de> {
+/// Decodes a value like [`read`], and returns the names that serde accepts in each of its [outer](super::survey)
+/// structs. Each is found by the number of bytes from its start to the end.
+pub(super) fn read_noting_structs<T: DeserializeOwned>(cbor: &[u8]) -> Result<StructNames, Error> {
+    let mut reader = Reader { outer_depth: Some(0), ..Reader::new(cbor) };
+    reader.whole::<T>()?;
+    Ok(reader.structs)
+}
+
+pub(super) type StructNames = BTreeMap<usize, &'static [&'static str]>;
+
+pub(super) struct Reader<'de> {
     /// The bytes that have not been read yet.
     rest: &'de [u8],
     /// How many arrays, maps and tags are open.
     depth: usize,
+    /// How many outer structs are open. `None` unless they are noted.
+    outer_depth: Option<usize>,
+    structs: StructNames,
 }
 
 fn cut_off() -> Error {
@@ -27,8 +43,39 @@ fn unexpected(first: u8) -> Error {
 }
 
 impl<'de> Reader<'de> {
+    pub(super) fn new(cbor: &'de [u8]) -> Self {
+        Self { rest: cbor, depth: 0, outer_depth: None, structs: StructNames::new() }
+    }
+
+    pub(super) fn rest(&self) -> &'de [u8] {
+        self.rest
+    }
+
+    /// Decodes one value, which must use up all bytes.
+    fn whole<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
+        let value = T::deserialize(&mut *self)?;
+        if self.rest.is_empty() { Ok(value) } else { Err(Error::custom("bytes follow the state")) }
+    }
+
+    /// Notes the struct that comes next if it is an outer one, and returns whether it is.
+    fn begin_struct(&mut self, names: &'static [&'static str]) -> bool {
+        let is_outer = self.outer_depth == Some(self.depth) && self.structs.len() < NOTED_STRUCTS_MAX;
+        if is_outer {
+            self.structs.insert(self.rest.len(), names);
+            self.outer_depth = Some(self.depth + 1);
+        }
+        is_outer
+    }
+
+    /// Consumes the next byte if it is this one, and returns whether it was.
+    pub(super) fn take_if(&mut self, expected: u8) -> bool {
+        let Some(rest) = self.rest.strip_prefix(&[expected]) else { return false };
+        self.rest = rest;
+        true
+    }
+
     /// The next byte, without consuming it.
-    fn peek(&self) -> Result<u8, Error> {
+    pub(super) fn peek(&self) -> Result<u8, Error> {
         self.rest.first().copied().ok_or_else(cut_off)
     }
 
@@ -115,7 +162,7 @@ impl<'de> Reader<'de> {
             return false;
         }
         // A second reader looks ahead, so that any other tag stays unread.
-        let mut ahead = Reader { rest, depth: 0 };
+        let mut ahead = Reader::new(rest);
         let is_some_tag = matches!(ahead.argument(first), Ok(SOME));
         if is_some_tag {
             self.rest = ahead.rest;
@@ -170,6 +217,20 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        names: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let is_outer = self.begin_struct(names);
+        let value = self.deserialize_any(visitor);
+        if is_outer {
+            self.outer_depth = Some(self.depth);
+        }
+        value
+    }
+
     /// As in JSON, a variant with content is a map with one entry, and a unit variant is its name.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
@@ -189,7 +250,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 
     serde::forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map struct identifier ignored_any
+        tuple_struct map identifier ignored_any
     }
 }
 

@@ -5,7 +5,7 @@
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::{Digest, Field, FieldId, mix};
+use super::{Digest, Field, FieldId, Sign, mix};
 
 /// Deeper values are left out. No snapshot holds them.
 const DEPTH_MAX: u16 = 1_024;
@@ -40,12 +40,19 @@ struct Location {
     depth: u16,
     /// Whether texts and bytes count.
     includes_texts: bool,
+    sign: Sign,
 }
 
 impl<'a> Walk<'a> {
     /// Begins at a field. `position` is the index of the entry for a reply, and 0 for a state.
     pub(super) fn new(digest: &'a mut Digest, field: FieldId, position: u64) -> Self {
-        Self { digest, location: Location { field, position: mix(position), depth: 0, includes_texts: true } }
+        let location = Location { field, position: mix(position), depth: 0, includes_texts: true, sign: Sign::Plus };
+        Self { digest, location }
+    }
+
+    pub(super) fn with_sign(mut self, sign: Sign) -> Self {
+        self.location.sign = sign;
+        self
     }
 
     /// Leaves out all texts and bytes from here on.
@@ -91,7 +98,11 @@ impl<'a> Walk<'a> {
         self.digest.values += 1;
         if value != 0 {
             let sum = &mut self.digest.fields[self.location.field].sum;
-            *sum = sum.wrapping_add(mix(self.location.position ^ mix(value)));
+            let hash = mix(self.location.position ^ mix(value));
+            *sum = match self.location.sign {
+                Sign::Plus => sum.wrapping_add(hash),
+                Sign::Minus => sum.wrapping_sub(hash),
+            };
         }
     }
 
@@ -112,7 +123,9 @@ impl<'a> Walk<'a> {
     fn hash_key<T: Serialize + ?Sized>(&mut self, key: &T) -> u64 {
         // Beyond `PATH_DEPTH_MAX`, a walk creates no fields. So the whole key is in one sum, whose field stays last.
         let depth = self.location.depth.max(PATH_DEPTH_MAX) + 1;
-        let location = Location { field: self.digest.fields.len(), position: 0, depth, ..self.location };
+        // A key has the same hash whether its value is added or subtracted.
+        let location =
+            Location { field: self.digest.fields.len(), position: 0, depth, sign: Sign::Plus, ..self.location };
         self.digest.fields.push(Field::default());
         Walk { digest: self.digest, location }.value(key);
         self.digest.fields.pop().map_or(0, |field| field.sum)
@@ -202,7 +215,8 @@ impl<'a> Serializer for Walk<'a> {
         Ok(())
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Result<(), Error> {
+    fn serialize_unit_struct(self, name: &'static str) -> Result<(), Error> {
+        self.digest.fields[self.location.field].unit_name = name;
         Ok(())
     }
 

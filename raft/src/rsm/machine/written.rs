@@ -1,0 +1,113 @@
+//! What commands have written to tables: a digest of the changes, and whether a row was unreadable.
+//!
+//! A table's methods take no context, so the node lends them this through a thread-local while a command runs. Outside
+//! of a command, a write is checked like that of any command, and enters no digest.
+
+use std::cell::Cell;
+
+use serde::Serialize;
+
+use super::digest::{Digest, Sign, Sums};
+use crate::rows::RowHashes;
+
+/// Which rules the writes of a command follow.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct WriteRules {
+    /// Whether a write panics if its row could not be read back. Otherwise the row is stored.
+    pub(crate) refuses_unreadable_rows: bool,
+    /// Whether changes enter the digests. Otherwise the totals of each table hash its values.
+    pub(crate) digests_changes: bool,
+}
+
+/// The writes of one node.
+#[derive(Default)]
+pub(crate) struct WrittenRows {
+    rules: WriteRules,
+    /// A digest for each type of rows. Each keeps its fields while the process lives, because only those that two nodes
+    /// both know are compared.
+    digests: Vec<(&'static str, Digest)>,
+    /// Whether the last command has stored a row that cannot be read.
+    pub(crate) has_stored_unreadable: bool,
+    /// Whether it has replaced or removed such a row.
+    pub(crate) has_repaired: bool,
+}
+
+thread_local! {
+    static CURRENT: Cell<Option<Box<WrittenRows>>> = const { Cell::new(None) };
+}
+
+/// Runs a command whose writes follow `rules`, and go into `written`. The command must catch its own panics.
+pub(crate) fn run<T>(written: &mut Option<Box<WrittenRows>>, rules: WriteRules, command: impl FnOnce() -> T) -> T {
+    let mut lent = written.take().unwrap_or_default();
+    lent.rules = rules;
+    lent.has_stored_unreadable = false;
+    lent.has_repaired = false;
+    let outer = CURRENT.replace(Some(lent));
+    let result = command();
+    *written = CURRENT.replace(outer);
+    result
+}
+
+/// Calls `work` if a command runs. The user's `Serialize` may use a table meanwhile, which then finds no command.
+fn with_current<T>(work: impl FnOnce(&mut WrittenRows) -> T) -> Option<T> {
+    let mut written = CURRENT.take()?;
+    let result = work(&mut written);
+    CURRENT.set(Some(written));
+    Some(result)
+}
+
+/// Adds the value of a row to the digest of its type, or subtracts it.
+pub(crate) fn add_row<V: Serialize>(row_type: &'static str, key: &[u8], value: &V, sign: Sign) {
+    with_current(|written| {
+        if written.rules.digests_changes {
+            written.digest_of(row_type).add_row(key, value, sign);
+        }
+    });
+}
+
+pub(crate) fn refuses_unreadable_rows() -> bool {
+    with_current(|written| written.rules.refuses_unreadable_rows).unwrap_or(true)
+}
+
+/// What the totals of a table must hash of a row that is written now.
+pub(crate) fn row_hashes() -> RowHashes {
+    let digests_changes = with_current(|written| written.rules.digests_changes).unwrap_or(false);
+    if digests_changes { RowHashes::Key } else { RowHashes::KeyAndValue }
+}
+
+pub(crate) fn note_unreadable_row() {
+    with_current(|written| written.has_stored_unreadable = true);
+}
+
+pub(crate) fn note_repaired_row() {
+    with_current(|written| written.has_repaired = true);
+}
+
+impl WrittenRows {
+    fn digest_of(&mut self, row_type: &'static str) -> &mut Digest {
+        let known = self.digests.iter().position(|(name, _)| *name == row_type);
+        let position = known.unwrap_or_else(|| {
+            self.digests.push((row_type, Digest::default()));
+            self.digests.len() - 1
+        });
+        &mut self.digests[position].1
+    }
+
+    /// Adds the sum of each field to `sums`, under a path such as `table:shop.orders/cents`. `name` gives the start of
+    /// that for a type of rows.
+    pub(crate) fn add_sums_to(&self, sums: &mut Sums, name: impl Fn(&str) -> String) {
+        for (row_type, digest) in &self.digests {
+            let table = name(row_type);
+            for (path, sum) in digest.sums() {
+                let total = sums.entry(format!("{table}{path}")).or_default();
+                *total = total.wrapping_add(sum);
+            }
+        }
+    }
+
+    pub(crate) fn clear_sums(&mut self) {
+        for (_, digest) in &mut self.digests {
+            digest.clear_sums();
+        }
+    }
+}

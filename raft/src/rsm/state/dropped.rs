@@ -1,0 +1,119 @@
+//! Decides whether a binary may continue from a snapshot that has data for which it has no field.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use traitwire::log::Excerpt;
+
+use super::dyn_machine::CheckedSnapshot;
+use crate::rsm::machine::supported::SupportedVersions;
+use crate::rsm::machine::version::TABLE;
+
+/// What an operator has said about dropping data.
+#[derive(Clone, Default)]
+pub(in crate::rsm) struct DropRules {
+    /// The fields whose data may go.
+    pub(in crate::rsm) declared: BTreeSet<String>,
+    pub(in crate::rsm) holds_version: bool,
+}
+
+/// A saved field with data that this binary lacks.
+struct Dropped {
+    name: String,
+    /// `None` unless it is a table.
+    rows: Option<u64>,
+    /// A field of this binary that may be the same under another name.
+    new_name: Option<String>,
+}
+
+impl DropRules {
+    /// Checks that a binary would drop nothing by accident if it restored a snapshot, and logs what it would drop. The
+    /// error is a message for the operator.
+    pub(in crate::rsm) fn check(&self, snapshot: &CheckedSnapshot, binary: &SupportedVersions) -> Result<(), String> {
+        let dropped = dropped_fields(snapshot, binary);
+        if let Some(refusal) = dropped.iter().find_map(|field| self.refusal(field)) {
+            return Err(refusal);
+        }
+        for field in dropped {
+            tracing::warn!("this binary lacks {}, so its next snapshot drops that data", field.describe());
+        }
+        Ok(())
+    }
+
+    /// Why a field must not be dropped. `None` if it may.
+    fn refusal(&self, field: &Dropped) -> Option<String> {
+        if self.declared.contains(&field.name) {
+            return None;
+        }
+        let reason = match &field.new_name {
+            Some(new_name) => format!("It has the new field `{new_name}`, which looks like a rename"),
+            None if self.holds_version => "The version is held, but a rollback would not bring that back".to_owned(),
+            None => return None,
+        };
+        let name = Excerpt(&field.name);
+        let stored_name = Excerpt(field.name.rsplit('.').next().unwrap_or_default());
+        Some(format!(
+            "this binary lacks {}, and would drop that data. {reason}. Nothing was changed: if the field was renamed, \
+             keep its stored name with `#[serde(rename = \"{stored_name}\")]`. To drop the data, start with \
+             `--drop-field {name}`, or with `NodeConfig::drop_field`",
+            field.describe()
+        ))
+    }
+}
+
+impl Dropped {
+    fn describe(&self) -> String {
+        let name = Excerpt(&self.name);
+        match self.rows {
+            Some(rows) => format!("the table `{name}`, which has {rows} rows"),
+            None => format!("the field `{name}`, which has data"),
+        }
+    }
+}
+
+fn dropped_fields(snapshot: &CheckedSnapshot, binary: &SupportedVersions) -> Vec<Dropped> {
+    let CheckedSnapshot { survey, versions, row_types, tables, .. } = snapshot;
+    // A table that was a map, or has a version, is not new.
+    let is_new = |table: &&str| versions.get(&format!("{TABLE}{table}")) == 1 && !survey.kept.contains(*table);
+    let new_table = binary.tables().find(is_new);
+
+    // Several tables may have one name, if they are within a collection.
+    let mut rows_by_name: BTreeMap<&String, u64> = BTreeMap::new();
+    for (table, name) in &survey.tables {
+        let rows = tables.as_ref().map_or(0, |header| header.rows_of(*table));
+        if rows > 0 && !row_types.contains_key(table) {
+            *rows_by_name.entry(name).or_default() += rows;
+        }
+    }
+    let mut dropped = Vec::new();
+    for (name, rows) in rows_by_name {
+        dropped.push(Dropped { name: name.clone(), rows: Some(rows), new_name: new_table.map(str::to_owned) });
+    }
+    for name in &survey.dropped {
+        // Data cannot move to another service by a rename.
+        let new_name = survey.new.iter().find(|new| new.split('.').next() == name.split('.').next());
+        dropped.push(Dropped { name: name.clone(), rows: None, new_name: new_name.cloned() });
+    }
+    dropped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_is_dropped_only_by_a_plain_or_a_declared_removal() {
+        for (new_name, holds_version, declared, said) in [
+            (None, false, "", None),
+            (None, true, "", Some("The version is held")),
+            (Some("a.memos"), false, "", Some("`a.memos`, which looks like a rename")),
+            (Some("a.memos"), false, "a.other", Some("#[serde(rename = \"notes\")]")),
+            (Some("a.memos"), true, "a.notes", None),
+        ] {
+            let field = Dropped { name: "a.notes".to_owned(), rows: Some(3), new_name: new_name.map(str::to_owned) };
+            let refusal = DropRules { declared: [declared.to_owned()].into(), holds_version }.refusal(&field);
+            assert_eq!(refusal.is_some(), said.is_some(), "{refusal:?}");
+            assert!(refusal.zip(said).is_none_or(|(refusal, said)| refusal.contains(said)), "{said:?}");
+        }
+    }
+}
