@@ -233,8 +233,7 @@ impl RaftService {
             }
             Ok(Completed::Incomplete) => RpcError::unavailable("the pieces before this one are gone"),
             Ok(Completed::Refused(error)) => {
-                let error = error.to_string();
-                let error = Excerpt(&error);
+                let error = excerpts_of_sentences(&error.to_string());
                 let text = format!(
                     "this node cannot use snapshot {index} of node {from}, and stays behind: {error}. If the binary \
                      has changed, start the previous one"
@@ -387,6 +386,13 @@ impl Raft for RaftService {
             run: profile.run,
         })
     }
+}
+
+/// A reason with its remedy, which one excerpt would cut off. Parts of it may come from the sender, so it is bounded.
+fn excerpts_of_sentences(text: &str) -> String {
+    const SENTENCES_MAX: usize = 6;
+    let sentences = text.split(". ").take(SENTENCES_MAX).map(|sentence| Excerpt(sentence).to_string());
+    sentences.collect::<Vec<_>>().join(". ")
 }
 
 #[cfg(test)]

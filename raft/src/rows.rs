@@ -31,6 +31,7 @@ mod memory;
 mod merge;
 pub(crate) mod meter;
 mod raw;
+mod row_type;
 pub(crate) mod serde_context;
 mod spill;
 mod store;
@@ -39,9 +40,7 @@ mod totals;
 
 pub(crate) use backend::Backend;
 pub(crate) use damage::FileVerifier;
-#[cfg(feature = "tables")]
-pub(crate) use decoding::RowType;
-pub(crate) use decoding::{RowTypes, TableDecoder, UnreadableRows, decode_ends};
+pub(crate) use decoding::{TableDecoder, UnreadableRows, decode_ends};
 pub(crate) use frozen::FrozenRows;
 pub(crate) use header::{TableId, TablesHeader};
 pub(crate) use key_range::Direction;
@@ -49,6 +48,9 @@ pub(crate) use key_range::Direction;
 pub(crate) use key_range::{Bytes, KeyRange};
 #[cfg(feature = "tables")]
 pub(crate) use raw::{RawScan, RawTable};
+#[cfg(feature = "tables")]
+pub(crate) use row_type::RowType;
+pub(crate) use row_type::RowTypes;
 pub(crate) use store::RowStore;
 #[cfg(feature = "tables")]
 pub use stream::VALUE_BYTES_MAX;

@@ -64,7 +64,7 @@ use self::log::decision::Decision;
 use self::log::entry::Action;
 pub(crate) use self::log::entry::runs_command;
 use self::space::budget::Budget;
-use self::state::dropped::DropRules;
+use self::state::dropped::{DropRules, KnownFields};
 use self::state::dyn_machine::invalid;
 use self::state::lock::StateLock;
 use self::state::{AppliedState, StateHandles};
@@ -192,7 +192,7 @@ impl DynRsm {
             let checked = machine_type.check_for(Use::Receive, snapshot)?;
             let holds_version = receiver.holds_version.load(Ordering::Relaxed);
             let rules = DropRules { declared: declared.clone(), holds_version };
-            rules.check(&checked, &receiver.supported).map_err(invalid)
+            rules.check(Some(&checked), &KnownFields::default(), &receiver.supported).map_err(invalid)
         });
         let access = raft.snapshot_access();
         access.sender.get_or_init(|| Box::new(Transfers::new(access.snapshots.clone(), handles.tables.store.clone())));

@@ -50,8 +50,8 @@ pub fn restore<M: RawStateMachine>(
     backup: &mut Reader<impl Read>,
     node: &NewNode,
 ) -> Result<RestoredNode, BackupError> {
-    let Restored { node, warning } = restore_dyn(directory, backup, node, MachineType::for_machine::<M>())?;
-    if let Some(warning) = warning {
+    let Restored { node, warnings } = restore_dyn(directory, backup, node, MachineType::for_machine::<M>())?;
+    for warning in warnings {
         tracing::warn!("{warning}");
     }
     Ok(node)
@@ -60,7 +60,7 @@ pub fn restore<M: RawStateMachine>(
 /// A restored node, with what its operator should know.
 pub(crate) struct Restored {
     pub(crate) node: RestoredNode,
-    pub(crate) warning: Option<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// [`restore()`] without the type of the state machine. After a failure it removes what it has written, and the
@@ -147,7 +147,8 @@ fn restore_into(
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
     let checked = machine_type.check_for(Use::Restore, &mut state).map_err(BackupError::State)?;
-    let warning = checked.unreadable_rows().map(|rows| format!("{rows}. All rows were restored as they are"));
+    let unreadable = checked.unreadable_rows().map(|rows| format!("{rows}. All rows were restored as they are"));
+    let warnings = unreadable.into_iter().chain(checked.unknown_fields()).collect();
     // The new log has only the term and the snapshot. Once it is synced, the closure removes the marker.
     let vote = Op::Vote { term: last_term, voted_for: None };
     let install = Op::Install { snapshot: snapshot.clone(), keep_suffix: false };
@@ -155,7 +156,7 @@ fn restore_into(
         IdentityFile::create(disk.clone(), identity.clone())?;
         Unfinished::done(&**disk)
     })?;
-    Ok(Restored { node: RestoredNode { cluster_id: cluster_id(&identity), snapshot }, warning })
+    Ok(Restored { node: RestoredNode { cluster_id: cluster_id(&identity), snapshot }, warnings })
 }
 
 /// Writes and syncs the beginning of a log, and then calls `finish`, all while the directory is locked.

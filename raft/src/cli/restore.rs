@@ -87,7 +87,7 @@ impl Restore {
         let restored = keeping_owner(&self.data, || service.restore(&self.data, &mut backup, &node))
             .map_err(|error| Failure::new(format!("{name}: {error}")))?;
         progress.finish_and_clear();
-        if let Some(warning) = restored.warning {
+        for warning in restored.warnings {
             note(format_args!("warning: {warning}"));
         }
         let RestoredNode { cluster_id, snapshot } = restored.node;

@@ -1,28 +1,14 @@
 //! Tries whether this binary can decode stored rows.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::panic::catch_unwind;
 
 use super::header::TableId;
 use super::key_range::{Direction, KeyRange};
 use super::merge::merge;
+use super::row_type::{RowType, RowTypes};
 use super::store::RowStore;
 use super::totals::Totals;
-
-/// What a node knows of the types of a table's keys and values.
-#[derive(Clone, Copy)]
-pub(crate) struct RowType {
-    /// The names of both types.
-    pub(crate) name: &'static str,
-    /// Names the encoding of the keys, such as `(text, integer)`.
-    pub(crate) key_kind: fn() -> String,
-    /// Decodes a key and a value. The error says why that fails.
-    pub(crate) check: fn(&[u8], &[u8]) -> Result<(), String>,
-}
-
-/// The stored tables of a state.
-pub(crate) type RowTypes = BTreeMap<TableId, RowType>;
 
 /// The rows that have failed to decode.
 #[derive(Default)]

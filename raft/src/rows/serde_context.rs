@@ -6,11 +6,11 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use super::decoding::{RowType, RowTypes};
 use super::frozen::FrozenRows;
 use super::header::{TableId, TableInfo, TablesHeader};
 use super::key_kind;
 use super::raw::RawTable;
+use super::row_type::{RowType, RowTypes};
 use super::store::RowStore;
 use super::totals::Totals;
 
@@ -179,8 +179,9 @@ pub(crate) fn resolve(reference: &str, row_type: RowType) -> Option<Result<RawTa
         if !key_kind::fits(&info.key, &key_kind) {
             let stored_kind = traitwire::log::Excerpt(&info.key);
             return Some(Err(format!(
-                "a table has keys of the kind `{stored_kind}`, and this binary expects `{key_kind}`: keep its key \
-                 type, and move the rows to a new table"
+                "the table of `{}` has keys of the kind `{stored_kind}`, and this binary expects `{key_kind}`: keep \
+                 its key type, and move the rows to a new table",
+                row_type.name
             )));
         }
         types.insert(id, row_type);

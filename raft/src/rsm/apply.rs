@@ -49,6 +49,9 @@ const TURN_TIME: Duration = Duration::from_millis(2);
 /// How long a stopping node waits for the check that its last snapshot needs. The leader may be gone already.
 const LAST_CHECK_WAIT: Duration = Duration::from_secs(2);
 
+/// A stopping node hashes a state of up to this many values, which takes some tens of milliseconds.
+const HASHED_AT_STOP_VALUES_MAX: u64 = 1_000_000;
+
 /// Asks the applier to end.
 pub(super) enum StopRequest {
     /// The node is about to stop. The sender is dropped once the last snapshot is saved or given up.
@@ -471,8 +474,12 @@ impl Applier {
         let Some(shutdown) = self.shutdown.take_if(is_ready) else { return };
         if let Some(mut marker) = self.marker.take() {
             {
-                let state = self.state.lock();
+                let mut state = self.state.lock();
                 if self.may_persist(&state) {
+                    // A field may have got its first data since the last check.
+                    if state.digests.state_values.is_none_or(|values| values <= HASHED_AT_STOP_VALUES_MAX) {
+                        state.hash_state();
+                    }
                     marker.write(&state, self.leader_term);
                 }
             }

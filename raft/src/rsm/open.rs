@@ -17,7 +17,7 @@ use super::space::monitor::SpaceMonitor;
 use super::space::quota::{Quota, SavedBy};
 use super::space::shares::{log_cache_bytes, memory_limits, uncommitted_bytes};
 use super::state::AppliedState;
-use super::state::dropped::DropRules;
+use super::state::dropped::{DropRules, KnownFields};
 use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
 use crate::rows::RowStore;
@@ -217,9 +217,12 @@ fn resume(
     let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
     let binary = binary_id((start.state.machine.machine_type().name)());
     let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == binary);
+    let previous_fields = marker.as_ref().map(|marker| marker.fields.clone()).unwrap_or_default();
     if !is_same_binary {
-        check_fields(&start.state, log, &start.drop_rules).map_err(refused)?;
+        check_fields(&start.state, log, &start.drop_rules, &previous_fields).map_err(refused)?;
     }
+    // This holds until the state is next hashed.
+    start.state.known_fields = KnownFields::new(&start.state.supported, &previous_fields.with_data);
     if let Some(marker) = &marker
         && (!is_same_binary || is_quick_to_replay(&*disk, &log.restored))
     {

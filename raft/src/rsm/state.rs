@@ -24,6 +24,7 @@ use std::time::Duration;
 use serde::de::IgnoredAny;
 use traitwire::log::{Excerpt, LogThrottle};
 
+use self::dropped::KnownFields;
 use self::dyn_machine::DynMachine;
 use self::halt::Halt;
 use self::limits::Limits;
@@ -73,6 +74,8 @@ pub(super) struct AppliedState {
     pub(super) limits: Option<Limits>,
     panics: Panics,
     pub(super) digests: DigestTracker,
+    /// For the next binary, since the newest snapshot may be older than the data in a field.
+    pub(super) known_fields: KnownFields,
     time: StateTime,
     pub(super) handles: StateHandles,
     pub(super) restored: RestoredSnapshot,
@@ -185,6 +188,7 @@ impl AppliedState {
             limits: None,
             panics: Panics::default(),
             digests: DigestTracker::default(),
+            known_fields: KnownFields::default(),
             time: StateTime::default(),
             handles,
             restored: RestoredSnapshot::default(),

@@ -10,7 +10,7 @@ use traitwire::log::Excerpt;
 use crate::backup::{BackupError, Contents, Kind};
 use crate::cli::application::{Service, application};
 use crate::cli::failure::Failure;
-use crate::cli::output::print_line;
+use crate::cli::output::{note, print_line};
 use crate::rows::TablesHeader;
 use crate::services::raft::Membership;
 
@@ -106,6 +106,9 @@ impl Snapshot {
         let Some(count_keys) = application().extras.count_keys else {
             return Contents::read_with_head(&self.file, |state| {
                 let checked = service.check_state(state)?;
+                if let Some(warning) = checked.unknown_fields() {
+                    note(format_args!("warning: {warning}"));
+                }
                 Ok(Counted { keys: None, unreadable_rows: checked.unreadable_rows(), tables: checked.tables })
             });
         };

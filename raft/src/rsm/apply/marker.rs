@@ -22,6 +22,7 @@ use crate::rsm::Digest;
 use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
 use crate::rsm::state::AppliedState;
+use crate::rsm::state::dropped::KnownFields;
 use crate::services::raft::{Incarnation, Index, Term};
 use crate::storage::disk::APPLIED_MARKER_NAME;
 use crate::storage::{Disk, StorageError, format};
@@ -62,6 +63,9 @@ pub(in crate::rsm) struct AppliedMarker {
     #[serde(rename = "first")]
     pub(super) first_reply: Index,
     pub(super) replies: Sums,
+    /// Release 0.1.3 neither writes nor reads this.
+    #[serde(default)]
+    pub(in crate::rsm) fields: KnownFields,
 }
 
 /// A number that changes whenever another executable, or another state machine, runs on the data.
@@ -150,6 +154,7 @@ pub(in crate::rsm) struct MarkerWriter {
     /// led and so answered callers. Until then, the other binary can return if this one is wrong.
     is_inherited: bool,
     written_index: Index,
+    written_fields: KnownFields,
     /// The earliest time of the next write. It lags behind the clock by up to [`BURST`] intervals.
     next_write_at: Instant,
     /// Whether a write was put off until then.
@@ -176,6 +181,7 @@ impl MarkerWriter {
             binary,
             is_inherited: found.is_some_and(|marker| marker.binary != binary),
             written_index: found.map_or(0, |marker| marker.index),
+            written_fields: found.map(|marker| marker.fields.clone()).unwrap_or_default(),
             next_write_at: start_of_burst(Instant::now()),
             is_postponed: false,
             latest,
@@ -209,7 +215,8 @@ impl MarkerWriter {
     /// Hands the marker of a state to the task that writes it. `leader_term` is `Some` while this node leads. Returns
     /// false if the file stays as it is: the state is no newer, or the marker of the previous binary must stay.
     pub(super) fn write(&mut self, state: &AppliedState, leader_term: Option<Term>) -> bool {
-        if state.position.index <= self.written_index {
+        let has_other_fields = state.position.index == self.written_index && state.known_fields != self.written_fields;
+        if state.position.index <= self.written_index && !has_other_fields {
             return false;
         }
         // The marker of the previous binary stays, so that it can return if this one is wrong. This binary takes the
@@ -229,6 +236,7 @@ impl MarkerWriter {
             replies.calls.values().map(|(first, _)| *first).min().unwrap_or(0)
         };
         self.written_index = state.position.index;
+        self.written_fields.clone_from(&state.known_fields);
         self.latest.send_replace(Some(AppliedMarker {
             incarnation: self.incarnation,
             binary: self.binary,
@@ -237,6 +245,7 @@ impl MarkerWriter {
             digest_format: DIGEST_FORMAT,
             first_reply,
             replies: replies.sums,
+            fields: state.known_fields.clone(),
         }));
         true
     }

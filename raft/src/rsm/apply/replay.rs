@@ -13,7 +13,7 @@ use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
 use crate::rsm::space::shares::table_cache_bytes;
-use crate::rsm::state::dropped::DropRules;
+use crate::rsm::state::dropped::{DropRules, KnownFields};
 use crate::rsm::state::dyn_machine::{DynMachine, Use, invalid};
 use crate::rsm::state::halt::Halt;
 use crate::rsm::state::header::{SnapshotBody, SnapshotHeader};
@@ -52,7 +52,7 @@ pub(crate) fn replay(
     let rows = new_row_store(&snapshots, None);
     open_base(&rows, &snapshots).map_err(|error| FatalError::Disk(error.into()))?;
     let mut state = AppliedState::new(machine, skipped, rows);
-    if let Err(refusal) = check_fields(&state, opened, &DropRules::default()) {
+    if let Err(refusal) = check_fields(&state, opened, &DropRules::default(), &KnownFields::default()) {
         let index = opened.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index);
         return Err(FatalError::Snapshot { index, error: invalid(refusal).into() });
     }
@@ -142,14 +142,19 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
     Ok(())
 }
 
-/// Checks that this binary would drop no data of the snapshot by accident. The error is a message for the operator.
-pub(in crate::rsm) fn check_fields(state: &AppliedState, opened: &Opened, rules: &DropRules) -> Result<(), String> {
-    let Some(meta) = &opened.restored.snapshot else { return Ok(()) };
-    match state.machine.machine_type().check_for(Use::Start, &mut read_snapshot(opened, meta)) {
-        Ok(snapshot) => rules.check(&snapshot, &state.supported),
-        // The node finds that when it restores the snapshot, and exits with a better message.
-        Err(_unreadable) => Ok(()),
-    }
+/// Checks that this binary would drop no data by accident: neither of the snapshot, nor of the fields that the previous
+/// binary has filled since. The error is a message for the operator.
+pub(in crate::rsm) fn check_fields(
+    state: &AppliedState,
+    opened: &Opened,
+    rules: &DropRules,
+    previous: &KnownFields,
+) -> Result<(), String> {
+    let machine_type = state.machine.machine_type();
+    // A snapshot that cannot be read stops the node when it is restored, with a better message.
+    let check = |meta| machine_type.check_for(Use::Start, &mut read_snapshot(opened, meta)).ok();
+    let snapshot = opened.restored.snapshot.as_ref().and_then(check);
+    rules.check(snapshot.as_ref(), previous, &state.supported)
 }
 
 /// Checks that this binary can run the pending timers: those of the state if it was replayed, or else of the snapshot.

@@ -222,7 +222,12 @@ impl DigestTracker {
     fn compare_rows(&mut self, check: Index, comparison: Option<Comparison>) {
         let agreed = match comparison {
             Some(Comparison::Disputed { field }) => {
-                self.findings.rows = Some(describe_state_dispute(check, &field));
+                let text = format!(
+                    "at index {check} the rows of the nodes differ in `{}`, and no majority has the same. {CAUSE}: \
+                     correct that, and rewrite those rows, or else restore a backup of the right node",
+                    Excerpt(&field)
+                );
+                self.findings.rows = Some((Agreement::Disputed, text));
                 return;
             }
             Some(Comparison::Agreed { sums, .. }) => sums,
@@ -233,7 +238,7 @@ impl DigestTracker {
             let field = Excerpt(field);
             let text = format!(
                 "at index {check} the rows of this node differ in `{field}` from those of a majority. {CAUSE}: correct \
-                 that, and start this node with an empty directory"
+                 that, and rewrite those rows, or else start this node with an empty directory"
             );
             (Agreement::Differs, text)
         });
@@ -309,15 +314,13 @@ fn describe_state_difference(check: Index, comparison: Comparison, own: &Sums) -
             );
             Some((Agreement::Differs, text))
         }
-        Comparison::Disputed { field } => Some(describe_state_dispute(check, &field)),
+        Comparison::Disputed { field } => {
+            let field = Excerpt(&field);
+            let text = format!(
+                "at index {check} the states of the nodes differ in `{field}`, and no majority has the same. {CAUSE}: \
+                 correct that, and restore a backup of the right node"
+            );
+            Some((Agreement::Disputed, text))
+        }
     }
-}
-
-fn describe_state_dispute(check: Index, field: &str) -> (Agreement, String) {
-    let field = Excerpt(field);
-    let text = format!(
-        "at index {check} the states of the nodes differ in `{field}`, and no majority has the same. {CAUSE}: correct \
-         that, and restore a backup of the right node"
-    );
-    (Agreement::Disputed, text)
 }

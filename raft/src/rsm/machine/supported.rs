@@ -37,6 +37,8 @@ pub(crate) struct Fields {
     /// With the types of the rows of each.
     pub(crate) tables: BTreeMap<String, &'static str>,
     pub(crate) others: BTreeSet<String>,
+    /// The fields of the states themselves, by names such as `jobs.open`.
+    pub(crate) outermost: BTreeSet<String>,
 }
 
 impl SupportedVersions {
@@ -65,6 +67,11 @@ impl SupportedVersions {
     /// The tables of the initial state, by names such as `jobs.open`.
     pub(crate) fn tables(&self) -> impl Iterator<Item = &str> {
         self.fields.tables.keys().map(|name| name.trim_start_matches(TABLE))
+    }
+
+    /// Those tables, and the other fields of the states themselves. A table may come twice.
+    pub(crate) fn named_fields(&self) -> impl Iterator<Item = &str> {
+        self.tables().chain(self.fields.outermost.iter().map(String::as_str))
     }
 
     /// Names the tables whose rows have these types, such as `table:jobs.open`, or else the types themselves.

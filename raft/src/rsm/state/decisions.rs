@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use super::AppliedState;
+use super::dropped::KnownFields;
 use super::halt::Halt;
 use super::panics::Panics;
 use super::run::silence_tracing;
@@ -151,12 +152,14 @@ impl AppliedState {
     }
 
     /// The digest of the state. This reads no rows: tables contribute their totals, which it also notes for the quota.
-    fn hash_state(&self) -> Digest {
+    /// It notes which fields have data too.
+    pub(in crate::rsm) fn hash_state(&mut self) -> Digest {
         let (mut digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
         if !self.versions.rsm().compares_changed_rows() {
             digest.add_table_totals(&totals);
         }
         self.handles.tables.update_totals(totals);
+        self.known_fields = KnownFields::new(&self.supported, &self.parts.names_with_data(&digest));
         digest
     }
 

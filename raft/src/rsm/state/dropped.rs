@@ -1,8 +1,9 @@
-//! Decides whether a binary may continue from a snapshot that has data for which it has no field.
+//! Decides whether a binary may continue from a state that has data for which it has no field.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use traitwire::log::Excerpt;
 
 use super::dyn_machine::CheckedSnapshot;
@@ -17,20 +18,54 @@ pub(in crate::rsm) struct DropRules {
     pub(in crate::rsm) holds_version: bool,
 }
 
-/// A saved field with data that this binary lacks.
+/// The tables and the outermost fields of one binary. The applied marker saves this, so its own names are stored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::rsm) struct KnownFields {
+    pub(in crate::rsm) with_data: BTreeSet<String>,
+    empty: BTreeSet<String>,
+    /// Those of both that are tables.
+    tables: BTreeSet<String>,
+}
+
+impl KnownFields {
+    pub(in crate::rsm) fn new(binary: &SupportedVersions, names_with_data: &BTreeSet<String>) -> Self {
+        let names = binary.named_fields().map(str::to_owned);
+        let (with_data, empty) = names.partition(|name| names_with_data.contains(name));
+        Self { with_data, empty, tables: binary.tables().map(str::to_owned).collect() }
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.with_data.contains(name) || self.empty.contains(name)
+    }
+}
+
+/// A field with data that this binary lacks.
 struct Dropped {
     name: String,
-    /// `None` unless it is a table.
+    /// `None` unless it is a table of the snapshot.
     rows: Option<u64>,
     /// A field of this binary that may be the same under another name.
     new_name: Option<String>,
 }
 
 impl DropRules {
-    /// Checks that a binary would drop nothing by accident if it restored a snapshot, and logs what it would drop. The
-    /// error is a message for the operator.
-    pub(in crate::rsm) fn check(&self, snapshot: &CheckedSnapshot, binary: &SupportedVersions) -> Result<(), String> {
-        let dropped = dropped_fields(snapshot, binary);
+    /// Checks that a binary would drop nothing by accident, of a snapshot or of the fields of the previous binary. Logs
+    /// what it would drop. The error is a message for the operator.
+    pub(in crate::rsm) fn check(
+        &self,
+        snapshot: Option<&CheckedSnapshot>,
+        previous: &KnownFields,
+        binary: &SupportedVersions,
+    ) -> Result<(), String> {
+        let mut dropped = snapshot.map_or(Vec::new(), |snapshot| dropped_fields(snapshot, binary));
+        // The snapshot knows better: the number of rows, and whether serde reads the field under an alias.
+        let is_in_snapshot = |name: &String| {
+            snapshot.is_some_and(|snapshot| snapshot.survey.kept.contains(name) || snapshot.survey.new.contains(name))
+                || dropped.iter().any(|field| field.name == *name)
+        };
+        let mut unsaved = dropped_since_snapshot(previous, &KnownFields::new(binary, &BTreeSet::new()));
+        unsaved.retain(|field| !is_in_snapshot(&field.name));
+        dropped.extend(unsaved);
         if let Some(refusal) = dropped.iter().find_map(|field| self.refusal(field)) {
             return Err(refusal);
         }
@@ -71,6 +106,27 @@ impl Dropped {
     }
 }
 
+/// The fields with data that the previous binary had, and that this one lacks. Their data may be only in the log.
+fn dropped_since_snapshot(previous: &KnownFields, own: &KnownFields) -> Vec<Dropped> {
+    let mut dropped = Vec::new();
+    for name in previous.with_data.iter().filter(|name| !own.has(name)) {
+        // The names of a service that was renamed cannot be compared.
+        let is_renamed = !own.empty.is_empty() && !own.empty.iter().any(|own_name| is_same_service(own_name, name));
+        if is_renamed {
+            continue;
+        }
+        let candidates = if previous.tables.contains(name) { &own.tables } else { &own.empty };
+        let new_name = candidates.iter().find(|new| !previous.has(new) && is_same_service(new, name));
+        dropped.push(Dropped { name: name.clone(), rows: None, new_name: new_name.cloned() });
+    }
+    dropped
+}
+
+/// Data cannot move to another service by a rename.
+fn is_same_service(one: &str, other: &str) -> bool {
+    one.split('.').next() == other.split('.').next()
+}
+
 fn dropped_fields(snapshot: &CheckedSnapshot, binary: &SupportedVersions) -> Vec<Dropped> {
     let CheckedSnapshot { survey, versions, row_types, tables, .. } = snapshot;
     // A table that was a map, or has a version, is not new.
@@ -90,8 +146,7 @@ fn dropped_fields(snapshot: &CheckedSnapshot, binary: &SupportedVersions) -> Vec
         dropped.push(Dropped { name: name.clone(), rows: Some(rows), new_name: new_table.map(str::to_owned) });
     }
     for name in &survey.dropped {
-        // Data cannot move to another service by a rename.
-        let new_name = survey.new.iter().find(|new| new.split('.').next() == name.split('.').next());
+        let new_name = survey.new.iter().find(|new| is_same_service(new, name));
         dropped.push(Dropped { name: name.clone(), rows: None, new_name: new_name.cloned() });
     }
     dropped

@@ -1,8 +1,11 @@
 //! A state machine without its type, so that the node is compiled once for all of them.
 
 use std::any::{Any, type_name};
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
+
+use traitwire::log::Excerpt;
 
 use super::header::SnapshotHeader;
 use crate::rows::{Backend, RowStore, RowTypes, TablesHeader, UnreadableRows, read_rows, serde_context, skip_rows};
@@ -162,10 +165,26 @@ pub(crate) struct CheckedSnapshot {
 }
 
 impl CheckedSnapshot {
+    /// Names the tables and fields with data that this binary lacks, if there are any.
+    pub(crate) fn unknown_fields(&self) -> Option<String> {
+        let has_rows = |table| self.tables.as_ref().is_some_and(|header| header.rows_of(table) > 0);
+        let tables = self.survey.tables.iter().filter(|(id, _)| has_rows(**id) && !self.row_types.contains_key(id));
+        let names: BTreeSet<&str> =
+            tables.map(|(_, name)| name).chain(&self.survey.dropped).map(String::as_str).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let names = Vec::from_iter(names).join(", ");
+        Some(format!(
+            "this binary lacks fields with data ({}), so a node would drop them or refuse to start",
+            Excerpt(&names)
+        ))
+    }
+
     /// Describes the rows that were decoded in vain, if there are any.
     pub(crate) fn unreadable_rows(&self) -> Option<String> {
         self.unreadable.describe(|table| match self.survey.tables.get(&table) {
-            Some(name) => traitwire::log::Excerpt(name).to_string(),
+            Some(name) => Excerpt(name).to_string(),
             None => self.row_types[&table].name.to_owned(),
         })
     }

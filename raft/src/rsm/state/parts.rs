@@ -59,11 +59,33 @@ impl Parts {
             let digest = catch_unwind(AssertUnwindSafe(take_digest)).unwrap_or_default();
             let name = |path: &str| Some(format!("{TABLE}{service}{}", path.strip_prefix("state")?.replace('/', ".")));
             fields.others.extend(digest.sums().keys().filter_map(|path| name(path)));
+            // Only serde's fields are those of the snapshots too.
+            if part.is_copied_by_snapshots() {
+                let sums = digest.sums();
+                let outermost = sums.keys().filter_map(|path| path.strip_prefix("state/")?.split('/').next());
+                // Names such as `{}`, `<table>` and `0` are no fields of a struct.
+                let named = outermost.filter(|field| field.starts_with(char::is_alphabetic));
+                fields.outermost.extend(named.map(|field| format!("{service}.{field}")));
+            }
             for (path, row_type) in digest.tables() {
                 fields.tables.extend(name(&path).map(|name| (name, row_type)));
             }
         }
         fields
+    }
+
+    /// The names of the fields that have data in this digest of the whole state, with all fields above them, such as
+    /// `jobs.open`.
+    pub(in crate::rsm) fn names_with_data(&self, digest: &Digest) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for (path, _) in digest.sums().iter().filter(|(_, sum)| **sum != 0) {
+            let Some((mut name, fields)) = service_of(self.types.as_ref(), path) else { continue };
+            for field in fields.split('/') {
+                name = format!("{name}.{field}");
+                names.insert(name.clone());
+            }
+        }
+        names
     }
 
     /// The names of the parts that the next snapshot holds. `None` if no part is in use, or the machine has none.
@@ -147,6 +169,18 @@ impl Parts {
         let unused_before = self.unused.len();
         self.unused.retain(|position| !is_used(types[*position]));
         self.unused.len() < unused_before
+    }
+}
+
+/// Splits a path in the digest of a whole state into the name of its service and the rest. `1/state/open` is the field
+/// `open` of the second half of a pair.
+fn service_of<'a>(types: Option<&Tree<PartType>>, path: &'a str) -> Option<(String, &'a str)> {
+    let (first, rest) = path.split_once('/')?;
+    match (types, first) {
+        (Some(Tree::Pair(pair)), half) => service_of(Some(pair.get(half.parse::<usize>().ok()?)?), rest),
+        (Some(Tree::Leaf(part_type)), "state") => Some((part_type.name(), rest)),
+        (None, "state") => Some(("state".to_owned(), rest)),
+        _ => None,
     }
 }
 

@@ -237,6 +237,34 @@ async fn a_renamed_field_is_not_dropped() {
     is_dropped_only_on_purpose::<BookCalls<InTable>, Lines<Table<u32, Row>>>("`book.rows`, which has 1 rows").await;
 }
 
+async fn is_not_dropped_from_the_log<Old, New>()
+where
+    Old: Replicated<State: Default>,
+    New: Replicated<State: Default>,
+{
+    let folder = tempfile::tempdir().unwrap();
+    let config = NodeConfig::new("notes", 1, folder.path());
+    let held = config.clone().hold_version();
+    let (node, client) = open::<Old>(&config);
+    soon(BookStub::new(client).write(1, tags(1))).await.unwrap();
+    node.stop().await;
+    // A restart in between must not forget the field.
+    for _ in 0..2 {
+        let said = Replica::<New>::open(&config, Default::default()).unwrap_err().to_string();
+        assert!(said.contains("`book.rows`") && said.contains("`book.lines`, which looks like"), "{said}");
+        let said = BookReplica::open(&held, Removed {}).unwrap_err().to_string();
+        assert!(said.contains("`book.rows`") && said.contains("version is held"), "{said}");
+        open::<Old>(&config).0.stop().await;
+    }
+    open::<BookCalls<Removed>>(&held.drop_field("book.rows")).0.stop().await;
+}
+
+#[tokio::test]
+async fn neither_is_one_whose_data_no_snapshot_has_yet() {
+    is_not_dropped_from_the_log::<BookCalls<InMap>, BookCalls<Renamed<BTreeMap<u32, Row>>>>().await;
+    is_not_dropped_from_the_log::<BookCalls<InTable>, BookCalls<Renamed<Table<u32, Row>>>>().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_refuses_a_snapshot_whose_table_it_has_renamed() {
     let mut nodes = Nodes::new().await;
@@ -260,7 +288,7 @@ async fn a_new_node_refuses_a_snapshot_whose_table_it_has_renamed() {
     }
     let (renamed, _) = open::<BookCalls<Renamed<Table<u32, Row>>>>(&nodes.config(2));
     nodes.serve(2, renamed.clone()).await;
-    reports(&renamed, "looks like a rename").await;
+    reports(&renamed, "--drop-field book.rows").await;
     for place in 0..3 {
         nodes.stop(place).await;
     }
