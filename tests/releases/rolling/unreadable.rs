@@ -23,8 +23,8 @@ async fn old_and_new_nodes_agree_about_unreadable_rows() {
     let mut machines = Machines::with_program(3, Program::Store(old)).await;
     machines.start_all(&OPTIONS).await;
     machines.program = Program::Store(binary("model"));
+    machines.settled().await;
     for id in machines.ids() {
-        machines.settled().await;
         write(&machines, id, true).await.unwrap();
         write(&machines, 10 + id, false).await.unwrap();
         agree(&machines).await;
@@ -32,7 +32,6 @@ async fn old_and_new_nodes_agree_about_unreadable_rows() {
         machines.start_together(&[id], |_| OPTIONS.map(Into::into).into()).await;
     }
     newest_versions(&machines).await;
-    machines.settled().await;
     let refused = write(&machines, 4, true).await.unwrap_err();
     assert_eq!((refused.code(), refused.executed()), (Code::Internal, Executed::No), "{refused}");
     agree(&machines).await;
