@@ -73,6 +73,8 @@ pub struct Digest {
 #[derive(Clone, Debug, Default)]
 struct Field {
     name: Box<str>,
+    /// The same name, if a struct has given it. It stays at one address, by which it is recognized quickly.
+    static_name: Option<&'static str>,
     children: Vec<FieldId>,
     /// The wrapping sum of the hashes of this field's own scalars, without those of its children.
     sum: u64,
@@ -145,7 +147,7 @@ impl Digest {
 
     /// Adds or subtracts the value of a row. The paths of its fields begin with a slash.
     pub(super) fn add_row<T: Serialize>(&mut self, key: &[u8], value: &T, sign: Sign) {
-        let field = self.child(ROOT, "");
+        let field = self.struct_field(ROOT, 0, "");
         Walk::new(self, field, Self::hash(0, key)).with_sign(sign).value(value);
     }
 
@@ -199,6 +201,20 @@ impl Digest {
         }
         self.fields.push(Field { name: name.into(), ..Field::default() });
         self.fields[parent].children.push(child);
+        child
+    }
+
+    /// Like [`Digest::child`], for the field of a struct with this number. That is usually its number among the
+    /// children too, which saves comparing names.
+    #[inline]
+    fn struct_field(&mut self, parent: FieldId, number: usize, name: &'static str) -> FieldId {
+        if let Some(&child) = self.fields[parent].children.get(number)
+            && self.fields[child].static_name.is_some_and(|known| std::ptr::eq(known, name))
+        {
+            return child;
+        }
+        let child = self.child(parent, name);
+        self.fields[child].static_name = Some(name);
         child
     }
 

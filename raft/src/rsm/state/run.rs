@@ -230,8 +230,11 @@ impl AppliedState {
 
         // The limit is on how much one command may change in tables. A member whose older binary has maps in their
         // place has no such limit, so this node must not have one either.
-        let limit = if self.supported.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
-        let rules = self.write_rules();
+        let may_meet_maps = self.supported.may_meet_maps(&self.versions);
+        let limit = if may_meet_maps { Limit::None } else { Limit::Command };
+        let mut rules = self.write_rules();
+        // Nor does that member refuse a row.
+        rules.refuses_unreadable_rows &= !may_meet_maps;
         let command_of_machine = || {
             if self.versions.rsm().checks_consistency() {
                 // This also adds the reply and the effects to the digest for the next consistency check.
@@ -255,12 +258,11 @@ impl AppliedState {
         Ok(reply)
     }
 
-    /// The rules for the rows that a command writes now.
+    /// The rules for rows under the present version of `rsm`.
     pub(super) fn write_rules(&self) -> WriteRules {
         let rsm = self.versions.rsm();
         WriteRules {
-            // A member with a map in place of the table would run the command.
-            refuses_unreadable_rows: rsm.refuses_unreadable_writes() && !self.supported.may_meet_maps(&self.versions),
+            refuses_unreadable_rows: rsm.refuses_unreadable_writes(),
             digests_changes: rsm.compares_changed_rows(),
         }
     }

@@ -32,6 +32,8 @@ pub(super) struct Reader<'de> {
     /// How many outer structs are open. `None` unless they are noted.
     outer_depth: Option<usize>,
     structs: StructNames,
+    /// The names of the innermost struct's fields that are likely to come next, in their order.
+    next_names: &'static [&'static str],
 }
 
 fn cut_off() -> Error {
@@ -44,7 +46,7 @@ fn unexpected(first: u8) -> Error {
 
 impl<'de> Reader<'de> {
     pub(super) fn new(cbor: &'de [u8]) -> Self {
-        Self { rest: cbor, depth: 0, outer_depth: None, structs: StructNames::new() }
+        Self { rest: cbor, depth: 0, outer_depth: None, structs: StructNames::new(), next_names: &[] }
     }
 
     pub(super) fn rest(&self) -> &'de [u8] {
@@ -57,7 +59,23 @@ impl<'de> Reader<'de> {
         if self.rest.is_empty() { Ok(value) } else { Err(Error::custom("bytes follow the state")) }
     }
 
+    /// Consumes the name of the next field if it is the likely one. That is quicker than checking a text for UTF-8,
+    /// which matters because each write of a row decodes it twice.
+    #[inline]
+    fn take_next_name(&mut self) -> Option<&'static str> {
+        let (name, later_names) = self.next_names.split_first()?;
+        let (first, rest) = self.rest.split_first()?;
+        // Only a length below 24 is in the first byte.
+        if name.len() >= 24 || *first != major::TEXT | name.len() as u8 {
+            return None;
+        }
+        self.rest = rest.strip_prefix(name.as_bytes())?;
+        self.next_names = later_names;
+        Some(name)
+    }
+
     /// Notes the struct that comes next if it is an outer one, and returns whether it is.
+    #[inline]
     fn begin_struct(&mut self, names: &'static [&'static str]) -> bool {
         let is_outer = self.outer_depth == Some(self.depth) && self.structs.len() < NOTED_STRUCTS_MAX;
         if is_outer {
@@ -75,6 +93,7 @@ impl<'de> Reader<'de> {
     }
 
     /// The next byte, without consuming it.
+    #[inline]
     pub(super) fn peek(&self) -> Result<u8, Error> {
         self.rest.first().copied().ok_or_else(cut_off)
     }
@@ -94,6 +113,7 @@ impl<'de> Reader<'de> {
 
     /// Consumes the argument of the item whose first byte was just read: a value, length or tag (RFC 8949, section 3).
     /// The low five bits of that byte are the argument itself, or announce one of 1, 2, 4 or 8 bytes.
+    #[inline]
     fn argument(&mut self, first: u8) -> Result<u64, Error> {
         Ok(match first & !MAJOR_BITS {
             small @ 0..24 => small.into(),
@@ -106,6 +126,7 @@ impl<'de> Reader<'de> {
     }
 
     /// Consumes the length and the content of the text or the bytes whose first byte was just read.
+    #[inline]
     fn content(&mut self, first: u8) -> Result<&'de [u8], Error> {
         let length = usize::try_from(self.argument(first)?).map_err(|_| cut_off())?;
         self.rest.split_off(..length).ok_or_else(cut_off)
@@ -156,16 +177,18 @@ impl<'de> Reader<'de> {
     }
 
     /// Consumes the tag [`SOME`] if it comes next, and returns whether it did.
+    #[inline]
     fn take_some_tag(&mut self) -> bool {
-        let Some((&first, rest)) = self.rest.split_first() else { return false };
+        let before = self.rest;
+        let Some((&first, rest)) = before.split_first() else { return false };
         if first & MAJOR_BITS != major::TAG {
             return false;
         }
-        // A second reader looks ahead, so that any other tag stays unread.
-        let mut ahead = Reader::new(rest);
-        let is_some_tag = matches!(ahead.argument(first), Ok(SOME));
-        if is_some_tag {
-            self.rest = ahead.rest;
+        self.rest = rest;
+        let is_some_tag = matches!(self.argument(first), Ok(SOME));
+        // Any other tag stays unread.
+        if !is_some_tag {
+            self.rest = before;
         }
         is_some_tag
     }
@@ -224,11 +247,20 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let is_outer = self.begin_struct(names);
+        let outer_names = std::mem::replace(&mut self.next_names, names);
         let value = self.deserialize_any(visitor);
+        self.next_names = outer_names;
         if is_outer {
             self.outer_depth = Some(self.depth);
         }
         value
+    }
+
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.take_next_name() {
+            Some(name) => visitor.visit_borrowed_str(name),
+            None => self.deserialize_any(visitor),
+        }
     }
 
     /// As in JSON, a variant with content is a map with one entry, and a unit variant is its name.
@@ -250,7 +282,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 
     serde::forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map identifier ignored_any
+        tuple_struct map ignored_any
     }
 }
 

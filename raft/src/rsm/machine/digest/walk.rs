@@ -72,12 +72,17 @@ impl<'a> Walk<'a> {
     /// Descends into the field with this name, and creates it in the digest if it is new. If the path would be too deep
     /// or the name too long, the walk stays in its field, and treats the name like the key of a map.
     pub(super) fn field(mut self, name: &str) -> Self {
-        if self.location.depth >= PATH_DEPTH_MAX || name.len() > NAME_BYTES_MAX {
+        if !self.can_have_field(name) {
             return self.at_key(hash(name.as_bytes()));
         }
         self.location.field = self.digest.child(self.location.field, name);
         self.location.depth += 1;
         self
+    }
+
+    #[inline]
+    fn can_have_field(&self, name: &str) -> bool {
+        self.location.depth < PATH_DEPTH_MAX && name.len() <= NAME_BYTES_MAX
     }
 
     /// Descends to an item of a list or a map, given its number or the hash of its key. The field stays the same.
@@ -159,8 +164,8 @@ impl<'a> Serializer for Walk<'a> {
     type SerializeTupleStruct = Items<'a>;
     type SerializeTupleVariant = Items<'a>;
     type SerializeMap = Items<'a>;
-    type SerializeStruct = Self;
-    type SerializeStructVariant = Self;
+    type SerializeStruct = Fields<'a>;
+    type SerializeStructVariant = Fields<'a>;
 
     integers!(serialize_bool: bool, serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64);
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
@@ -278,12 +283,18 @@ impl<'a> Serializer for Walk<'a> {
         Ok(self.items(if length.is_some() { Kind::Set } else { Kind::Flattened }))
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, Error> {
-        Ok(self)
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Fields<'a>, Error> {
+        Ok(Fields { walk: self, count: 0 })
     }
 
-    fn serialize_struct_variant(self, _: &'static str, _: u32, variant: &'static str, _: usize) -> Result<Self, Error> {
-        Ok(self.variant(variant))
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Fields<'a>, Error> {
+        Ok(Fields { walk: self.variant(variant), count: 0 })
     }
 }
 
@@ -387,21 +398,44 @@ impl ser::SerializeMap for Items<'_> {
     }
 }
 
+/// The fields of a struct.
+pub(super) struct Fields<'a> {
+    walk: Walk<'a>,
+    /// How many have been added or skipped.
+    count: usize,
+}
+
+impl Fields<'_> {
+    /// Descends into the next field, as [`Walk::field`] does.
+    #[inline]
+    fn next(&mut self, name: &'static str) -> Walk<'_> {
+        let number = self.count;
+        self.count += 1;
+        let mut walk = self.walk.reborrow();
+        if !walk.can_have_field(name) {
+            return walk.field(name);
+        }
+        walk.location.field = walk.digest.struct_field(walk.location.field, number, name);
+        walk.location.depth += 1;
+        walk
+    }
+}
+
 /// Implements serde's traits for structs and struct variants.
 macro_rules! structs {
     ($($trait:ident),*) => {
-        $(impl ser::$trait for Walk<'_> {
+        $(impl ser::$trait for Fields<'_> {
             type Ok = ();
             type Error = Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-                self.reborrow().field(name).value(value);
+                self.next(name).value(value);
                 Ok(())
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
                 // The field is created all the same, so that it is compared with a node that has a value there.
-                self.reborrow().field(name);
+                self.next(name);
                 Ok(())
             }
 
