@@ -17,6 +17,7 @@ use super::totals::Totals;
 pub(super) type TableChange = (TableId, Change);
 
 /// The longest value, as CBOR: 32 MiB.
+#[cfg_attr(not(feature = "tables"), expect(unreachable_pub, reason = "the feature exports it"))]
 pub const VALUE_BYTES_MAX: usize = 32 << 20;
 
 /// About how much is encoded or read at once.

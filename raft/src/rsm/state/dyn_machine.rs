@@ -202,6 +202,7 @@ pub(crate) enum Use {
     /// An operator restores it as a backup.
     Restore,
     /// An operator looks into it. Its versions and timers do not matter.
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only `debug snapshot` inspects"))]
     Inspect,
 }
 
