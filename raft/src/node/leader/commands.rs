@@ -130,6 +130,10 @@ impl DynLeaderClient {
             // "No leader is known" says more than a broken connection to the previous leader.
             last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         }
+        if last_error == ReplyErr::TooManyUnanswered && pending.own.is_some() {
+            // The session is this node's, and means nothing to the caller.
+            last_error = ReplyErr::Exhausted("too many commands of this node wait for the leader: retry later".into());
+        }
         // `explained` replaces "no leader is known" with the problem of this node that causes it, if there is one.
         Err(pending.after_all_copies(self.explained(last_error)))
     }
