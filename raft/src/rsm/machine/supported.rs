@@ -74,6 +74,11 @@ impl SupportedVersions {
         self.tables().chain(self.fields.outermost.iter().map(String::as_str))
     }
 
+    /// Whether the initial state has a table or another field with a name such as `jobs.open`, at any depth.
+    pub(crate) fn has_field(&self, name: &str) -> bool {
+        self.named_fields().any(|field| field == name) || self.fields.others.contains(&format!("{TABLE}{name}"))
+    }
+
     /// Names the tables whose rows have these types, such as `table:jobs.open`, or else the types themselves.
     pub(crate) fn table_name(&self, row_type: &str) -> String {
         let tables = self.fields.tables.iter().filter(|(_, its_type)| **its_type == row_type);

@@ -1,7 +1,7 @@
 //! Decides whether a binary may continue from a state that has data for which it has no field.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use traitwire::log::Excerpt;
@@ -63,7 +63,7 @@ impl DropRules {
             snapshot.is_some_and(|snapshot| snapshot.survey.kept.contains(name) || snapshot.survey.new.contains(name))
                 || dropped.iter().any(|field| field.name == *name)
         };
-        let mut unsaved = dropped_since_snapshot(previous, &KnownFields::new(binary, &BTreeSet::new()));
+        let mut unsaved = dropped_since_snapshot(previous, binary);
         unsaved.retain(|field| !is_in_snapshot(&field.name));
         dropped.extend(unsaved);
         if let Some(refusal) = dropped.iter().find_map(|field| self.refusal(field)) {
@@ -107,17 +107,19 @@ impl Dropped {
 }
 
 /// The fields with data that the previous binary had, and that this one lacks. Their data may be only in the log.
-fn dropped_since_snapshot(previous: &KnownFields, own: &KnownFields) -> Vec<Dropped> {
+fn dropped_since_snapshot(previous: &KnownFields, binary: &SupportedVersions) -> Vec<Dropped> {
+    let own_fields: BTreeSet<&str> = binary.named_fields().collect();
+    let own_tables: BTreeSet<&str> = binary.tables().collect();
     let mut dropped = Vec::new();
-    for name in previous.with_data.iter().filter(|name| !own.has(name)) {
+    for name in previous.with_data.iter().filter(|name| !binary.has_field(name)) {
         // The names of a service that was renamed cannot be compared.
-        let is_renamed = !own.empty.is_empty() && !own.empty.iter().any(|own_name| is_same_service(own_name, name));
+        let is_renamed = !own_fields.is_empty() && !own_fields.iter().any(|field| is_same_service(field, name));
         if is_renamed {
             continue;
         }
-        let candidates = if previous.tables.contains(name) { &own.tables } else { &own.empty };
-        let new_name = candidates.iter().find(|new| !previous.has(new) && is_same_service(new, name));
-        dropped.push(Dropped { name: name.clone(), rows: None, new_name: new_name.cloned() });
+        let candidates = if previous.tables.contains(name) { &own_tables } else { &own_fields };
+        let new_name = candidates.iter().copied().find(|new| !previous.has(new) && is_same_service(new, name));
+        dropped.push(Dropped { name: name.clone(), rows: None, new_name: new_name.map(str::to_owned) });
     }
     dropped
 }
@@ -128,21 +130,13 @@ fn is_same_service(one: &str, other: &str) -> bool {
 }
 
 fn dropped_fields(snapshot: &CheckedSnapshot, binary: &SupportedVersions) -> Vec<Dropped> {
-    let CheckedSnapshot { survey, versions, row_types, tables, .. } = snapshot;
+    let CheckedSnapshot { survey, versions, .. } = snapshot;
     // A table that was a map, or has a version, is not new.
     let is_new = |table: &&str| versions.get(&format!("{TABLE}{table}")) == 1 && !survey.kept.contains(*table);
     let new_table = binary.tables().find(is_new);
 
-    // Several tables may have one name, if they are within a collection.
-    let mut rows_by_name: BTreeMap<&String, u64> = BTreeMap::new();
-    for (table, name) in &survey.tables {
-        let rows = tables.as_ref().map_or(0, |header| header.rows_of(*table));
-        if rows > 0 && !row_types.contains_key(table) {
-            *rows_by_name.entry(name).or_default() += rows;
-        }
-    }
     let mut dropped = Vec::new();
-    for (name, rows) in rows_by_name {
+    for (name, rows) in snapshot.unknown_tables() {
         dropped.push(Dropped { name: name.clone(), rows: Some(rows), new_name: new_table.map(str::to_owned) });
     }
     for name in &survey.dropped {

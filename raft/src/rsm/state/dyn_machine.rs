@@ -1,7 +1,7 @@
 //! A state machine without its type, so that the node is compiled once for all of them.
 
 use std::any::{Any, type_name};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
@@ -165,12 +165,23 @@ pub(crate) struct CheckedSnapshot {
 }
 
 impl CheckedSnapshot {
+    /// The tables with rows that this binary lacks, and the number of rows of each.
+    pub(super) fn unknown_tables(&self) -> BTreeMap<&String, u64> {
+        let mut rows_by_name = BTreeMap::new();
+        for (table, name) in &self.survey.tables {
+            let rows = self.tables.as_ref().map_or(0, |header| header.rows_of(*table));
+            if rows > 0 && !self.row_types.contains_key(table) {
+                // Several tables may have one name, if they are within a collection.
+                *rows_by_name.entry(name).or_default() += rows;
+            }
+        }
+        rows_by_name
+    }
+
     /// Names the tables and fields with data that this binary lacks, if there are any.
     pub(crate) fn unknown_fields(&self) -> Option<String> {
-        let has_rows = |table| self.tables.as_ref().is_some_and(|header| header.rows_of(table) > 0);
-        let tables = self.survey.tables.iter().filter(|(id, _)| has_rows(**id) && !self.row_types.contains_key(id));
-        let names: BTreeSet<&str> =
-            tables.map(|(_, name)| name).chain(&self.survey.dropped).map(String::as_str).collect();
+        let tables = self.unknown_tables().into_keys();
+        let names: BTreeSet<&str> = tables.chain(&self.survey.dropped).map(String::as_str).collect();
         if names.is_empty() {
             return None;
         }

@@ -58,10 +58,10 @@ impl Parts {
             // If the state's own code panics while it is hashed, this part lists no fields.
             let digest = catch_unwind(AssertUnwindSafe(take_digest)).unwrap_or_default();
             let name = |path: &str| Some(format!("{TABLE}{service}{}", path.strip_prefix("state")?.replace('/', ".")));
-            fields.others.extend(digest.sums().keys().filter_map(|path| name(path)));
+            let sums = digest.sums();
+            fields.others.extend(sums.keys().filter_map(|path| name(path)));
             // Only serde's fields are those of the snapshots too.
             if part.is_copied_by_snapshots() {
-                let sums = digest.sums();
                 let outermost = sums.keys().filter_map(|path| path.strip_prefix("state/")?.split('/').next());
                 // Names such as `{}`, `<table>` and `0` are no fields of a struct.
                 let named = outermost.filter(|field| field.starts_with(char::is_alphabetic));

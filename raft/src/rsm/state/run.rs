@@ -287,7 +287,8 @@ impl AppliedState {
         if let Some(written) = &self.digests.written_rows {
             if written.has_stored_unreadable {
                 tables.readability.lock().note_unreadable_row(index);
-            } else if written.has_repaired {
+            }
+            if written.has_repaired {
                 tables.readability.lock().make_audit_due(index);
                 // The audit sees the repair only after a checkpoint, and an operator waits for its report.
                 tables.note_rows_not_in_base();

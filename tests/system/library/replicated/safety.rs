@@ -1,7 +1,6 @@
 //! Each mistake is made in a map and in a table, and neither loses data in silence.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,6 +11,7 @@ use traitwire_raft::rsm::{NodeConfig, RsmConfig};
 use traitwire_raft::table::Table;
 use traitwire_testkit::wait::{PATIENCE, soon, until};
 
+use super::tables::{config, stop_saved};
 use super::upgrade::Nodes;
 use super::versions::{backup, open, reaches};
 
@@ -72,6 +72,10 @@ impl<const NODE: usize> Rows for InMap<NODE> {
         self.rows.insert(number, row);
     }
 
+    fn size(&self) -> usize {
+        self.rows.len()
+    }
+
     fn node(&self) -> usize {
         NODE
     }
@@ -94,6 +98,22 @@ impl<const NODE: usize> Rows for InTable<NODE> {
 
     fn node(&self) -> usize {
         NODE
+    }
+}
+
+/// A state whose rows are in an inner struct.
+#[derive(Default, Serialize, Deserialize)]
+struct Nested<T> {
+    inner: T,
+}
+
+impl<T: Rows> Rows for Nested<T> {
+    fn put(&mut self, number: u32, row: Row) {
+        self.inner.put(number, row);
+    }
+
+    fn size(&self) -> usize {
+        self.inner.size()
     }
 }
 
@@ -134,23 +154,12 @@ fn tags(count: u8) -> Vec<String> {
     (0..count).map(|it| it.to_string()).collect()
 }
 
-fn config(folder: &Path) -> NodeConfig {
-    NodeConfig::new("notes", 1, folder).rsm(RsmConfig { snapshot_log_bytes: 1, snapshot_ratio: 0 })
-}
-
 async fn reports<R: Replicated>(node: &Replica<R>, text: &str) {
     until(PATIENCE, text, async || node.node().status().problem.filter(|problem| problem.contains(text))).await;
 }
 
 async fn is_well<R: Replicated>(node: &Replica<R>) {
     until(PATIENCE, "no problem", async || node.node().status().problem.is_none().then_some(())).await;
-}
-
-/// Stops a node once a snapshot has all its commands.
-async fn stop_saved<R: Replicated>(node: Replica<R>) {
-    let applied = node.node().status().applied_index;
-    until(PATIENCE, "a snapshot", async || (node.node().status().snapshot_index >= applied).then_some(())).await;
-    node.stop().await;
 }
 
 #[tokio::test]
@@ -263,6 +272,22 @@ where
 async fn neither_is_one_whose_data_no_snapshot_has_yet() {
     is_not_dropped_from_the_log::<BookCalls<InMap>, BookCalls<Renamed<BTreeMap<u32, Row>>>>().await;
     is_not_dropped_from_the_log::<BookCalls<InTable>, BookCalls<Renamed<Table<u32, Row>>>>().await;
+}
+
+#[tokio::test]
+async fn a_held_table_in_an_inner_struct_rolls_back_to_a_map() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = NodeConfig::new("notes", 1, folder.path());
+    let held = config.clone().hold_version();
+    let (node, client) = open::<BookCalls<Nested<InMap>>>(&config);
+    soon(BookStub::new(client).write(1, tags(1))).await.unwrap();
+    node.stop().await;
+    let (node, client) = open::<BookCalls<Nested<InTable>>>(&held);
+    soon(BookStub::new(client).write(2, tags(1))).await.unwrap();
+    node.stop().await;
+    let (node, client) = open::<BookCalls<Nested<InMap>>>(&held);
+    assert_eq!(soon(BookStub::new(client).count()).await, Ok(2));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

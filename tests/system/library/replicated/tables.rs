@@ -65,7 +65,7 @@ impl Visits for BTreeMap<String, Table<u8, u64>> {
     }
 }
 
-fn config(folder: &Path) -> NodeConfig {
+pub(super) fn config(folder: &Path) -> NodeConfig {
     NodeConfig::new("notes", 1, folder).rsm(RsmConfig { snapshot_log_bytes: 1, snapshot_ratio: 0 })
 }
 
@@ -73,9 +73,14 @@ fn notes<R: Replicated>(node: &Replica<R>) -> NotesStub {
     NotesStub::new(RpcClient::in_process(node.services()))
 }
 
-/// Checks the rows, and stops the node once a snapshot has all its commands.
+/// Checks the rows, and then saves and stops the node.
 async fn stop_with<R: Replicated>(node: Replica<R>, sizes: (usize, usize)) {
     assert_eq!(soon(notes(&node).sizes()).await, Ok(sizes));
+    stop_saved(node).await;
+}
+
+/// Stops a node once a snapshot has all its commands.
+pub(super) async fn stop_saved<R: Replicated>(node: Replica<R>) {
     let applied = node.node().status().applied_index;
     until(PATIENCE, "a snapshot", async || (node.node().status().snapshot_index >= applied).then_some(())).await;
     node.stop().await;
