@@ -479,6 +479,7 @@ impl Applier {
                     // A field may have got its first data since the last check.
                     if state.digests.state_values.is_none_or(|values| values <= HASHED_AT_STOP_VALUES_MAX) {
                         state.hash_state();
+                        state.known_fields.is_final = true;
                     }
                     marker.write(&state, self.leader_term);
                 }

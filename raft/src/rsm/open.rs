@@ -206,7 +206,7 @@ fn resume(
 ) -> Result<Start, OpenError> {
     let refused = |what| OpenError::Storage(StorageError::Foreign { path: config.data.clone(), what });
     state.supported.check().map_err(refused)?;
-    check_versions(&state, log).map_err(refused)?;
+    let versions = check_versions(&state, log).map_err(refused)?;
     let mut start = Start::new(state, log.restored.snapshot.as_ref());
     start.drop_rules = DropRules { declared: config.dropped_fields.clone(), holds_version: config.holds_version };
     if config.accepts_changed_replies {
@@ -217,7 +217,8 @@ fn resume(
     let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
     let binary = binary_id((start.state.machine.machine_type().name)());
     let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == binary);
-    let previous_fields = marker.as_ref().map(|marker| marker.fields.clone()).unwrap_or_default();
+    let mut previous_fields = marker.as_ref().map(|marker| marker.fields.clone()).unwrap_or_default();
+    previous_fields.assume_unnoted_rows(&versions);
     if !is_same_binary {
         check_fields(&start.state, log, &start.drop_rules, &previous_fields).map_err(refused)?;
     }

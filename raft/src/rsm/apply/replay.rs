@@ -12,6 +12,7 @@ use crate::rsm::InvalidInput;
 use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
+use crate::rsm::machine::version::Versions;
 use crate::rsm::space::shares::table_cache_bytes;
 use crate::rsm::state::dropped::{DropRules, KnownFields};
 use crate::rsm::state::dyn_machine::{DynMachine, Use, invalid};
@@ -109,24 +110,30 @@ fn read_snapshot(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
 }
 
 /// Checks that this binary has the rules of all versions in a data directory. Those of the snapshot must be neither too
-/// new nor too old (`can_run`), and those that the log sets must not be too new (`knows`). The error is a message for
-/// the operator.
-pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> Result<(), String> {
+/// new nor too old (`can_run`), and those that the log sets must not be too new (`knows`). Returns the last of each.
+/// The error is a message for the operator.
+pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> Result<Versions, String> {
     let supported = &state.supported;
+    let mut last = Versions::default();
     // A header that cannot be read stops the node when it is restored.
     if let Some(meta) = &opened.restored.snapshot
         && let Ok(header) = SnapshotHeader::read(read_snapshot(opened, meta))
     {
         supported.can_run(&header.versions)?;
+        last = header.versions;
     }
     for decision in opened.restored.entries.iter().filter_map(Decision::peek) {
         match decision {
             Decision::Begin(versions) | Decision::Bootstrap { versions, .. } => {
                 for (name, version) in &versions {
                     supported.knows(name, *version)?;
+                    last.set(name, *version);
                 }
             }
-            Decision::Raise { service, to } => supported.knows(&service, to)?,
+            Decision::Raise { service, to } => {
+                supported.knows(&service, to)?;
+                last.set(&service, to);
+            }
             Decision::BeginCheck { .. }
             | Decision::EndCheck(_)
             | Decision::Abort { .. }
@@ -139,7 +146,7 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
             | Decision::DropKeys { .. } => {}
         }
     }
-    Ok(())
+    Ok(last)
 }
 
 /// Checks that this binary would drop no data by accident: neither of the snapshot, nor of the fields that the previous

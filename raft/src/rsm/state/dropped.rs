@@ -8,7 +8,7 @@ use traitwire::log::Excerpt;
 
 use super::dyn_machine::CheckedSnapshot;
 use crate::rsm::machine::supported::SupportedVersions;
-use crate::rsm::machine::version::TABLE;
+use crate::rsm::machine::version::{TABLE, Versions};
 
 /// What an operator has said about dropping data.
 #[derive(Clone, Default)]
@@ -25,13 +25,30 @@ pub(in crate::rsm) struct KnownFields {
     empty: BTreeSet<String>,
     /// Those of both that are tables.
     tables: BTreeSet<String>,
+    /// Whether the node has noted this as it stopped. Otherwise a later command may have filled an empty field.
+    #[serde(default)]
+    pub(in crate::rsm) is_final: bool,
 }
 
 impl KnownFields {
     pub(in crate::rsm) fn new(binary: &SupportedVersions, names_with_data: &BTreeSet<String>) -> Self {
         let names = binary.named_fields().map(str::to_owned);
         let (with_data, empty) = names.partition(|name| names_with_data.contains(name));
-        Self { with_data, empty, tables: binary.tables().map(str::to_owned).collect() }
+        Self { with_data, empty, tables: binary.tables().map(str::to_owned).collect(), is_final: false }
+    }
+
+    /// After a crash, counts each table as having data whose version has risen, so that all members have had it. A
+    /// rollback never lacks such a table, whereas it must be free to drop the empty ones of a held release.
+    pub(in crate::rsm) fn assume_unnoted_rows(&mut self, versions: &Versions) {
+        if self.is_final {
+            return;
+        }
+        for table in &self.tables {
+            if versions.get(&format!("{TABLE}{table}")) > 1 {
+                self.empty.remove(table);
+                self.with_data.insert(table.clone());
+            }
+        }
     }
 
     fn has(&self, name: &str) -> bool {
@@ -101,7 +118,7 @@ impl Dropped {
         let name = Excerpt(&self.name);
         match self.rows {
             Some(rows) => format!("the table `{name}`, which has {rows} rows"),
-            None => format!("the field `{name}`, which has data"),
+            None => format!("the field `{name}`, which may have data"),
         }
     }
 }

@@ -274,6 +274,31 @@ async fn neither_is_one_whose_data_no_snapshot_has_yet() {
     is_not_dropped_from_the_log::<BookCalls<InTable>, BookCalls<Renamed<Table<u32, Row>>>>().await;
 }
 
+/// The marker from before the first row stands for a crash right after it.
+#[tokio::test]
+async fn a_table_counts_as_empty_only_after_a_clean_stop() {
+    for has_crashed in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let config = NodeConfig::new("notes", 1, folder.path());
+        let marker = folder.path().join("answers.json");
+        let (node, client) = open::<BookCalls<InTable>>(&config);
+        reaches(&node, "rsm 5, table:book.rows 2, book 1").await;
+        let is_whole = |text: &String| serde_json::from_str::<serde_json::Value>(text).is_ok();
+        let read_marker = || Some(std::fs::read_to_string(&marker).ok()?.lines().next()?.to_owned());
+        let before_row = until(PATIENCE, "a marker", async || read_marker().filter(is_whole)).await;
+        if has_crashed {
+            soon(BookStub::new(client).write(1, tags(1))).await.unwrap();
+            node.stop().await;
+            std::fs::write(&marker, before_row).unwrap();
+            let said = BookReplica::open(&config.hold_version(), Removed {}).unwrap_err().to_string();
+            assert!(said.contains("`book.rows`, which may have data"), "{said}");
+        } else {
+            node.stop().await;
+            open::<BookCalls<Removed>>(&config.hold_version()).0.stop().await;
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_held_table_in_an_inner_struct_rolls_back_to_a_map() {
     let folder = tempfile::tempdir().unwrap();
