@@ -317,7 +317,8 @@ impl Pending<'_> {
     /// When to stop waiting for a copy that is forwarded now.
     ///
     /// More copies would only slow down a busy leader, but a copy can also get lost without a sign. So one that can be
-    /// repeated gets half of the time for repeating, or the usual time for its size if that is more.
+    /// repeated gets half of the caller's time, or the usual time for its size if that is more. A key with a short
+    /// lifetime does not shorten that: once a copy is given up, no refusal of a later one can say "not executed".
     fn end_of_copy(&self) -> Instant {
         let can_be_repeated = self.ticket.is_some() || self.origin.key.is_some();
         if !can_be_repeated {
@@ -325,7 +326,7 @@ impl Pending<'_> {
         }
         let now = Instant::now();
         let usual = WAIT_MAX + time_for(self.command.get().len());
-        let half = self.limits.repeat_by.saturating_duration_since(now) / 2;
+        let half = self.limits.answer_by.saturating_duration_since(now) / 2;
         let end = now + usual.max(half);
         // Giving up on this copy helps only if another may follow.
         if end < self.limits.repeat_by { end } else { self.limits.answer_by }
@@ -371,7 +372,8 @@ mod tests {
         for (callers_ms, lifetime_s, has_ticket, expected_ms) in [
             (None, None, true, [2_000, 15_000, 30_000, 5_000]),
             (None, None, false, [2_000, 30_000, 30_000, 5_000]),
-            (None, Some(20), false, [2_000, 5_000, 10_000, 5_000]),
+            (None, Some(40), false, [2_000, 15_000, 20_000, 5_000]),
+            (None, Some(20), false, [2_000, 30_000, 10_000, 5_000]),
             (None, Some(2), true, [2_000, 30_000, 1_000, 1_000]),
             (Some(2_000), None, true, [1_800, 1_800, 1_800, 1_800]),
             (Some(100_000), Some(u64::MAX), true, [2_000, 45_000, 90_000, 60_000]),

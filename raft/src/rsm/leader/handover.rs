@@ -53,7 +53,9 @@ impl LeaderTasks {
             // This node may have stopped applying, so its own applied index would ask too little.
             let committed = self.raft.status().commit_index;
             let is_better = |report: &NodeReport| {
-                can_stand_in(report, committed) && (has_fault || has_more_room(report.room_bytes, full_room))
+                // After a burst, this node's stall ends at about the time at which the others become fit.
+                let still_has_fault = has_fault && self.raft.problems().has_disk_fault();
+                can_stand_in(report, committed) && (still_has_fault || has_more_room(report.room_bytes, full_room))
             };
             if let Some(successor) = self.find_voter(is_better, DISK_FAULT_SEARCH_TIME).await {
                 let reason = if has_fault { "has a fault" } else { "is full" };

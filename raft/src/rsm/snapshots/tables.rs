@@ -44,7 +44,7 @@ struct Changes {
     average_row_bytes: u64,
     /// A tiny bound on the memory of changed rows, which only a test of the simulator sets.
     tiny_dirty_bytes: Option<u64>,
-    /// Since when commands have been waiting for changed rows to reach the disk, without a break.
+    /// Since when commands have been waiting for changed rows to reach the disk, without any getting there.
     blocked_since: Option<Instant>,
 }
 
@@ -146,7 +146,16 @@ impl Tables {
         result
     }
 
-    /// For how long a write stall or a full memory has been holding up commands. `None` if neither does.
+    /// Notes that rows have reached the disk. So it does not hang, even if a burst keeps commands waiting.
+    fn note_written(&self, note: impl FnOnce(&mut DirtyRows)) {
+        self.update(|changes, _| {
+            note(&mut changes.dirty_rows);
+            changes.blocked_since = None;
+        });
+    }
+
+    /// For how long a write stall or a full memory has been holding up commands, while no spill or flush has ended.
+    /// `None` if neither does.
     pub(in crate::rsm) fn blocked_for(&self) -> Option<Duration> {
         self.changes.lock().blocked_since.map(|since| since.elapsed())
     }
@@ -238,7 +247,7 @@ impl Spill {
     /// Writes the rows to a scratch tree. This blocks, and so does dropping it afterwards.
     pub(in crate::rsm) fn run(&self, is_checkpoint_waiting: bool) -> io::Result<()> {
         self.rows.spill(is_checkpoint_waiting)?;
-        self.tables.update(|changes, _| changes.dirty_rows.note_spilled(self.sums));
+        self.tables.note_written(|dirty_rows| dirty_rows.note_spilled(self.sums));
         Ok(())
     }
 }
@@ -272,7 +281,26 @@ impl Flush {
             let row_bytes = tables.row_bytes();
             tables.update(|changes, _| changes.dirty_rows.note_rows_stored_twice(row_bytes));
         }
-        tables.update(|changes, _| changes.dirty_rows.note_flushed(self.sums));
+        tables.note_written(|dirty_rows| dirty_rows.note_flushed(self.sums));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rows::Backend;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_is_timed_from_the_last_write_that_has_ended() {
+        let tables = Tables::new(RowStore::new(Backend::Memory));
+        tables.update(|changes, _| changes.dirty_rows.note_command(1 << 30, 0));
+        tokio::time::advance(Duration::from_secs(4)).await;
+        assert_eq!(tables.blocked_for(), Some(Duration::from_secs(4)));
+        tables.note_written(|rows| rows.note_spilled(rows.sums()));
+        tokio::time::advance(Duration::from_secs(3)).await;
+        assert_eq!(tables.blocked_for(), Some(Duration::from_secs(3)));
+        tables.note_written(|rows| rows.note_flushed(rows.sums()));
+        assert_eq!(tables.blocked_for(), None);
     }
 }
