@@ -47,7 +47,7 @@ step_simulator() {
     local crates
     crates=$(cargo tree -p traitwire-sim --edges normal --prefix none)
     if grep -E '^(aws-lc|opentelemetry)' <<<"$crates"; then fail "users of the simulator would build the command line"; fi
-    TRAITWIRE_TEST_LONG=1 timeout "$TESTS_MAX" cargo test --no-fail-fast --test simulation --test services
+    TRAITWIRE_TEST_LONG=1 timeout "$TESTS_MAX" cargo test --no-fail-fast --test simulation --test services --test check
 }
 
 # The tests of `cargo test` that draw from a seed.

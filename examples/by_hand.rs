@@ -63,3 +63,8 @@ async fn main() -> RpcResult<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn the_server_holds() {
+    traitwire::check_server(|| GreeterServer::new(Friendly)).await;
+}

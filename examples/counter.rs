@@ -42,3 +42,8 @@ fn the_history_holds() {
         }
     });
 }
+
+#[test]
+fn the_service_holds() {
+    traitwire_raft::replicated::check::<CounterCalls<Counters>>(Counters::default).run();
+}

@@ -41,3 +41,8 @@ impl Counter for Counters {
 fn main() -> std::process::ExitCode {
     CounterReplica::main(Counters::default)
 }
+
+#[test]
+fn the_service_holds() {
+    traitwire_raft::replicated::check::<CounterCalls<Counters>>(Counters::default).run();
+}

@@ -51,3 +51,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     serving.await??;
     Ok(())
 }
+
+#[tokio::test]
+async fn the_server_holds() {
+    traitwire::check_server(|| GreeterServer::new(Friendly)).await;
+}

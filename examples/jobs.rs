@@ -173,6 +173,11 @@ fn main() -> std::process::ExitCode {
     JobsReplica::program(Queue::default).setting("webhook", WEBHOOK).page("queue", PAGE).while_leading(deliver).run()
 }
 
+#[test]
+fn the_service_holds() {
+    traitwire_raft::replicated::check::<JobsCalls<Queue>>(Queue::default).run();
+}
+
 #[tokio::test]
 async fn a_late_job_goes_to_the_next_worker() {
     let server = JobsServer::local(Queue::default());

@@ -69,3 +69,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("it is {}", clock.now().await?);
     Ok(())
 }
+
+#[tokio::test]
+async fn the_server_holds() {
+    traitwire::check_server(|| ClockServer::new(SystemClock)).await;
+}

@@ -56,7 +56,8 @@ impl Jobs for Running {
         let found = jobs.get(job).cloned();
         let (steps, mut done) = found.ok_or_else(|| RpcError::new(Code::NotFound, "there is no such job"))?;
         Ok(stream::generate(async move |items| {
-            for step in after + 1..=steps {
+            for previous in after..steps {
+                let step = previous + 1;
                 done.wait_for(|done| *done >= step).await.map_err(|_| RpcError::internal("the job has died"))?;
                 items.send(Progress { step, steps }).await?;
             }
@@ -74,4 +75,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let page = get(async || Html(include_str!("progress.html")));
     axum::serve(listener, Router::new().route("/", page).nest("/api", api)).await?;
     Ok(())
+}
+
+#[tokio::test]
+async fn the_server_holds() {
+    traitwire::check_server(|| JobsServer::new(Running::default())).await;
 }

@@ -89,6 +89,8 @@ mod guide {
     mod replicated {}
     #[doc = include_str!("../docs/effects.md")]
     mod effects {}
+    #[doc = include_str!("../docs/check.md")]
+    mod check {}
     #[doc = include_str!("../docs/store.md")]
     mod store {}
     #[doc = include_str!("../docs/raft.md")]

@@ -1,6 +1,8 @@
 //! What generated code calls. It changes together with the macro, so nothing here is part of the public API.
 
 mod bounds;
+#[cfg(feature = "testing")]
+pub(crate) mod decoder;
 mod in_place;
 mod input;
 mod respond;
@@ -31,6 +33,8 @@ pub use input::{
     own_error,
 };
 pub use respond::encode_message;
+#[cfg(feature = "testing")]
+pub(crate) use respond::is_unencodable;
 pub use status::{HasCodes, HasStatus, HasText, NoCodes, NoStatus, NoText, Probe, Shown, Status};
 pub use streams::{
     Position, Streams, answer_with_items, answer_with_stream, answer_with_stream_typed, ask_for_stream,

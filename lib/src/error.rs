@@ -237,7 +237,7 @@ impl RpcError {
     }
 
     /// The JSON of the typed error, with all digits of its integers.
-    #[cfg(any(feature = "cli", all(feature = "server", feature = "documents")))]
+    #[cfg(any(feature = "cli", feature = "testing", all(feature = "server", feature = "documents")))]
     pub(crate) fn typed_json(&self) -> Option<String> {
         match &self.inner.exact {
             Some(exact) => Some(exact.clone()),

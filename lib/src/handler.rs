@@ -194,7 +194,13 @@ pub(crate) fn panic_error(what: &str, panic: &Box<dyn Any + Send>) -> RpcError {
     RpcError::internal(format!("{what} panicked; see the server's log"))
 }
 
-fn panic_message(panic: &Box<dyn Any + Send>) -> &str {
+/// Whether an error stands for a panic, as those of [`panic_error`], of replicated services and of Tokio's tasks do.
+#[cfg(feature = "testing")]
+pub(crate) fn is_panic(error: &RpcError) -> bool {
+    error.code() == crate::Code::Internal && error.message().contains(" panicked")
+}
+
+pub(crate) fn panic_message(panic: &Box<dyn Any + Send>) -> &str {
     panic
         .downcast_ref::<&str>()
         .copied()

@@ -104,8 +104,8 @@
 //! - `metrics`: `HttpServer::metrics`, which answers `GET /metrics` for Prometheus.
 //! - `tls`: `Tls`, for servers and clients with certificates of their own, and `https://` URLs. Without certificates of
 //!   its own, a client trusts the system's certificate authorities (CAs).
-//! - `testing`: mocks of annotated traits; `FaultyTransport`, which loses and delays calls; and `Network`, which
-//!   replaces sockets.
+//! - `testing`: `check_server`, which tests a server from its schemas; mocks of annotated traits; `FaultyTransport`,
+//!   which loses and delays calls; and `Network`, which replaces sockets.
 
 // Some parts serve only one of the two.
 #![cfg_attr(not(all(feature = "client", feature = "server")), allow(dead_code, unused_imports))]
@@ -113,6 +113,9 @@
 mod backoff;
 mod base64_bytes;
 mod call;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub mod check;
 #[cfg(feature = "cli")]
 pub mod cli;
 mod client;
@@ -162,6 +165,9 @@ pub use backoff::Backoff;
 pub use base64_bytes::Base64;
 pub use bytes::Bytes;
 pub use call::{CLIENT_ID, Call, CallContext, PEER, TIMEOUT_MS, TRACEPARENT};
+#[cfg(feature = "testing")]
+#[doc(inline)]
+pub use check::{Check, CheckSummary, check_server};
 pub use client::{KVError, KvClient, Version};
 #[allow(deprecated)]
 pub use deprecated::InProcess;

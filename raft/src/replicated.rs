@@ -88,6 +88,8 @@
 //! [`Both`].
 
 mod both;
+#[cfg(feature = "testing")]
+mod check;
 mod counts;
 mod follow;
 mod history;
@@ -107,6 +109,8 @@ use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 use crate::rsm::{ApplyContext, PartType, Snapshot, Tree};
 
 pub use self::both::Both;
+#[cfg(feature = "testing")]
+pub use self::check::check;
 pub use self::follow::{Emits, Emitted, LIVE_QUERIES_MAX};
 pub use self::history::assert_history_holds;
 pub use self::leading::Leading;

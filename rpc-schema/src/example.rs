@@ -95,7 +95,7 @@ pub(crate) fn heights(definitions: &Definitions) -> Heights {
 
 /// How many references deep the smallest values of `schema` are. `None` if it has no finite value, as far as `heights`
 /// shows.
-fn height(schema: &Schema, heights: &Heights) -> Option<usize> {
+pub(crate) fn height(schema: &Schema, heights: &Heights) -> Option<usize> {
     if schema.is_false {
         return None;
     }
@@ -307,23 +307,28 @@ fn text(schema: &Schema) -> String {
         Some("base16") => return "0".repeat(if min == 0 { 2 } else { min }),
         Some(_) | None => {}
     }
-    let text = match schema.format.as_deref() {
-        Some("date-time") => "2024-02-29T12:30:00Z",
-        Some("partial-date-time") => "2024-02-29T12:30:00",
-        Some("date") => "2024-02-29",
-        Some("time") => "12:30:00Z",
-        Some("partial-time") => "12:30:00",
-        Some("duration") => "PT1S",
-        Some("email") => "someone@example.com",
-        Some("hostname") => "example.com",
-        Some("ip" | "ipv4") => "192.0.2.1",
-        Some("ipv6") => "2001:db8::1",
-        Some("uri" | "url") => "https://example.com/",
-        Some("uuid") => "67e55044-10b1-426f-9247-bb680e5fe0c8",
-        _ => "string",
-    };
+    let text = schema.format.as_deref().and_then(format_sample).unwrap_or("string");
     let max = length.max.map_or(usize::MAX, saturating_usize);
     text.chars().cycle().take(text.len().max(min).min(max)).collect()
+}
+
+/// A text of a format, if that is known.
+pub(crate) fn format_sample(format: &str) -> Option<&'static str> {
+    Some(match format {
+        "date-time" => "2024-02-29T12:30:00Z",
+        "partial-date-time" => "2024-02-29T12:30:00",
+        "date" => "2024-02-29",
+        "time" => "12:30:00Z",
+        "partial-time" => "12:30:00",
+        "duration" => "PT1S",
+        "email" => "someone@example.com",
+        "hostname" => "example.com",
+        "ip" | "ipv4" => "192.0.2.1",
+        "ipv6" => "2001:db8::1",
+        "uri" | "url" => "https://example.com/",
+        "uuid" => "67e55044-10b1-426f-9247-bb680e5fe0c8",
+        _ => return None,
+    })
 }
 
 /// The integer nearest to zero that is allowed.

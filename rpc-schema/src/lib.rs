@@ -56,6 +56,9 @@ mod error;
 #[cfg(feature = "documents")]
 mod example;
 mod extensions;
+#[cfg(feature = "__generator")]
+#[doc(hidden)]
+pub mod generator;
 mod nearest;
 #[cfg(feature = "documents")]
 mod references;

@@ -96,11 +96,15 @@ pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Sc
 
 /// The schema of a method's reply.
 pub fn reply_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
+    #[cfg(feature = "testing")]
+    super::decoder::offer::<M::Reply>(generator);
     M::Reply::describe(generator)
 }
 
 /// The schema of a method's own error.
 pub fn error_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
+    #[cfg(feature = "testing")]
+    super::decoder::offer::<M::Error>(generator);
     M::Error::describe(generator)
 }
 

@@ -101,3 +101,9 @@ where
 pub(super) fn unencodable(method: &MethodDescriptor, what: &str, error: &dyn Display) -> RpcError {
     RpcError::internal(format!("the {what} of `{}` cannot be sent as JSON: {}", method.name, brief(error)))
 }
+
+/// Whether [`unencodable`] has made this error.
+#[cfg(feature = "testing")]
+pub(crate) fn is_unencodable(error: &RpcError) -> bool {
+    error.code() == crate::Code::Internal && error.message().contains("` cannot be sent as JSON: ")
+}

@@ -133,6 +133,12 @@ fn misfit(method: &MethodDescriptor, why: &dyn std::fmt::Display) -> RpcError {
     RpcError::invalid_argument(format!("the arguments do not fit `{}`: {}", method.name, brief(why)))
 }
 
+/// Whether this module has refused the arguments of a call with this error, so that its method has not run.
+#[cfg(feature = "testing")]
+pub(crate) fn is_misfit(error: &RpcError, method: &MethodDescriptor) -> bool {
+    error.code() == crate::Code::InvalidArgument && error.message().contains(&format!("not fit `{}`", method.name))
+}
+
 /// The arguments of a command in a log, as a whole message.
 ///
 /// The log may hold `"Ada"` from a release in which the method had a single parameter. If the method has gained

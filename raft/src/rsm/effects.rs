@@ -19,6 +19,8 @@ use traitwire::sync::Mutex;
 
 pub use self::events::EVENT_BYTES_MAX;
 use self::events::Events;
+#[cfg(feature = "testing")]
+pub(crate) use self::events::item_json;
 pub use self::log::{EventLog, events_gone};
 pub(super) use self::saved::{EffectsHeader, RecordReader};
 pub use self::timers::TIMERS_MAX;
@@ -160,6 +162,12 @@ impl Effects {
     /// The numbers of pending and of failed timers, for each method that has any.
     pub(crate) fn timer_counts(&self) -> Vec<TimerCount> {
         self.0.timers.lock().counts()
+    }
+
+    /// All timers, pending and failed.
+    #[cfg(feature = "testing")]
+    pub(crate) fn timers(&self) -> Vec<Arc<Timer>> {
+        self.0.timers.lock().iter().cloned().collect()
     }
 
     /// The number of timers that have panicked.

@@ -12,6 +12,7 @@ mod examples;
 mod expand;
 mod extensions;
 mod file_options;
+mod generator;
 mod index;
 mod keys;
 mod openapi;

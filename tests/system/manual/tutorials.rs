@@ -77,7 +77,7 @@ async fn first_service() {
         "Greets somebody by name",
         "openapi.json",
         "recorded the contract of release 0.1.0 in rpc.lock.json",
-        "2 passed",
+        "3 passed",
         "compatible: nothing relevant has changed",
     ];
     assert_contains(&out, &parts);

@@ -67,7 +67,7 @@ impl Events {
 }
 
 /// The item for the events of one command. It may be large, so it is written once, into just enough memory.
-fn item_json(revision: Index, events: &[String]) -> String {
+pub(crate) fn item_json(revision: Index, events: &[String]) -> String {
     let mut item = format!(r#"{{"revision":{revision},"events":["#);
     // Each event is followed by a comma or by the closing bracket.
     item.reserve_exact(events.iter().map(|event| event.len() + 1).sum::<usize>() + "}".len());

@@ -4,16 +4,16 @@
 //! that names the field, and have no effect. Replies and errors fit their schemas too. No call causes an internal
 //! error, and no message of a peer ends a node. A failure prints the seed of the call, and `TRAITWIRE_TEST_SEED`
 //! repeats it.
-mod arguments;
+mod changes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arguments::Arguments;
 use axum::body::Body;
 use axum::http::Request as HttpRequest;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use changes::changed;
 use fastrand::Rng;
 use http_body_util::BodyExt;
 use hyper::service::Service as _;
@@ -28,6 +28,7 @@ use traitwire_kv::kv_raft::raft::{ApplyStream, PROTOCOL, PeerTransport, RaftHand
 use traitwire_kv::kv_raft::rsm::{RsmConfig, RsmHandle};
 use traitwire_kv::kv_raft::server::{KvMachine, KvNode, with_watch};
 use traitwire_kv::services::raft::{Membership, NodeId};
+use traitwire_schema::generator::{Document, Generator, Origin};
 use traitwire_schema::{Catalogue, Message, MethodDescriptor, Parameters, SchemaViolation, ViolationKind, check};
 
 /// How streams are to be written.
@@ -38,6 +39,9 @@ const CALLS: usize = 60;
 /// How many nodes get messages from a peer, and how many each.
 const NODES: u64 = 40;
 const MESSAGES: usize = 100;
+/// How many values in a hundred are edge cases, and the length of a long text.
+const EDGE_PERCENT: u8 = 30;
+const LONG_TEXT_CHARS: usize = 100_000;
 /// How long a call may take, and a node to lead.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -284,10 +288,10 @@ fn say(seed: u64, route: Route, method: &MethodDescriptor, arguments: &Value) ->
     Said(format!("TRAITWIRE_TEST_SEED={seed}: {method} {text} ({route:?})", method = method.name))
 }
 
-/// Commands and questions that the store understands, so that more than refusals come of them.
-fn known() -> Vec<Value> {
+/// A generator that knows commands and queries of the store, so that more than refusals come of its values.
+fn generator(seed: u64) -> Generator {
     let key = "\u{1f980}";
-    vec![
+    let known = [
         json!({ "put": { "key": "a", "value": "b", "version": 0 } }),
         json!({ "put": { "key": key, "value": "\u{0}", "version": 1 } }),
         json!({ "put": { "key": "", "value": "b", "version": 0 } }),
@@ -299,7 +303,12 @@ fn known() -> Vec<Value> {
         json!({ "range": { "prefix": "a" } }),
         json!({ "get": { "key": "a" } }),
         json!({ "get": { "key": "" } }),
-    ]
+    ];
+    let mut generator = Generator::new(seed, EDGE_PERCENT, LONG_TEXT_CHARS);
+    for call in &known {
+        generator.remember(call, Origin::Caller);
+    }
+    generator
 }
 
 #[tokio::test]
@@ -307,15 +316,14 @@ fn known() -> Vec<Value> {
 async fn a_leader_answers_what_the_schemas_say() {
     let seed = seed();
     let target = Target::leader(seed).await;
-    let known = known();
     for method in target.methods() {
-        let document = target.document(method, Part::Arguments).unwrap();
+        let document = Document::new(&target.document(method, Part::Arguments).unwrap());
         let mut random = Rng::with_seed(seed);
+        let mut generator = generator(random.u64(..));
         for index in 0..CALLS {
             let route = [Route::InProcess, Route::Http, Route::JsonRpc][index % 3];
-            let mut arguments = Arguments::new(&document, &known, &mut random);
-            let good = arguments.good();
-            let changed = arguments.changed(&good);
+            let good = generator.value(&document).unwrap();
+            let changed = changed(&good, &mut random);
             for arguments in [good, changed] {
                 // By JSON-RPC a list is arguments by position, and `null` none; in the process they are taken as they
                 // are. Neither way has streams here.
@@ -336,19 +344,20 @@ async fn a_leader_answers_what_the_schemas_say() {
 #[tokio::test]
 #[ignore = "slow: many cases"]
 async fn no_message_of_a_peer_ends_a_node() {
-    let known = known();
     for seed in seed()..seed() + NODES {
         let target = Target::member(seed);
         let mut random = Rng::with_seed(seed);
+        let mut generator = generator(random.u64(..));
         let methods: Vec<_> = target.methods().filter(|method| method.name.starts_with("raft.")).collect();
-        let documents: BTreeMap<&str, Value> =
-            methods.iter().map(|method| (method.name, target.document(method, Part::Arguments).unwrap())).collect();
+        let documents: BTreeMap<&str, Document> = methods
+            .iter()
+            .map(|method| (method.name, Document::new(&target.document(method, Part::Arguments).unwrap())))
+            .collect();
         for _ in 0..MESSAGES {
             let method = methods[random.usize(..methods.len())];
-            let mut arguments = Arguments::new(&documents[method.name], &known, &mut random);
-            let mut message = arguments.good();
+            let mut message = generator.value(&documents[method.name]).unwrap();
             if random.u8(..4) == 0 {
-                message = Arguments::new(&documents[method.name], &known, &mut random).changed(&message);
+                message = changed(&message, &mut random);
             }
             if message["sender"].is_object() {
                 let from = random.u64(2..=3);

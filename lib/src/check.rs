@@ -1,0 +1,208 @@
+//! Tests a service from its schemas: makes calls, looks for a broken [`Rule`], and reports few calls that break it.
+//!
+//! A *step* is a call or a wait, and a *run* is a list of steps from the initial state. The [`Target`] is the service
+//! under test: a plain server here, and a replicated service in `traitwire-raft`, for which this module is public.
+//!
+//! ```text
+//! search ──▶ shrink ──▶ report        search and shrink choose the steps
+//!    └──────────┴──▶ runner ──▶ Target
+//! ```
+//!
+//! A failure is always a run that has really happened, so a shrunk one needs no further proof.
+
+mod contract;
+mod corpus;
+mod panics;
+mod prepare;
+mod renames;
+mod report;
+mod rule;
+mod run;
+mod runner;
+mod search;
+mod server;
+mod shrink;
+mod simpler;
+mod summary;
+mod target;
+mod watchdog;
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::future::LocalBoxFuture;
+
+use self::contract::Contract;
+use self::prepare::Preparation;
+pub use self::rule::{Rule, Violation};
+use self::runner::Runner;
+use self::search::{Search, Stop};
+use self::server::PlainServer;
+pub use self::summary::CheckSummary;
+pub use self::target::{Observation, Outcome, Request, Sums, Target, differences};
+use crate::dispatch::Server;
+use crate::rpc::RpcClient;
+
+/// Sets the seed of each check that has none of its own.
+const SEED_VARIABLE: &str = "TRAITWIRE_TEST_SEED";
+
+/// The default is fixed, so that a test that has passed does not fail without a change.
+const SEED_DEFAULT: u64 = 1;
+
+const CALLS_DEFAULT: usize = 2_000;
+
+/// Tests a server with calls that are made from its schemas.
+///
+/// The test fails if a method panics, or returns a reply, an error or an item that does not fit its schema or that the
+/// stub cannot decode. `new_server` is called many times, because each sequence of calls begins with a new server.
+///
+/// **The methods really run**, with arbitrary arguments. Give the server mocks of what it must not touch.
+///
+/// ```
+/// # #[traitwire::service]
+/// # trait Greeter: Send + Sync {
+/// #     async fn greet(&self, name: String) -> traitwire::RpcResult<String>;
+/// # }
+/// # struct Friendly;
+/// # #[traitwire::service]
+/// # impl Greeter for Friendly {
+/// #     async fn greet(&self, name: String) -> traitwire::RpcResult<String> {
+/// #         Ok(format!("hello, {name}"))
+/// #     }
+/// # }
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() {
+/// traitwire::check_server(|| GreeterServer::new(Friendly)).await;
+/// # }
+/// ```
+pub fn check_server<'a, S: Server + 'static>(new_server: impl Fn() -> S + 'a) -> Check<'a> {
+    Check::new(Box::new(PlainServer::new(Box::new(move || Arc::new(new_server())))))
+}
+
+/// A test of a service from its schemas. Await it, or call [`Check::run`].
+#[must_use = "a check does nothing until you await it or call `run`"]
+pub struct Check<'a> {
+    target: Box<dyn Target + 'a>,
+    seed: Option<u64>,
+    calls: usize,
+    skipped: Vec<String>,
+    preparations: Vec<Preparation<'a>>,
+    is_verbose: bool,
+}
+
+impl<'a> Check<'a> {
+    #[doc(hidden)]
+    pub fn new(target: Box<dyn Target + 'a>) -> Self {
+        Self {
+            target,
+            seed: None,
+            calls: CALLS_DEFAULT,
+            skipped: Vec::new(),
+            preparations: Vec::new(),
+            is_verbose: false,
+        }
+    }
+
+    /// Sets the seed from which all calls follow. The default is the variable `TRAITWIRE_TEST_SEED`, or else 1.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.seed = Some(seed);
+        self
+    }
+
+    /// Sets how many calls the check generates. The default is 2,000.
+    pub fn calls(mut self, calls: usize) -> Self {
+        self.calls = calls;
+        self
+    }
+
+    /// Leaves out the method with this wire name, such as `jobs.take`.
+    pub fn skip(mut self, method: impl Into<String>) -> Self {
+        self.skipped.push(method.into());
+        self
+    }
+
+    /// Begins each sequence with the calls that `calls` makes, to reach a state that random calls would miss. Later
+    /// calls reuse their arguments and replies. `calls` runs once, and cannot use streams.
+    pub fn prepare(mut self, calls: impl AsyncFnOnce(RpcClient) + 'a) -> Self {
+        self.preparations.push(Box::new(|client| Box::pin(calls(client))));
+        self
+    }
+
+    /// Prints each call before it runs. This shows one that aborts the process, as a stack overflow does.
+    pub fn verbose(mut self) -> Self {
+        self.is_verbose = true;
+        self
+    }
+
+    /// Runs the check in a runtime of its own, and returns what the calls have reached.
+    ///
+    /// # Panics
+    /// If the service breaks a rule, or if a method that is not skipped could not be called. Also within a Tokio
+    /// runtime: await the check there.
+    #[track_caller]
+    pub fn run(self) -> CheckSummary {
+        assert!(
+            tokio::runtime::Handle::try_current().is_err(),
+            "in an async test, write `.await` in place of `.run()`"
+        );
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        passed(runtime.expect("a test can start a runtime").block_on(Box::pin(self.execute())))
+    }
+
+    /// The error is the whole report.
+    async fn execute(self) -> Result<CheckSummary, String> {
+        let seed = match self.seed {
+            Some(seed) => seed,
+            None => seed_of_environment()?,
+        };
+        let contract = Contract::new(&*self.target, &self.skipped)?;
+        let mut runner = Runner::new(self.target, &contract);
+        runner.is_verbose = self.is_verbose;
+        let prepared = prepare::record(&mut runner, self.preparations).await;
+        let summary = match Search::new(runner, prepared, seed).run(self.calls).await {
+            Ok(summary) => summary,
+            Err(Stop::Failure(run)) => {
+                let report = report::describe(&run);
+                return Err(format!(
+                    "{report}\n\nTo repeat this, add `.seed({seed})`, or set {SEED_VARIABLE}={seed}.\n"
+                ));
+            }
+            Err(Stop::Unreachable(message)) => return Err(message),
+        };
+        for note in summary.notes() {
+            report::print(&format!("note: {note}"));
+        }
+        Ok(summary)
+    }
+}
+
+impl<'a> IntoFuture for Check<'a> {
+    type Output = CheckSummary;
+    type IntoFuture = LocalBoxFuture<'a, CheckSummary>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async { passed(Box::pin(self.execute()).await) })
+    }
+}
+
+impl fmt::Debug for Check<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Check").field("seed", &self.seed).field("calls", &self.calls).finish_non_exhaustive()
+    }
+}
+
+#[track_caller]
+fn passed(result: Result<CheckSummary, String>) -> CheckSummary {
+    match result {
+        Ok(summary) => summary,
+        Err(report) => panic!("{report}"),
+    }
+}
+
+fn seed_of_environment() -> Result<u64, String> {
+    let value = std::env::var_os(SEED_VARIABLE).unwrap_or_default();
+    match value.to_string_lossy().trim() {
+        "" => Ok(SEED_DEFAULT),
+        text => text.parse().map_err(|_| format!("{SEED_VARIABLE} must be a number from 0 on, not {text:?}")),
+    }
+}

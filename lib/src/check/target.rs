@@ -1,0 +1,116 @@
+//! The service under test, and what a check sees of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use serde_json::Value;
+use traitwire_schema::generator::Document;
+use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
+
+use super::rule::Violation;
+use crate::error::RpcError;
+
+/// A service under test. Its methods need not catch panics.
+#[async_trait(?Send)]
+pub trait Target {
+    /// What it implements.
+    fn services(&self) -> Vec<&'static ServiceDescriptor>;
+
+    /// Whether it is a state machine. One has callers and timers, is deterministic, and has no streams to call.
+    fn is_replicated(&self) -> bool;
+
+    /// Returns to the initial state.
+    fn reset(&mut self) -> Result<(), Violation>;
+
+    /// Makes a call. `reply` is the schema of its reply.
+    async fn call(&mut self, request: &Request, reply: &Document, seen: &mut Observation) -> Result<(), Violation>;
+
+    /// How long the next step could usefully wait, given a random number. `None` if a wait would change nothing.
+    fn choose_wait(&mut self, random: u64) -> Option<Duration>;
+
+    /// Lets time pass.
+    async fn wait(&mut self, time: Duration, seen: &mut Observation) -> Result<(), Violation>;
+
+    /// The name of the caller in the current `CallContext`.
+    fn current_caller(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether a method has `#[rpc(frees_space)]`.
+    fn frees_space(&self, _method: &str) -> bool {
+        false
+    }
+
+    /// What the check could not see of this service, for its author.
+    fn note(&self) -> Option<String> {
+        None
+    }
+}
+
+/// A call that the check makes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Request {
+    /// Its method.
+    pub method: &'static MethodDescriptor,
+    /// Its arguments, or the list of its items if the method takes a stream.
+    pub arguments: Value,
+    /// Whether the method takes a stream.
+    pub sends_stream: bool,
+    /// The name of its caller.
+    pub caller: Option<String>,
+    /// Grows within a run, and stays when other calls are removed. So do ids and random numbers that follow from it.
+    pub number: u64,
+}
+
+/// The hashes of the fields of a value, by their paths.
+pub type Sums = BTreeMap<String, u32>;
+
+/// The paths in which two values differ. A missing field counts as empty, whose hash is zero.
+pub fn differences(one: &Sums, other: &Sums) -> BTreeSet<String> {
+    if one == other {
+        return BTreeSet::new();
+    }
+    let differs = |path: &&String| one.get(*path).unwrap_or(&0) != other.get(*path).unwrap_or(&0);
+    one.keys().chain(other.keys()).filter(differs).cloned().collect()
+}
+
+/// What has happened in one step. A target fills it as it goes, so that it is also of use after a panic.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Observation {
+    /// What the call has returned.
+    pub outcome: Outcome,
+    /// The JSON of each event or other item, with the name of the method that streams it.
+    pub items: Vec<(&'static str, String)>,
+    /// The timers that have begun to run, in the form of the log.
+    pub timers: Vec<String>,
+    /// Whether the step has ended within the second copy of its call.
+    pub is_in_second_copy: bool,
+    /// The hashes of all replies and states that must be the same in each replay.
+    pub digests: Vec<Sums>,
+    /// The paths of the state that have changed.
+    pub changed: BTreeSet<String>,
+    /// The size of the state with its timers after a command.
+    pub state_bytes: usize,
+    /// For how long the call has waited, in real time.
+    pub waited: Duration,
+}
+
+/// The result of a call.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// There is none: the step is a wait, or the method has panicked or is still waiting.
+    #[default]
+    None,
+    /// The arguments were refused, so the method has not run.
+    Refused(RpcError),
+    /// The method has returned an error.
+    Failed(RpcError),
+    /// The method has returned this JSON.
+    Replied(String),
+    /// The method has returned a stream.
+    Streaming,
+}

@@ -1,0 +1,318 @@
+//! Replicated services as the target of a check.
+//!
+//! Each call runs on two copies of the state. The *original* has seen all calls of its run, and the *restored* one is
+//! made from its snapshot after each command. They differ if a snapshot loses something, or if a method is not
+//! deterministic. The check tells these apart by replaying the original.
+
+mod copy;
+
+use std::time::Duration;
+
+use traitwire::check::{Observation, Outcome, Request, Rule, Sums, Target, Violation, differences};
+use traitwire::codegen::Unwritten;
+use traitwire::log::Excerpt;
+use traitwire::schema::generator::Document;
+use traitwire::{Check, Executed, Idempotency, RpcResult, ServiceDescriptor};
+
+use self::copy::{Answer, Saved, StateCopy, pending_timers};
+use super::methods::Methods;
+use super::{Machine, Replicated};
+use crate::access::caller_name;
+use crate::rsm::{ApplyContext, DynMachine};
+use crate::services::replicated::call::member;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Each run begins at this log time, in a cluster that was bootstrapped on 1 January 2030.
+const START_MS: u64 = 1_000;
+const BOOTSTRAP_DATE_MS: u64 = 1_893_456_000_000;
+
+/// The waits of a run, besides those until the next timer. No wait is longer than the last.
+const WAITS_MS: [u64; 7] = [1, 1_000, 60_000, 3_600_000, DAY_MS, 31 * DAY_MS, 400 * DAY_MS];
+
+/// Timers may keep setting others. After this many, a step ends, and time stays at the last of them.
+const TIMERS_PER_STEP_MAX: usize = 8;
+
+/// The revisions of calls are this far apart, which leaves room for timers.
+const REVISIONS_PER_CALL: u64 = 20;
+
+/// Tests a replicated service with calls that are made from its schemas. It needs no cluster.
+///
+/// The test fails, and shows few calls that cause it, if:
+///
+/// - a method panics;
+/// - a reply, an error or an event does not fit its schema, or the stub cannot decode it;
+/// - a method is not deterministic;
+/// - a state that was saved and restored differs from the original, or a row cannot be read;
+/// - an error with `not_executed`, or the second copy of an `idempotent` command, has changed something.
+///
+/// ```
+/// # #[traitwire::service(prefix = "counter", replicated)]
+/// # trait Counter {
+/// #     fn add(&mut self, by: i64) -> i64;
+/// # }
+/// # impl Counter for i64 {
+/// #     fn add(&mut self, by: i64) -> i64 {
+/// #         *self = self.saturating_add(by);
+/// #         *self
+/// #     }
+/// # }
+/// # fn main() {
+/// let summary = traitwire_raft::replicated::check::<CounterCalls<i64>>(i64::default).run();
+/// assert_eq!(summary.successes("counter.add"), 2_000);
+/// # }
+/// ```
+pub fn check<'a, R: Replicated>(initial_state: impl Fn() -> R::State + 'a) -> Check<'a> {
+    let new_machine: NewMachine<'a> = Box::new(move || Box::new(Machine::<R>::new(initial_state())));
+    // Unlike a node, this neither catches the panic of a query nor limits its time.
+    let query: Query =
+        |machine, cx, method, arguments| R::answer(machine.downcast::<Machine<R>>().state(), cx, method, arguments)?;
+    Check::new(Box::new(Copies::new(new_machine, Methods::for_services::<R>(), query)))
+}
+
+type NewMachine<'a> = Box<dyn Fn() -> Box<dyn DynMachine> + 'a>;
+type Query = fn(&dyn DynMachine, &ApplyContext, &str, &str) -> RpcResult<Unwritten>;
+
+/// Invariant: between steps, both copies have the digest `digest`, and timers with the same keys and times.
+struct Copies<'a> {
+    new_machine: NewMachine<'a>,
+    methods: &'static Methods,
+    query: Query,
+    /// All runs begin with one saved state, as all nodes adopt that of the first. So it may be random.
+    initial: Option<Saved>,
+    original: StateCopy,
+    restored: StateCopy,
+    digest: Sums,
+    revision: u64,
+    time_ms: u64,
+}
+
+/// What a command has done.
+struct Applied {
+    result: RpcResult<String>,
+    /// One of its effects in words, if it has had any.
+    effect: Option<String>,
+}
+
+impl<'a> Copies<'a> {
+    fn new(new_machine: NewMachine<'a>, methods: &'static Methods, query: Query) -> Self {
+        Self {
+            original: StateCopy::new(new_machine()),
+            restored: StateCopy::new(new_machine()),
+            new_machine,
+            methods,
+            query,
+            initial: None,
+            digest: Sums::new(),
+            revision: 0,
+            time_ms: START_MS,
+        }
+    }
+
+    fn context(&self, caller: Option<&str>) -> ApplyContext {
+        let cx = ApplyContext::new(self.revision, Duration::from_millis(self.time_ms), self.revision);
+        let cx = cx.with_date_ms(BOOTSTRAP_DATE_MS + self.time_ms);
+        match caller {
+            Some(name) => cx.with_caller(name),
+            None => cx,
+        }
+    }
+
+    fn run_query(&self, request: &Request, reply: &Document, seen: &mut Observation) -> Result<(), Violation> {
+        let method = request.method.name;
+        let arguments = request.arguments.to_string();
+        let ask = |copy: &StateCopy| {
+            let unwritten = (self.query)(&*copy.machine, &self.context(request.caller.as_deref()), method, &arguments);
+            Answer::of_query(method, unwritten.and_then(|mut write| write(String::new())), reply)
+        };
+        let answer = ask(&self.original);
+        seen.outcome = outcome_of(answer.result.clone());
+        seen.digests.push(answer.digest.clone());
+        compare_answers(&answer, &on_restored(|| ask(&self.restored))?)
+    }
+
+    fn run_command(&mut self, request: &Request, seen: &mut Observation) -> Result<(), Violation> {
+        let call = member(request.method.name, &request.arguments.to_string());
+        self.revision = self.revision.max(request.number * REVISIONS_PER_CALL);
+        let first = self.apply([&call, &call], Some(request), seen)?;
+        if first.result.is_err_and(|error| error.executed() == Executed::No) {
+            return match first.effect {
+                Some(effect) => Err(Rule::NotExecuted.broken(format!("The last call has {effect}"))),
+                None => Ok(()),
+            };
+        }
+        // No time passes before the second copy, so an idempotent command may note the time, or restart a timer.
+        if request.method.idempotency == Idempotency::Idempotent {
+            seen.is_in_second_copy = true;
+            if let Some(effect) = self.apply([&call, &call], Some(request), seen)?.effect {
+                return Err(Rule::Idempotent.broken(format!("The second copy has {effect}")));
+            }
+            seen.is_in_second_copy = false;
+        }
+        self.advance_to(self.time_ms, seen)
+    }
+
+    /// Runs a command on both copies, and compares them. `calls` has that of the original first. A timer has no request.
+    fn apply(
+        &mut self,
+        calls: [&str; 2],
+        request: Option<&Request>,
+        seen: &mut Observation,
+    ) -> Result<Applied, Violation> {
+        self.revision += 1;
+        let cx = self.context(request.and_then(|request| request.caller.as_deref()));
+        let timers_before = pending_timers(&self.original.effects);
+        let answer = self.original.apply(&cx.clone(), calls[0])?;
+        if request.is_some() && !seen.is_in_second_copy {
+            seen.outcome = outcome_of(answer.result.clone());
+        }
+        let digest = self.original.digest();
+        let changed = differences(&self.digest, &digest);
+        self.digest = digest;
+        seen.digests.extend([answer.digest.clone(), self.digest.clone()]);
+        seen.items.extend(answer.events.iter().cloned());
+
+        compare_answers(&answer, &on_restored(|| self.restored.apply(&cx, calls[1]))??)?;
+        self.compare_states("A copy that was restored before the last step")?;
+        let saved = self.original.save()?;
+        self.restored.machine = saved.restore((self.new_machine)(), self.revision)?;
+        // An unchanged state has passed this before.
+        if !changed.is_empty() {
+            self.compare_states("A copy that is saved and restored now")?;
+        }
+
+        let timers = pending_timers(&self.original.effects);
+        seen.state_bytes = saved.bytes() + timers.iter().map(|timer| timer.bytes()).sum::<usize>();
+        let changed_timer = timers.symmetric_difference(&timers_before).next();
+        let effect = if let Some(path) = changed.first() {
+            Some(format!("changed `{path}`"))
+        } else if let Some(timer) = changed_timer {
+            Some(format!("set or cancelled the timer `{}`", Excerpt(&timer.key)))
+        } else {
+            answer.events.first().map(|(_, item)| format!("emitted {}", Excerpt(item)))
+        };
+        seen.changed.extend(changed);
+        if changed_timer.is_some() {
+            seen.changed.insert("timers".to_owned());
+        }
+        Ok(Applied { result: answer.result, effect })
+    }
+
+    fn compare_states(&self, restored_copy: &str) -> Result<(), Violation> {
+        match differences(&self.digest, &self.restored.digest()).first() {
+            Some(path) => Err(Rule::Restores.broken(format!("{restored_copy} differs in `{path}`"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Lets time pass, and runs each timer at its time.
+    fn advance_to(&mut self, end_ms: u64, seen: &mut Observation) -> Result<(), Violation> {
+        for _ in 0..TIMERS_PER_STEP_MAX {
+            let Some(timer) = self.original.effects.take_due(end_ms) else {
+                self.time_ms = end_ms;
+                break;
+            };
+            self.time_ms = self.time_ms.max(timer.due_ms);
+            seen.timers.push(timer.call().to_owned());
+            // Digests leave out the arguments of timers. So each copy runs its own, which shows if they differ.
+            let of_restored = self.restored.effects.take_due(end_ms).unwrap_or_else(|| timer.clone());
+            self.apply([timer.call(), of_restored.call()], None, seen)?;
+        }
+        Ok(())
+    }
+}
+
+#[traitwire::async_trait(?Send)]
+impl Target for Copies<'_> {
+    fn services(&self) -> Vec<&'static ServiceDescriptor> {
+        (self.methods.services)()
+    }
+
+    fn is_replicated(&self) -> bool {
+        true
+    }
+
+    fn reset(&mut self) -> Result<(), Violation> {
+        let initial = match &self.initial {
+            Some(initial) => initial,
+            None => {
+                let saved = self.original.save()?;
+                self.digest = self.original.digest();
+                self.restored.machine = saved.restore((self.new_machine)(), 0)?;
+                self.compare_states("A copy that is saved and restored now")?;
+                self.initial.insert(saved)
+            }
+        };
+        self.original = StateCopy::new(initial.restore((self.new_machine)(), 0)?);
+        self.restored = StateCopy::new(initial.restore((self.new_machine)(), 0)?);
+        self.digest = self.original.digest();
+        self.revision = 0;
+        self.time_ms = START_MS;
+        Ok(())
+    }
+
+    async fn call(&mut self, request: &Request, reply: &Document, seen: &mut Observation) -> Result<(), Violation> {
+        if let Err(refusal) = self.methods.checked(request.method, request.arguments.to_string().into()) {
+            seen.outcome = Outcome::Refused(refusal);
+            return Ok(());
+        }
+        if request.method.is_read_only() {
+            self.run_query(request, reply, seen)
+        } else {
+            self.run_command(request, seen)
+        }
+    }
+
+    fn choose_wait(&mut self, random: u64) -> Option<Duration> {
+        let mut random = fastrand::Rng::with_seed(random);
+        let next_due_ms = *self.original.effects.next_due_ms().borrow();
+        let wait_ms = match next_due_ms {
+            Some(due_ms) if random.bool() => due_ms.saturating_sub(self.time_ms).min(*WAITS_MS.last()?),
+            _ => random.choice(WAITS_MS)?,
+        };
+        Some(Duration::from_millis(wait_ms))
+    }
+
+    async fn wait(&mut self, time: Duration, seen: &mut Observation) -> Result<(), Violation> {
+        self.advance_to(self.time_ms + time.as_millis() as u64, seen)
+    }
+
+    fn current_caller(&self) -> Option<String> {
+        // The empty text is the name of the cluster: a test has none.
+        caller_name::current("")
+    }
+
+    fn frees_space(&self, method: &str) -> bool {
+        (self.methods.frees_space)(method)
+    }
+
+    fn note(&self) -> Option<String> {
+        if self.original.has_digest_of_each_part() {
+            return None;
+        }
+        Some("a state does not implement `Snapshot::add_to_digest`, so the check cannot see whether it changes".into())
+    }
+}
+
+/// Runs a method on the restored copy, after it has run on the original. So a panic here is a difference between them.
+fn on_restored<T>(method: impl FnOnce() -> T) -> Result<T, Violation> {
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(method));
+    result.map_err(|_| Rule::Restores.broken("The last step panics on a copy that was restored before it"))
+}
+
+fn compare_answers(original: &Answer, restored: &Answer) -> Result<(), Violation> {
+    let Some(path) = differences(&original.digest, &restored.digest).pop_first() else { return Ok(()) };
+    let difference = match &restored.result {
+        same if *same == original.result => format!("has another effect in `{path}`"),
+        Ok(reply) => format!("returns {}", Excerpt(reply)),
+        Err(error) => format!("fails with {}", Excerpt(&error.to_string())),
+    };
+    Err(Rule::Restores.broken(format!("On a copy that was restored before it, the last step {difference}")))
+}
+
+fn outcome_of(result: RpcResult<String>) -> Outcome {
+    match result {
+        Ok(reply) => Outcome::Replied(reply),
+        Err(error) => Outcome::Failed(error),
+    }
+}

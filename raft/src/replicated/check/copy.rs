@@ -1,0 +1,145 @@
+//! One copy of the state under test, which runs commands and takes snapshots as a node does.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::panic::resume_unwind;
+
+use serde_json::value::RawValue;
+use traitwire::RpcResult;
+use traitwire::check::{Rule, Sums, Violation};
+use traitwire::schema::generator::Document;
+
+use crate::rows::meter::{self, Limit};
+use crate::rsm::effects::{Effects, item_json};
+use crate::rsm::{ApplyContext, Digest, DynMachine, Effect};
+use crate::services::replicated::call::read_outcome;
+
+pub(super) struct StateCopy {
+    pub(super) machine: Box<dyn DynMachine>,
+    pub(super) effects: Effects,
+}
+
+/// What a method has returned.
+pub(super) struct Answer {
+    pub(super) result: RpcResult<String>,
+    /// Covers the result, and the timers and events of a command.
+    pub(super) digest: Sums,
+    /// Each event as an item of the stream with that name.
+    pub(super) events: Vec<(&'static str, String)>,
+}
+
+/// The snapshot of each part of a state. Tables have their rows in it.
+pub(super) struct Saved(Vec<Vec<u8>>);
+
+/// What tells one timer from another.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PendingTimer {
+    pub(super) key: String,
+    due_ms: u64,
+    /// The bytes of its call are sorted, because a hash set in its arguments has another order each time it is made.
+    sorted_call: Vec<u8>,
+}
+
+impl StateCopy {
+    pub(super) fn new(machine: Box<dyn DynMachine>) -> Self {
+        Self { machine, effects: Effects::default() }
+    }
+
+    /// Runs a command or a timer, and carries out its effects.
+    pub(super) fn apply(&mut self, cx: &ApplyContext, call: &str) -> Result<Answer, Violation> {
+        let mut digest = None;
+        let command = || cx.run_with_digest(&mut digest, || self.machine.apply_raw(cx, call));
+        let (returned, _) = meter::run(Limit::Command, command);
+        let unreadable = |reason: String| Rule::Decodes.broken(format!("A node cannot read the last step: {reason}"));
+        let outcome = returned.unwrap_or_else(|panic| resume_unwind(panic)).map_err(|error| unreadable(error.0))?;
+        let outcome = RawValue::from_string(outcome).map_err(|error| unreadable(error.to_string()))?;
+        let result = read_outcome(outcome).map(|reply| String::from_utf8_lossy(&reply).into_owned());
+        let mut events = Vec::new();
+        cx.peek_effects(|effect| {
+            if let Effect::Emit { stream, json } = effect {
+                events.push((*stream, item_json(cx.revision(), std::slice::from_ref(json))));
+            }
+        });
+        self.effects.carry_out(cx);
+        Ok(Answer { result, digest: digest.unwrap_or_default().sums(), events })
+    }
+
+    pub(super) fn digest(&self) -> Sums {
+        let mut digest = Digest::default();
+        self.machine.add_to_digest(&mut digest);
+        digest.sums()
+    }
+
+    pub(super) fn has_digest_of_each_part(&self) -> bool {
+        self.machine.state_parts().iter().all(|part| {
+            let mut digest = Digest::default();
+            part.add_to_digest(&mut digest);
+            !digest.sums().is_empty()
+        })
+    }
+
+    pub(super) fn save(&self) -> Result<Saved, Violation> {
+        let mut parts = Vec::new();
+        for part in self.machine.state_parts() {
+            let mut bytes = Vec::new();
+            let read = part.compact_snapshot().read_to_end(&mut bytes);
+            read.map_err(|error| Rule::Restores.broken(format!("The state cannot be saved: {error}")))?;
+            parts.push(bytes);
+        }
+        Ok(Saved(parts))
+    }
+}
+
+impl Saved {
+    /// Restores the snapshot into a machine in its initial state, as a node does when it starts.
+    pub(super) fn restore(
+        &self,
+        mut machine: Box<dyn DynMachine>,
+        revision: u64,
+    ) -> Result<Box<dyn DynMachine>, Violation> {
+        for (part, bytes) in machine.state_parts_mut().into_iter().zip(&self.0) {
+            let restored = part.restore(&mut &bytes[..]);
+            restored.map_err(|error| Rule::Restores.broken(format!("The snapshot cannot be read: {error}")))?;
+        }
+        machine.note_restored(revision);
+        Ok(machine)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.0.iter().map(Vec::len).sum()
+    }
+}
+
+impl Answer {
+    /// The answer of a query. As for a command, the order of sets and maps and the message of an error do not count.
+    pub(super) fn of_query(method: &str, result: RpcResult<String>, reply: &Document) -> Self {
+        let compared = match &result {
+            Ok(json) => {
+                // The check reports JSON that cannot be parsed when it decodes the reply.
+                let mut value = serde_json::from_str(json).unwrap_or_default();
+                reply.sort(&mut value);
+                value.to_string()
+            }
+            Err(error) => error.code().to_string(),
+        };
+        let mut digest = Digest::default();
+        digest.add(method, &compared);
+        Self { result, digest: digest.sums(), events: Vec::new() }
+    }
+}
+
+impl PendingTimer {
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len() + self.sorted_call.len()
+    }
+}
+
+pub(super) fn pending_timers(effects: &Effects) -> BTreeSet<PendingTimer> {
+    let mut pending = BTreeSet::new();
+    for timer in effects.timers() {
+        let mut sorted_call = timer.call().as_bytes().to_vec();
+        sorted_call.sort_unstable();
+        pending.insert(PendingTimer { key: timer.key().to_owned(), due_ms: timer.due_ms, sorted_call });
+    }
+    pending
+}

@@ -1,0 +1,125 @@
+//! A schema that is parsed once, to make and to judge many values.
+
+use serde_json::Value;
+
+use super::pattern::Matchers;
+use super::texts::resembles_format;
+use crate::ViolationKind;
+use crate::check::{TextRule, check_with};
+use crate::example::{Heights, height, heights};
+use crate::schema::{Definitions, ROOT, Schema};
+
+/// A schema with all that it refers to.
+#[derive(Debug)]
+pub struct Document {
+    definitions: Definitions,
+    heights: Heights,
+    matchers: Matchers,
+}
+
+impl Document {
+    /// Parses a schema whose references lead into itself.
+    pub fn new(schema: &Value) -> Self {
+        let definitions = Schema::parse_document(schema);
+        Self { heights: heights(&definitions), definitions, matchers: Matchers::default() }
+    }
+
+    /// The first rule that a value is known to break. Unlike [`check`](crate::check()), this knows patterns.
+    pub fn violation(&self, value: &Value) -> Option<String> {
+        self.violation_of(self.root(), value)
+    }
+
+    /// Whether a value fits without doubt: its texts resemble their formats, and have patterns that could be checked.
+    pub fn surely_fits(&self, value: &Value) -> bool {
+        self.surely_allows(self.root(), value)
+    }
+
+    /// Sorts all sets and maps in a value, so that equal values have the same JSON.
+    pub fn sort(&self, value: &mut Value) {
+        value.sort_all_objects();
+        self.sort_sets(vec![self.root()], value);
+    }
+
+    pub(super) fn root(&self) -> &Schema {
+        &self.definitions[ROOT]
+    }
+
+    pub(super) fn definitions(&self) -> &Definitions {
+        &self.definitions
+    }
+
+    /// How many references deep the smallest value of a schema is. `None` if it has no value.
+    pub(super) fn height(&self, schema: &Schema) -> Option<usize> {
+        height(schema, &self.heights)
+    }
+
+    /// [`Document::violation`] for a part of the document.
+    pub(super) fn violation_of(&self, schema: &Schema, value: &Value) -> Option<String> {
+        self.first_violation(schema, value, &|schema, text| {
+            let pattern = schema.string.pattern.as_ref()?;
+            if self.matchers.is_match(pattern, text)? { None } else { Some(format!("must match `{pattern}`")) }
+        })
+    }
+
+    /// [`Document::surely_fits`] for a part of the document.
+    pub(super) fn surely_allows(&self, schema: &Schema, value: &Value) -> bool {
+        let doubt = self.first_violation(schema, value, &|schema, text| {
+            let is_sure = match &schema.string.pattern {
+                Some(pattern) => self.matchers.is_match(pattern, text) == Some(true),
+                None => resembles_format(schema, text),
+            };
+            let is_example = schema.examples.iter().any(|example| example == text);
+            if is_sure || is_example { None } else { Some("may have the wrong form".to_owned()) }
+        });
+        doubt.is_none()
+    }
+
+    fn first_violation(&self, schema: &Schema, value: &Value, text_rule: TextRule<'_>) -> Option<String> {
+        // A value that is too large to be checked is not known to be wrong.
+        let violations = check_with(schema, &self.definitions, value, text_rule).ok()?;
+        violations.iter().find(|violation| violation.kind == ViolationKind::Invalid).map(ToString::to_string)
+    }
+
+    /// Sorts each list in `value` that is a set by any of the schemas that may apply to it.
+    fn sort_sets(&self, schemas: Vec<&Schema>, value: &mut Value) {
+        match value {
+            Value::Array(items) => {
+                let schemas = self.with_alternatives(schemas);
+                for (index, item) in items.iter_mut().enumerate() {
+                    let lists = schemas.iter().map(|schema| &schema.array);
+                    let of_item = lists.filter_map(|list| list.prefix_items.get(index).or(list.items.as_deref()));
+                    self.sort_sets(of_item.collect(), item);
+                }
+                if schemas.iter().any(|schema| schema.array.has_unique_items) {
+                    items.sort_by_cached_key(Value::to_string);
+                }
+            }
+            Value::Object(fields) => {
+                let schemas = self.with_alternatives(schemas);
+                for (name, field) in fields {
+                    let mut of_field = Vec::new();
+                    for Schema { object, .. } in &schemas {
+                        of_field.extend(object.property(name).or(object.others()));
+                        of_field.extend(object.pattern_properties.iter().map(|(_, schema)| schema));
+                    }
+                    self.sort_sets(of_field, field);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// These schemas, and all that they refer to, combine or offer as alternatives.
+    fn with_alternatives<'a>(&'a self, mut pending: Vec<&'a Schema>) -> Vec<&'a Schema> {
+        let mut found: Vec<&Schema> = Vec::new();
+        while let Some(schema) = pending.pop() {
+            for part in schema.parts(&self.definitions) {
+                if !found.iter().any(|known| std::ptr::eq(*known, part)) {
+                    found.push(part);
+                    pending.extend(part.alternatives.iter().flat_map(|alternatives| &alternatives.schemas));
+                }
+            }
+        }
+        found
+    }
+}

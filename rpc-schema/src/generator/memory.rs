@@ -1,0 +1,103 @@
+//! The values of earlier messages, which later ones repeat.
+
+use std::collections::VecDeque;
+
+use fastrand::Rng;
+use serde_json::{Map, Number, Value};
+
+use crate::schema::{ObjectValidation, Type};
+
+/// How many values are kept. The oldest make room.
+const VALUES_MAX: usize = 512;
+
+/// How many items of one list are kept, so that a long list does not displace everything else.
+const ITEMS_MAX: usize = 4;
+
+/// Who has made a value.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// It was an argument.
+    Caller,
+    /// It was in a reply, an error or an event, and so may be an id that no caller could guess.
+    Service,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Memory(VecDeque<Known>);
+
+#[derive(Debug)]
+struct Known {
+    /// The name of its field. It is empty for a whole message.
+    name: String,
+    value: Value,
+    origin: Origin,
+}
+
+impl Memory {
+    pub(super) fn add(&mut self, name: &str, value: &Value, origin: Origin) {
+        match value {
+            Value::Null | Value::Bool(_) => return,
+            Value::Array(items) => {
+                for item in items.iter().take(ITEMS_MAX) {
+                    self.add(name, item, origin);
+                }
+                return;
+            }
+            Value::Object(fields) => {
+                for (field_name, field) in fields {
+                    self.add(field_name, field, origin);
+                }
+            }
+            Value::Number(_) | Value::String(_) => {}
+        }
+        // With duplicates, a value that was repeated once would be repeated more and more often.
+        self.0.retain(|known| known.origin != origin || known.name != name || known.value != *value);
+        if self.0.len() == VALUES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(Known { name: name.to_owned(), value: value.clone(), origin });
+    }
+
+    /// The last value that a field of this name has had.
+    pub(super) fn latest(&self, name: &str) -> Option<&Value> {
+        let found = self.0.iter().rfind(|known| !name.is_empty() && known.name == name)?;
+        Some(&found.value)
+    }
+
+    pub(super) fn any_message(&self, random: &mut Rng) -> Option<&Value> {
+        self.choose(random, |known| known.name.is_empty())
+    }
+
+    /// A number or a text for the field `name`. `None` if it should get a new one.
+    pub(super) fn scalar(&self, random: &mut Rng, name: &str, kind: Type) -> Option<Value> {
+        let has_kind = |known: &Known| kind.allows(&known.value);
+        let preferred = match random.u8(..100) {
+            0..25 => self.choose(random, |known| known.name == name && has_kind(known)),
+            25..50 => self.choose(random, |known| known.origin == Origin::Service && has_kind(known)),
+            50..65 => None,
+            // The neighbours of a balance or a length are where a comparison is off by one.
+            65..70 => {
+                let known = self.choose(random, has_kind)?.as_number()?.as_i128()?;
+                let neighbour = if random.bool() { known + 1 } else { known - 1 };
+                return Number::from_i128(neighbour).map(Value::Number);
+            }
+            _ => return None,
+        };
+        preferred.or_else(|| self.choose(random, has_kind)).cloned()
+    }
+
+    /// The fields of an object that has some of the names in `rules`. Empty if there is none.
+    pub(super) fn fields_like(&self, random: &mut Rng, rules: &ObjectValidation) -> Map<String, Value> {
+        let shares_name = |known: &Known| rules.properties.iter().any(|(name, _)| known.value.get(name).is_some());
+        self.choose(random, shares_name).and_then(Value::as_object).cloned().unwrap_or_default()
+    }
+
+    /// One of the wanted values. Recent ones are more likely to be still valid, so it is the later of two draws.
+    fn choose(&self, random: &mut Rng, is_wanted: impl Fn(&Known) -> bool) -> Option<&Value> {
+        let wanted: Vec<&Known> = self.0.iter().filter(|known| is_wanted(known)).collect();
+        let first = random.choice(0..wanted.len())?;
+        let second = random.choice(0..wanted.len())?;
+        Some(&wanted[first.max(second)].value)
+    }
+}

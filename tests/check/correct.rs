@@ -1,0 +1,43 @@
+//! The store and the examples pass. `system` runs the tests of `counter` and `jobs`, with their histories.
+
+use traitwire_kv::services::kv::KvCalls;
+use traitwire_kv::state::KvState;
+
+use crate::{failure, replicated, seeds};
+
+/// Each of these has its own test.
+#[path = "../../examples"]
+#[allow(dead_code, unreachable_pub, reason = "their `main` is not called")]
+mod examples {
+    mod by_hand;
+    mod counter_v2;
+    mod greeter;
+    mod layers;
+    mod progress;
+}
+
+#[path = "../../examples/seats"]
+#[allow(dead_code, reason = "only the last release runs")]
+mod seats {
+    pub(super) mod fourth;
+    mod reworded;
+    mod third;
+}
+
+#[test]
+fn the_store_holds() {
+    for seed in seeds(100) {
+        let summary = replicated::<KvCalls<KvState>>().seed(seed).run();
+        assert!(summary.notes().is_empty(), "{seed}: {summary}");
+    }
+}
+
+/// The example divides by zero on purpose, to show what a panic does.
+#[test]
+fn seats_has_only_its_known_flaw() {
+    let check = replicated::<seats::fourth::SeatsCalls<seats::fourth::Hall>>;
+    assert!(failure(check()).unwrap().contains("divide by zero"));
+    for seed in seeds(100) {
+        check().skip("seats.divide").seed(seed).run();
+    }
+}

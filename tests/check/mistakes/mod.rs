@@ -1,0 +1,7 @@
+//! Services with one mistake each. Without `HAS_MISTAKE`, each is correct.
+
+pub(crate) mod claims;
+mod determinism;
+mod messages;
+mod panics;
+mod snapshots;
