@@ -29,6 +29,7 @@ mod watchdog;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -50,6 +51,7 @@ const SEED_VARIABLE: &str = "TRAITWIRE_TEST_SEED";
 const SEED_DEFAULT: u64 = 1;
 
 const CALLS_DEFAULT: usize = 2_000;
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 /// Tests a server with calls that are made from its schemas.
 ///
@@ -85,6 +87,7 @@ pub struct Check<'a> {
     target: Box<dyn Target + 'a>,
     seed: Option<u64>,
     calls: usize,
+    timeout: Duration,
     skipped: Vec<String>,
     preparations: Vec<Preparation<'a>>,
     is_verbose: bool,
@@ -97,6 +100,7 @@ impl<'a> Check<'a> {
             target,
             seed: None,
             calls: CALLS_DEFAULT,
+            timeout: TIMEOUT_DEFAULT,
             skipped: Vec::new(),
             preparations: Vec::new(),
             is_verbose: false,
@@ -112,6 +116,13 @@ impl<'a> Check<'a> {
     /// Sets how many calls the check generates. The default is 2,000.
     pub fn calls(mut self, calls: usize) -> Self {
         self.calls = calls;
+        self
+    }
+
+    /// Sets how long a call of a plain server may wait before it is dropped. The default is 1 s. A method gets no more
+    /// calls once they have waited three times as long in all.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
@@ -156,7 +167,7 @@ impl<'a> Check<'a> {
             None => seed_of_environment()?,
         };
         let contract = Contract::new(&*self.target, &self.skipped)?;
-        let mut runner = Runner::new(self.target, &contract);
+        let mut runner = Runner::new(self.target, &contract, self.timeout);
         runner.is_verbose = self.is_verbose;
         let prepared = prepare::record(&mut runner, self.preparations).await;
         let summary = match Search::new(runner, prepared, seed).run(self.calls).await {

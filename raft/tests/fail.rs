@@ -1,4 +1,4 @@
-//! The compile errors of undeclared effects. `TRYBUILD=overwrite` updates the expected errors.
+//! The compile errors of undeclared effects and of unfit keys. `TRYBUILD=overwrite` updates the expected errors.
 
 #[test]
 fn errors_name_their_remedy() {

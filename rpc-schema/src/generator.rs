@@ -15,8 +15,8 @@ use fastrand::Rng;
 use serde_json::{Map, Value, json};
 
 pub use self::document::Document;
-use self::memory::Memory;
 pub use self::memory::Origin;
+use self::memory::{Memory, weight};
 use crate::schema::shape::flatten;
 use crate::schema::{Alternatives, Count, Schema, Type};
 
@@ -25,7 +25,7 @@ const ATTEMPTS_MAX: usize = 100;
 
 /// Below this depth, or after this many parts, a value takes its smallest forms. So a recursive type ends.
 const DEPTH_MAX: usize = 6;
-const PARTS_MAX: usize = 100;
+const PARTS_MAX: usize = 64;
 
 /// The most items that a schema can demand of a list or a map.
 const REQUIRED_ITEMS_MAX: u64 = 10_000;
@@ -136,6 +136,11 @@ impl Builder<'_> {
         self.path.len() > DEPTH_MAX || self.parts > PARTS_MAX
     }
 
+    /// Whether a collection with this many items should end early, because the whole value has become large.
+    fn is_full(&self, items: usize, allowed: Count) -> bool {
+        self.is_minimal() && items as u64 >= allowed.min
+    }
+
     fn unmet(&self, reason: impl Into<String>) -> Unmet {
         Unmet { path: self.path.join("."), reason: reason.into() }
     }
@@ -153,10 +158,14 @@ impl Builder<'_> {
         {
             return Ok(example.clone());
         }
-        self.by_rules(schema).or_else(|unmet| {
+        let parts_before = self.parts;
+        let value = self.by_rules(schema).or_else(|unmet| {
             let fallback = example.or_else(|| self.generator.memory.latest(&self.field_name()));
             fallback.cloned().ok_or(unmet)
-        })
+        })?;
+        // Long texts and repeated values count too.
+        self.parts = self.parts.max(parts_before + weight(&value) - 1);
+        Ok(value)
     }
 
     fn by_rules(&mut self, schema: &Schema) -> Result<Value, Unmet> {
@@ -273,7 +282,8 @@ impl Builder<'_> {
         let mut items = Vec::new();
         for _ in 0..count + ATTEMPTS_MAX {
             let item_schema = rules.prefix_items.get(items.len()).or(rules.items.as_deref()).unwrap_or(&anything);
-            if items.len() == count || self.document.height(item_schema).is_none() {
+            let has_enough = items.len() == count || self.is_full(items.len(), rules.count);
+            if has_enough || self.document.height(item_schema).is_none() {
                 break;
             }
             let item = self.value(item_schema)?;
@@ -330,6 +340,9 @@ impl Builder<'_> {
         }
         let Some(values) = values.filter(|values| self.document.height(values).is_some()) else { return Ok(()) };
         for _ in 0..self.count(rules.count)? {
+            if self.is_full(object.len(), rules.count) {
+                break;
+            }
             let key = match self.value(&keys)? {
                 Value::String(text) => text,
                 number => number.to_string(),

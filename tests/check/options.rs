@@ -69,9 +69,9 @@ async fn prepared_values_are_reused_and_a_method_may_wait_forever() {
         forms.password(Some("sesame 123".to_owned())).await.unwrap();
         forms.peer("192.0.2.1:80".parse().unwrap(), 1).await.unwrap();
     });
-    let summary = prepared.await;
+    let summary = prepared.timeout(std::time::Duration::from_millis(10)).await;
     assert!(["password", "shown", "peer"].iter().all(|method| summary.successes(method) > 0), "{summary}");
-    assert!(matches!(summary.notes(), [note] if note.contains("`poll` has succeeded (no reply in time)")));
+    assert!(matches!(summary.notes(), [note] if note.contains("`poll` waits long: 0 of")));
 }
 
 #[traitwire::service(prefix = "vault", replicated)]

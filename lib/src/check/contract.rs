@@ -121,7 +121,7 @@ impl Contract {
 /// Fails if an error stands for a message that JSON cannot hold.
 pub(super) fn check_encoded(error: &RpcError) -> Result<(), Violation> {
     if is_unencodable(error) {
-        return Err(Rule::Decodes.broken(format!("The caller gets an error, because {}", error.message())));
+        return Err(Rule::Encodes.broken(format!("The caller gets an error, because {}", error.message())));
     }
     Ok(())
 }

@@ -61,6 +61,7 @@ async fn answer(runner: &mut Runner<'_>, run: &mut Run, call: &Call) -> RpcResul
         method,
         arguments: arguments.map_err(|error| RpcError::invalid_argument(error.to_string()))?,
         sends_stream: false,
+        timeout: runner.timeout,
         caller: CallContext::from(call).scope(async { runner.target.current_caller() }).await,
         number: run.next_number(),
     };

@@ -8,7 +8,9 @@ pub enum Rule {
     NoPanic,
     /// Messages fit their schemas.
     FitsSchema,
-    /// Messages can be encoded and decoded.
+    /// JSON can hold all messages.
+    Encodes,
+    /// Messages can be decoded.
     Decodes,
     /// Equal calls have equal results.
     Deterministic,
@@ -38,6 +40,7 @@ impl Rule {
         match self {
             Self::NoPanic => "A method must not panic, whatever its arguments are.",
             Self::FitsSchema => "Replies, errors and events must fit their schemas.",
+            Self::Encodes => "JSON must be able to hold every reply, error and event.",
             Self::Decodes => "The stub must be able to decode every reply, error and event.",
             Self::Deterministic => "The same calls must give the same replies and the same state on every node.",
             Self::Restores => "A state that is restored from a snapshot must behave like the original.",
@@ -48,22 +51,23 @@ impl Rule {
 
     pub(super) fn remedy(self) -> &'static str {
         match self {
-            Self::NoPanic => "Any caller can make these calls. Handle the case, or return an error.",
+            Self::NoPanic => "Any caller can make these calls, so the service must cope with them.",
             Self::FitsSchema => {
                 "Clients are generated from the schema. Correct the value, or the `schemars` attribute."
             }
+            Self::Encodes => "Return another value in this case, such as `None`, or an error.",
             Self::Decodes => {
-                "Give each field that serde may skip `#[serde(default)]`, and return only what JSON can hold."
+                "The type must read what it writes. A field that serde may skip needs `#[serde(default)]`."
             }
             Self::Deterministic => {
-                "Take the time and random numbers from `cx`, and use `BTreeMap` and `BTreeSet` where order matters."
+                "Take the time and random numbers from `cx`, and sort what comes out of a `HashMap` or a `HashSet`."
             }
             Self::Restores => {
                 "A node that restarts has only its snapshot. Look for `#[serde(skip)]`, and for `skip_serializing_if` \
                  without a matching `default`."
             }
             Self::NotExecuted => {
-                "Returning `Err` undoes nothing. Check before the first change, or return an error without that promise."
+                "Returning `Err` undoes nothing. Check before the first change, or use an error without that promise."
             }
             Self::Idempotent => "Clients may send such a command twice. Ignore the repetition, or remove `idempotent`.",
         }

@@ -14,6 +14,8 @@ use super::{panics, report};
 pub(super) struct Runner<'a> {
     pub(super) target: Box<dyn Target + 'a>,
     pub(super) contract: &'a Contract,
+    /// How long each call may wait.
+    pub(super) timeout: Duration,
     pub(super) is_verbose: bool,
     /// How long all steps have waited, in real time.
     pub(super) waited: Duration,
@@ -21,8 +23,8 @@ pub(super) struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
-    pub(super) fn new(target: Box<dyn Target + 'a>, contract: &'a Contract) -> Self {
-        Self { target, contract, is_verbose: false, waited: Duration::ZERO, watchdog: Watchdog::start() }
+    pub(super) fn new(target: Box<dyn Target + 'a>, contract: &'a Contract, timeout: Duration) -> Self {
+        Self { target, contract, timeout, is_verbose: false, waited: Duration::ZERO, watchdog: Watchdog::start() }
     }
 
     pub(super) async fn begin(&mut self) -> Run {

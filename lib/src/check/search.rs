@@ -1,7 +1,5 @@
 //! Generates runs until one breaks a rule, or the calls are used up.
 
-use std::time::Duration;
-
 use fastrand::Rng;
 use serde_json::Value;
 use traitwire_schema::MethodDescriptor;
@@ -33,9 +31,6 @@ const OTHER_CALLER_ODDS: u8 = 4;
 /// Shrinking can get stuck. So a failure with more calls is reported only after this many have been compared.
 const SHORT_FAILURE_CALLS: usize = 4;
 const FAILURES_MAX: usize = 5;
-
-/// A method of a plain server gets no further calls once they have waited this long in all.
-const METHOD_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A `frees_space` command is called this many times in a row. It may enlarge each record once, as by noting who has
 /// taken a job. So it grows without bound only if it enlarges the state this much more often than there were steps.
@@ -121,7 +116,7 @@ impl<'a> Search<'a> {
             {
                 self.explore_step(&mut draft, Action::Wait(time)).await;
             }
-            methods.retain(|method| !self.has_waited_enough(method));
+            methods.retain(|method| !self.summary.has_waited_enough(method.name));
             let Some(method) = self.random.choice(&methods) else { break };
             let request = self.generate_call(&mut draft, method)?;
             self.explore_step(&mut draft, Action::Call(request)).await;
@@ -139,10 +134,6 @@ impl<'a> Search<'a> {
         self.corpus.add(&draft.run.steps[self.prepared.steps.len()..]);
     }
 
-    fn has_waited_enough(&self, method: &MethodDescriptor) -> bool {
-        self.summary.waited(method.name) >= METHOD_WAIT_MAX
-    }
-
     /// The steps with which a run begins: none, or the longer of two ways, since short ones are reached anyway.
     fn choose_way(&mut self) -> Vec<Step> {
         if self.random.u8(..3) == 0 {
@@ -152,7 +143,7 @@ impl<'a> Search<'a> {
         let second = self.random.choice(self.corpus.ways()).unwrap_or_default();
         let mut way = if first.len() > second.len() { first.to_vec() } else { second.to_vec() };
         way.retain(|step| match &step.action {
-            Action::Call(request) => !self.has_waited_enough(request.method),
+            Action::Call(request) => !self.summary.has_waited_enough(request.method.name),
             Action::Wait(_) => step.seen.waited.is_zero(),
         });
         way
@@ -195,6 +186,7 @@ impl<'a> Search<'a> {
             method,
             arguments,
             sends_stream,
+            timeout: self.runner.timeout,
             caller: self.choose_caller(draft),
             number: draft.run.next_number(),
         })

@@ -21,9 +21,6 @@ use crate::handler::is_panic;
 use crate::json::decode::is_misfit;
 use crate::stream::{self, Items, StreamItem, StreamSlot};
 
-/// A call is dropped after this time. That breaks no rule, since it may wait for another call.
-const CALL_TIME_MAX: Duration = Duration::from_secs(1);
-
 /// Streams stay open while later calls run, since those may cause their items. The oldest makes room.
 const OPEN_STREAMS_MAX: usize = 4;
 
@@ -51,8 +48,8 @@ impl<'a> PlainServer<'a> {
         Self { new_server, server: None, streams: VecDeque::new(), has_pending_stream: false, waits: 0 }
     }
 
-    /// Runs a call in its context. `None` if it takes too long.
-    async fn dispatch(&self, call: Call, seen: &mut Observation) -> Option<RpcResult<Bytes>> {
+    /// Runs a call in its context. `None` if it takes too long, which breaks no rule: it may wait for another call.
+    async fn dispatch(&self, call: Call, timeout: Duration, seen: &mut Observation) -> Option<RpcResult<Bytes>> {
         let server = self.server.as_ref().expect("a run begins with a reset");
         let (context, method, arguments) = call.into_context();
         let mut running = Box::pin(context.scope(server.try_dispatch(&method, arguments)));
@@ -61,7 +58,7 @@ impl<'a> PlainServer<'a> {
             return Some(result);
         }
         let began = Instant::now();
-        let result = tokio::time::timeout(CALL_TIME_MAX, running).await.ok();
+        let result = tokio::time::timeout(timeout, running).await.ok();
         seen.waited = began.elapsed();
         result
     }
@@ -110,7 +107,7 @@ impl Target for PlainServer<'_> {
     async fn call(&mut self, request: &Request, _: &Document, seen: &mut Observation) -> Result<(), Violation> {
         let method = request.method;
         let slot = StreamSlot::default();
-        let result = self.dispatch(call_of(request, &slot), seen).await;
+        let result = self.dispatch(call_of(request, &slot), request.timeout, seen).await;
         seen.outcome = match (result, slot.take()) {
             (None, _) => Outcome::None,
             (Some(Err(error)), _) if is_misfit(&error, method) => Outcome::Refused(error),

@@ -7,9 +7,12 @@ use std::time::Duration;
 use super::contract::Contract;
 use super::run::Step;
 use super::target::Outcome;
-use crate::error::RpcError;
+use crate::error::{Code, RpcError};
 use crate::json::decode::only_field;
 use crate::log::brief;
+
+/// A method gets no more calls once they have waited for this many timeouts in all.
+const TIMEOUTS_PER_METHOD: u32 = 3;
 
 /// How often each method has succeeded in a [`Check`](super::Check) that has passed. It prints as a table.
 #[derive(Clone, Debug)]
@@ -31,7 +34,10 @@ struct Tally {
     /// How many items its streams have sent. `None` if it returns no stream.
     items: Option<u64>,
     last_error: Option<RpcError>,
+    /// The last error with the code `internal`, which may stand for a panic in another task.
+    internal_error: Option<RpcError>,
     waited: Duration,
+    has_waited_enough: bool,
 }
 
 impl CheckSummary {
@@ -73,9 +79,15 @@ impl CheckSummary {
         let tally = self.methods.entry(request.method.name).or_default();
         tally.calls += 1;
         tally.waited += step.seen.waited;
+        tally.has_waited_enough = tally.waited > request.timeout.saturating_mul(TIMEOUTS_PER_METHOD);
         match &step.seen.outcome {
             Outcome::Replied(_) | Outcome::Streaming => tally.successes += 1,
-            Outcome::Failed(error) => tally.last_error = Some(error.clone()),
+            Outcome::Failed(error) => {
+                tally.last_error = Some(error.clone());
+                if error.code() == Code::Internal {
+                    tally.internal_error = Some(error.clone());
+                }
+            }
             Outcome::Refused(error) => {
                 tally.refusals += 1;
                 tally.last_error = Some(error.clone());
@@ -84,8 +96,8 @@ impl CheckSummary {
         }
     }
 
-    pub(super) fn waited(&self, method: &str) -> Duration {
-        self.methods.get(method).map_or(Duration::ZERO, |tally| tally.waited)
+    pub(super) fn has_waited_enough(&self, method: &str) -> bool {
+        self.methods.get(method).is_some_and(|tally| tally.has_waited_enough)
     }
 
     /// A message about the first method whose code has never run.
@@ -104,18 +116,31 @@ impl CheckSummary {
 
     /// Adds a note for each method of which the check has seen too little.
     pub(super) fn note_gaps(&mut self) {
-        for (name, Tally { calls, successes, items, last_error, .. }) in &self.methods {
-            if *successes == 0 {
-                let reason = last_error.as_ref().map_or_else(|| "no reply in time".to_owned(), brief);
-                self.notes.push(format!(
-                    "none of {calls} calls of `{name}` has succeeded ({reason}); `.prepare(..)` can lead there"
-                ));
-            } else if *items == Some(0) {
-                self.notes.push(format!("no stream of `{name}` has sent an item"));
-            }
-        }
+        self.notes.extend(self.methods.iter().filter_map(|(name, tally)| tally.note(name)));
         for (name, _) in self.timers.iter().filter(|(_, runs)| **runs == 0) {
             self.notes.push(format!("the timer `{name}` has never run"));
+        }
+    }
+}
+
+impl Tally {
+    /// What is most worth knowing about the method `name`, if anything.
+    fn note(&self, name: &str) -> Option<String> {
+        let Self { calls, successes, .. } = *self;
+        let was_never_answered = successes == 0 && self.last_error.is_none();
+        if let Some(error) = &self.internal_error {
+            Some(format!("`{name}` has failed with {}; {successes} of {calls} calls have succeeded", brief(error)))
+        } else if self.has_waited_enough || was_never_answered {
+            Some(format!(
+                "`{name}` waits long: {successes} of {calls} calls have succeeded; raise `.timeout(..)` for more"
+            ))
+        } else if successes == 0 {
+            let reason = brief(self.last_error.as_ref()?);
+            Some(format!("none of {calls} calls of `{name}` has succeeded ({reason}); `.prepare(..)` can lead there"))
+        } else if self.items == Some(0) {
+            Some(format!("no stream of `{name}` has sent an item"))
+        } else {
+            None
         }
     }
 }
@@ -142,5 +167,26 @@ impl fmt::Display for CheckSummary {
             writeln!(f, "{name:width$}  skipped")?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_gap_has_its_note() {
+        let good =
+            || Tally { calls: 9, successes: 4, last_error: Some(RpcError::unavailable("shut")), ..Tally::default() };
+        assert_eq!(good().note("m"), None);
+        for (tally, words) in [
+            (Tally { internal_error: Some(RpcError::internal("oh")), ..good() }, "failed with internal: oh"),
+            (Tally { has_waited_enough: true, ..good() }, "waits long: 4 of 9"),
+            (Tally { successes: 0, last_error: None, ..good() }, "waits long: 0 of 9"),
+            (Tally { successes: 0, ..good() }, "(unavailable: shut); `.prepare(..)`"),
+            (Tally { items: Some(0), ..good() }, "no stream of `m`"),
+        ] {
+            assert!(tally.note("m").is_some_and(|note| note.contains(words)), "{words}");
+        }
     }
 }

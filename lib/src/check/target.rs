@@ -58,6 +58,8 @@ pub struct Request {
     pub arguments: Value,
     /// Whether the method takes a stream.
     pub sends_stream: bool,
+    /// How long it may wait.
+    pub timeout: Duration,
     /// The name of its caller.
     pub caller: Option<String>,
     /// Grows within a run, and stays when other calls are removed. So do ids and random numbers that follow from it.
@@ -67,13 +69,16 @@ pub struct Request {
 /// The hashes of the fields of a value, by their paths.
 pub type Sums = BTreeMap<String, u32>;
 
-/// The paths in which two values differ. A missing field counts as empty, whose hash is zero.
+/// The fields in which two values differ, such as `state.orders[..].cents`.
+///
+/// A missing field counts as empty, whose hash is zero.
 pub fn differences(one: &Sums, other: &Sums) -> BTreeSet<String> {
     if one == other {
         return BTreeSet::new();
     }
     let differs = |path: &&String| one.get(*path).unwrap_or(&0) != other.get(*path).unwrap_or(&0);
-    one.keys().chain(other.keys()).filter(differs).cloned().collect()
+    let readable = |path: &String| path.replace("/{}", "[..]").replace("/[]", "[..]").replace('/', ".");
+    one.keys().chain(other.keys()).filter(differs).map(readable).collect()
 }
 
 /// What has happened in one step. A target fills it as it goes, so that it is also of use after a panic.

@@ -152,7 +152,7 @@ impl<'a> Copies<'a> {
         self.advance_to(self.time_ms, seen)
     }
 
-    /// Runs a command on both copies, and compares them. `calls` has that of the original first. A timer has no request.
+    /// Runs a command on both copies, and compares them. The first call is for the original. A timer has no request.
     fn apply(
         &mut self,
         calls: [&str; 2],

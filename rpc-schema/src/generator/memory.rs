@@ -13,6 +13,20 @@ const VALUES_MAX: usize = 512;
 /// How many items of one list are kept, so that a long list does not displace everything else.
 const ITEMS_MAX: usize = 4;
 
+/// An object is kept without its fields of a greater [`weight`]. Otherwise values that contain each other would grow
+/// with each call.
+const FIELD_WEIGHT_MAX: usize = 16;
+
+/// The number of parts of a value, where a text counts once more for each 64 bytes.
+pub(super) fn weight(value: &Value) -> usize {
+    1 + match value {
+        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Object(fields) => fields.iter().map(|(name, field)| name.len() / 64 + weight(field)).sum(),
+        Value::String(text) => text.len() / 64,
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
+}
+
 /// Who has made a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
@@ -36,7 +50,7 @@ struct Known {
 
 impl Memory {
     pub(super) fn add(&mut self, name: &str, value: &Value, origin: Origin) {
-        match value {
+        let value = match value {
             Value::Null | Value::Bool(_) => return,
             Value::Array(items) => {
                 for item in items.iter().take(ITEMS_MAX) {
@@ -48,15 +62,17 @@ impl Memory {
                 for (field_name, field) in fields {
                     self.add(field_name, field, origin);
                 }
+                let small_fields = fields.iter().filter(|(_, field)| weight(field) <= FIELD_WEIGHT_MAX);
+                small_fields.map(|(name, field)| (name.clone(), field.clone())).collect()
             }
-            Value::Number(_) | Value::String(_) => {}
-        }
+            Value::Number(_) | Value::String(_) => value.clone(),
+        };
         // With duplicates, a value that was repeated once would be repeated more and more often.
-        self.0.retain(|known| known.origin != origin || known.name != name || known.value != *value);
+        self.0.retain(|known| known.origin != origin || known.name != name || known.value != value);
         if self.0.len() == VALUES_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Known { name: name.to_owned(), value: value.clone(), origin });
+        self.0.push_back(Known { name: name.to_owned(), value, origin });
     }
 
     /// The last value that a field of this name has had.

@@ -116,7 +116,11 @@ impl Exact {
     }
 
     pub(crate) fn is_integer(self) -> bool {
-        matches!(self, Self::Integer(_))
+        match self {
+            Self::Integer(_) => true,
+            // The upper half of `u128`, and `i128::MIN`.
+            Self::Real(value) => value.fract() == 0.0 && (i128::MIN as f64..=u128::MAX as f64).contains(&value),
+        }
     }
 
     pub(crate) fn real(self) -> f64 {

@@ -46,7 +46,7 @@ impl<const HAS_MISTAKE: bool> Shop for Shelves<HAS_MISTAKE> {
     }
 }
 
-finds!(a_row_changes_before_the_error, ShopCalls, Shelves, ["not executed", "`state/stock/{}`", "SoldOut"]);
+finds!(a_row_changes_before_the_error, ShopCalls, Shelves, ["not executed", "`state.stock[..]`", "SoldOut"]);
 
 #[traitwire::service(prefix = "rooms", replicated)]
 trait Rooms {

@@ -61,4 +61,4 @@ impl<const HAS_MISTAKE: bool> Tickets for Desk<HAS_MISTAKE> {
     }
 }
 
-finds!(the_system_time_in_seconds, TicketsCalls, Desk, ["on every node", "`state/closed_at/{}`"]);
+finds!(the_system_time_in_seconds, TicketsCalls, Desk, ["on every node", "`state.closed_at[..]`"]);

@@ -99,4 +99,4 @@ impl<const HAS_MISTAKE: bool> Plans for Plan<HAS_MISTAKE> {
     }
 }
 
-finds!(a_skipped_field_returns_as_its_default, PlansCalls, Plan, ["restored now differs in `state/limit`"]);
+finds!(a_skipped_field_returns_as_its_default, PlansCalls, Plan, ["restored now differs in `state.limit`"]);

@@ -1,7 +1,7 @@
 //! Generated values fit their schemas by an independent validator, reach the edges, and follow from the seed.
 
 use serde_json::{Value, json};
-use traitwire_schema::generator::{Document, Generator};
+use traitwire_schema::generator::{Document, Generator, Origin};
 
 use crate::common::hard;
 
@@ -79,4 +79,24 @@ fn only_sets_and_maps_are_sorted() {
     let mut value = json!({ "set": [2, 1], "list": [2, 1] });
     document.sort(&mut value);
     assert_eq!(value.to_string(), r#"{"list":[2,1],"set":[1,2]}"#);
+}
+
+#[test]
+fn values_that_repeat_each_other_stay_small() {
+    let document = Document::new(&json!({ "type": "object", "additionalProperties": true }));
+    let mut generator = Generator::new(1, 40, 1_100);
+    for _ in 0..200 {
+        let value = generator.value(&document).unwrap();
+        assert!(value.to_string().len() < 20_000);
+        generator.remember(&value, Origin::Service);
+    }
+}
+
+#[test]
+fn the_ends_of_128_bits_are_integers() {
+    for (format, text) in [("uint128", u128::MAX.to_string()), ("int128", i128::MIN.to_string())] {
+        let document = Document::new(&json!({ "type": "integer", "format": format }));
+        assert_eq!(document.violation(&serde_json::from_str(&text).unwrap()), None);
+        assert!(document.violation(&json!(1e39)).is_some());
+    }
 }
