@@ -53,6 +53,9 @@ const SEED_DEFAULT: u64 = 1;
 const CALLS_DEFAULT: usize = 2_000;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
+/// This many replays miss that two entries of a hash map can swap about once in a million times.
+const REPLAYS_ADVISED: usize = 20;
+
 /// Tests a server with calls that are made from its schemas.
 ///
 /// The test fails if a method panics, or returns a reply, an error or an item that does not fit its schema or that the
@@ -87,6 +90,7 @@ pub struct Check<'a> {
     target: Box<dyn Target + 'a>,
     seed: Option<u64>,
     calls: usize,
+    replays: usize,
     timeout: Duration,
     skipped: Vec<String>,
     preparations: Vec<Preparation<'a>>,
@@ -100,6 +104,7 @@ impl<'a> Check<'a> {
             target,
             seed: None,
             calls: CALLS_DEFAULT,
+            replays: 0,
             timeout: TIMEOUT_DEFAULT,
             skipped: Vec::new(),
             preparations: Vec::new(),
@@ -116,6 +121,13 @@ impl<'a> Check<'a> {
     /// Sets how many calls the check generates. The default is 2,000.
     pub fn calls(mut self, calls: usize) -> Self {
         self.calls = calls;
+        self
+    }
+
+    /// Runs each sequence of calls to a replicated service this many more times, and compares the results. No seed
+    /// decides the order of a `HashMap`, so a single run may miss that a method depends on it. The default is 0.
+    pub fn replays(mut self, replays: usize) -> Self {
+        self.replays = replays;
         self
     }
 
@@ -170,13 +182,14 @@ impl<'a> Check<'a> {
         let mut runner = Runner::new(self.target, &contract, self.timeout);
         runner.is_verbose = self.is_verbose;
         let prepared = prepare::record(&mut runner, self.preparations).await;
-        let summary = match Search::new(runner, prepared, seed).run(self.calls).await {
+        let summary = match Search::new(runner, prepared, seed).run(self.calls, self.replays).await {
             Ok(summary) => summary,
             Err(Stop::Failure(run)) => {
-                let report = report::describe(&run);
-                return Err(format!(
-                    "{report}\n\nTo repeat this, add `.seed({seed})`, or set {SEED_VARIABLE}={seed}.\n"
-                ));
+                let repeat = match run.broken_rule() {
+                    Some(Rule::Deterministic) => format!("`.seed({seed}).replays({REPLAYS_ADVISED})`"),
+                    _ => format!("`.seed({seed})`, or set {SEED_VARIABLE}={seed}"),
+                };
+                return Err(format!("{}\n\nTo repeat this, add {repeat}.\n", report::describe(&run)));
             }
             Err(Stop::Unreachable(message)) => return Err(message),
         };

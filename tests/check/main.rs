@@ -46,10 +46,12 @@ fn assert_found(with_mistake: NewCheck, without: NewCheck, words: &[&str]) {
         };
         assert!(words.iter().all(|word| report.contains(word)), "{words:?} are not in:\n{report}");
         assert!((1..=5).contains(&calls_in(&report).len()), "{report}");
-        let again = failure(with_mistake().seed(seed)).expect("the seed repeats the failure");
         // No seed decides the order of a hash map, or the time.
-        if !report.contains("on every node") {
-            assert_eq!(again, report);
+        if report.contains(&format!("`.seed({seed}).replays(20)`")) {
+            let again = failure(with_mistake().seed(seed).replays(20)).expect("the seed repeats the failure");
+            assert_eq!(again.lines().next(), report.lines().next());
+        } else {
+            assert_eq!(failure(with_mistake().seed(seed)), Some(report));
         }
     }
     println!("missed with the seeds {missed:?}");

@@ -49,7 +49,7 @@ impl<'a> Runner<'a> {
             let method = action.request().map(|request| request.method);
             match &action {
                 Action::Call(request) => {
-                    self.target.call(request, self.contract.reply(request.method), &mut seen).await?
+                    self.target.call(request, self.contract.reply(request.method), &mut seen).await?;
                 }
                 Action::Wait(time) => self.target.wait(*time, &mut seen).await?,
             }

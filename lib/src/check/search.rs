@@ -35,7 +35,7 @@ const FAILURES_MAX: usize = 5;
 /// A `frees_space` command is called this many times in a row. It may enlarge each record once, as by noting who has
 /// taken a job. So it grows without bound only if it enlarges the state this much more often than there were steps.
 const GROWTH_CALLS: usize = 100;
-const GROWTHS_MAX: usize = 10;
+const GROWTHS_MAX: usize = 6;
 
 /// Why a check fails.
 pub(super) enum Stop {
@@ -65,9 +65,9 @@ impl<'a> Search<'a> {
         Self { runner, prepared, corpus: Corpus::default(), random: Rng::with_seed(seed), summary }
     }
 
-    pub(super) async fn run(mut self, calls: usize) -> Result<CheckSummary, Stop> {
+    pub(super) async fn run(mut self, calls: usize, replays: usize) -> Result<CheckSummary, Stop> {
         self.expect_no_violation(self.prepared.clone()).await?;
-        self.explore(calls).await?;
+        self.explore(calls, replays).await?;
         if let Some(message) = self.summary.unreached() {
             return Err(Stop::Unreachable(message));
         }
@@ -86,12 +86,13 @@ impl<'a> Search<'a> {
         Ok(run)
     }
 
-    async fn explore(&mut self, mut calls_left: usize) -> Result<(), Stop> {
+    async fn explore(&mut self, mut calls_left: usize, replays: usize) -> Result<(), Stop> {
         let mut failures = Vec::new();
         while calls_left > 0 && failures.len() < FAILURES_MAX {
             let calls = self.pick(&RUN_CALLS).min(calls_left);
             calls_left -= calls;
             let run = self.generate_run(calls).await?;
+            let run = self.runner.find_divergence(&run, replays).await.unwrap_or(run);
             if run.violation.is_some() {
                 let failure = shrink(&mut self.runner, run).await;
                 if failure.requests().count() <= SHORT_FAILURE_CALLS {
