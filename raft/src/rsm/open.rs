@@ -1,6 +1,9 @@
 //! Opens a data directory and starts a node with it.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::apply::Start;
 use super::apply::marker::{AppliedMarker, MarkerWriter, binary_id};
@@ -36,6 +39,10 @@ const TRAILING_PER_SNAPSHOT: usize = 4;
 /// A node replays its log before it starts if its binary has changed, and also if its snapshot and its log have at most
 /// this size. With more, that would keep it out of elections for long, so it replays while it already votes.
 const ALWAYS_VERIFIED_BYTES: u64 = 8 << 20;
+
+/// Small commands may do much work, so the size of a log does not bound its replay. With an unchanged binary, the node
+/// starts after this time in any case.
+const OPTIONAL_REPLAY_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// What a data directory holds.
 struct OpenDirectory {
@@ -227,8 +234,9 @@ fn resume(
     if let Some(marker) = &marker
         && (!is_same_binary || is_quick_to_replay(&*disk, &log.restored))
     {
+        let deadline = if is_same_binary { Some(Instant::now() + OPTIONAL_REPLAY_TIME_MAX) } else { None };
         // This applies the log to `start.state` up to the marker, and compares the replies with the recorded ones.
-        match verify_replay(&mut start.state, log, marker) {
+        match verify_replay(&mut start.state, log, marker, deadline) {
             Ok(()) => {}
             Err(Unfit::Refused(what)) => return Err(refused(what)),
             Err(Unfit::Fails(error)) => start.failure = Some(error),

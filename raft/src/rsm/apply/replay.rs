@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::marker::AppliedMarker;
 use crate::rows::{Backend, RowStore, TablesHeader, decode_ends, serde_context};
 use crate::rsm::InvalidInput;
@@ -57,15 +59,20 @@ pub(crate) fn replay(
         let index = opened.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index);
         return Err(FatalError::Snapshot { index, error: invalid(refusal).into() });
     }
-    match replay_to(&mut state, opened, opened.restored.last_index()) {
+    match replay_to(&mut state, opened, opened.restored.last_index(), None) {
         Ok(()) => Ok(Box::new(state.snapshot())),
         Err(ReplayError::Disk(error)) => Err(error),
         Err(ReplayError::Halted(halt)) => Err(halt.into()),
     }
 }
 
-/// Restores the snapshot, and applies the entries up to `last`.
-fn replay_to(state: &mut AppliedState, opened: &Opened, last: Index) -> Result<(), ReplayError> {
+/// Restores the snapshot, and applies the entries up to `last`, or until the deadline.
+fn replay_to(
+    state: &mut AppliedState,
+    opened: &Opened,
+    last: Index,
+    deadline: Option<Instant>,
+) -> Result<(), ReplayError> {
     if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
         if let Err(error) = state.restore(index, meta.last_term, read_snapshot(opened, meta)) {
@@ -91,6 +98,9 @@ fn replay_to(state: &mut AppliedState, opened: &Opened, last: Index) -> Result<(
         if state.handles.tables.fills_memory() {
             let is_checkpoint_waiting = false;
             state.freeze_for_spill().run(is_checkpoint_waiting).map_err(|error| failed_spill(opened, &error))?;
+        }
+        if deadline.is_some_and(|end| Instant::now() >= end) {
+            break;
         }
     }
     Ok(())
@@ -199,12 +209,16 @@ fn check_saved_timers(
 
 /// Applies the entries that the node had applied when it last ran, and checks that this binary gives them the same
 /// replies: by the checks in the log, and after the last of those by the marker.
+///
+/// At the deadline it stops as if the marker were older, and leaves the other entries to the running node.
 pub(in crate::rsm) fn verify_replay(
     state: &mut AppliedState,
     opened: &Opened,
     marker: &AppliedMarker,
+    deadline: Option<Instant>,
 ) -> Result<(), Unfit> {
-    match replay_to(state, opened, marker.index) {
+    match replay_to(state, opened, marker.index, deadline) {
+        Ok(()) if state.position.index < marker.index => return Ok(()),
         Ok(()) => {}
         Err(ReplayError::Disk(error)) => return Err(Unfit::Fails(error)),
         Err(ReplayError::Halted(halt)) => return Err(unfit_for(halt)),

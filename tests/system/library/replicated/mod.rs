@@ -11,6 +11,7 @@ mod processes;
 mod queries;
 mod queue;
 mod releases;
+mod restart;
 mod safety;
 mod tables;
 mod upgrade;
