@@ -16,7 +16,7 @@ pub(crate) trait Courses {
     #[rpc(idempotent)]
     fn enroll(&mut self, code: String, student: String) -> Result<Place, CourseError>;
 
-    /// Removes a student from a course. A free seat goes to whoever has waited longest.
+    /// Removes a student from a course. A free seat goes to the first student on the waiting list.
     #[rpc(idempotent, frees_space)]
     fn leave(&mut self, code: String, student: String) -> Result<(), CourseError>;
 

@@ -42,7 +42,7 @@ pub(crate) enum StockError {
     /// There are too few pieces.
     #[rpc(code = "failed_precondition", not_executed)]
     TooFew { available: u32 },
-    /// There is no room for so many pieces.
+    /// The stock would exceed its limit.
     #[rpc(code = "failed_precondition", not_executed)]
     NoRoom,
     /// The call failed.
