@@ -149,7 +149,8 @@ impl ServerState {
         let health = Arc::new(parts.health);
         let services = handler.services();
         // A quarter of the room for bodies, but enough for two of the largest: by default 16 MiB for clients.
-        let unfinished_budget = |total_bytes: usize| Budget::new((total_bytes / 4).max(limits.body_bytes * 2));
+        let unfinished_budget =
+            |total_bytes: usize| Budget::new((total_bytes / 4).max(limits.body_bytes.saturating_mul(2)));
         Self {
             only_monitoring: false,
             quota: None,

@@ -759,3 +759,11 @@ async fn large_arguments_do_not_block_a_server_with_one_thread() {
     });
     assert_eq!(large, Ok(true));
 }
+
+#[tokio::test]
+async fn the_largest_limits_on_bodies_do_not_overflow() {
+    let limits = Limits::default().body_bytes(usize::MAX).total_body_bytes(usize::MAX).body_timeout(Duration::MAX);
+    let server = start(limits).await;
+    let text = json!({ "letters": "x".repeat(5 << 20) });
+    assert_eq!(post(&server.address, "store", &text.to_string()).await, (200, json!(5 << 20)));
+}
