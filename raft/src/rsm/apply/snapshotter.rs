@@ -383,8 +383,11 @@ impl Snapshotter {
         let (checkpoint, flush) = state.checkpoint();
         // A member may still run the first release, which reads only JSON. `WithoutCbor` fails a snapshot that has
         // CBOR.
-        let bytes: Box<dyn Read + Send> =
-            if state.versions.needs_first_formats() { Box::new(WithoutCbor(checkpoint)) } else { Box::new(checkpoint) };
+        let bytes: Box<dyn Read + Send> = if state.versions.needs_first_formats() {
+            Box::new(WithoutCbor::new(checkpoint))
+        } else {
+            Box::new(checkpoint)
+        };
         FrozenState {
             index: state.position.index,
             reason,

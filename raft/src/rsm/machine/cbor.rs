@@ -170,16 +170,28 @@ impl Read for Draining {
 }
 
 /// A snapshot for releases that know only JSON. Reading it fails if some part of it is CBOR.
-pub(in crate::rsm) struct WithoutCbor<R>(pub(in crate::rsm) R);
+pub(in crate::rsm) struct WithoutCbor<R> {
+    snapshot: R,
+    /// The last bytes that were read, because `MAGIC` may span several reads.
+    recent: Vec<u8>,
+}
+
+impl<R> WithoutCbor<R> {
+    pub(in crate::rsm) fn new(snapshot: R) -> Self {
+        Self { snapshot, recent: Vec::new() }
+    }
+}
 
 impl<R: Read> Read for WithoutCbor<R> {
     /// Passes the bytes on, and fails if they contain `MAGIC`, with which CBOR begins. It may be anywhere, because the
     /// state does not come first in a snapshot.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(buffer)?;
-        if memchr::memmem::find(&buffer[..count], &MAGIC).is_some() {
+        let count = self.snapshot.read(buffer)?;
+        self.recent.extend_from_slice(&buffer[..count]);
+        if memchr::memmem::find(&self.recent, &MAGIC).is_some() {
             return Err(io::Error::other("JSON cannot hold the state, and CBOR must wait until `rsm` has version 2"));
         }
+        self.recent.drain(..self.recent.len().saturating_sub(MAGIC.len()));
         Ok(count)
     }
 }

@@ -153,9 +153,18 @@ proptest! {
 fn a_state_that_json_holds_is_saved_as_json() {
     let state = (BTreeMap::from([(7_u64, Some(0.1))]), u128::MAX, None::<u8>, json!({ "a": [null] }));
     assert_eq!(saved(&state).unwrap(), serde_json::to_vec(&state).unwrap());
-    assert!(io::copy(&mut WithoutCbor(save(&state)), &mut io::sink()).is_ok());
-    assert!(io::copy(&mut WithoutCbor(save(&Some(Value::Null))), &mut io::sink()).is_err());
+    assert!(io::copy(&mut WithoutCbor::new(save(&state)), &mut io::sink()).is_ok());
+    assert!(io::copy(&mut WithoutCbor::new(save(&Some(Value::Null))), &mut io::sink()).is_err());
     assert_eq!(saved(&[f32::INFINITY]).unwrap(), b"\xd9\xd9\xf7\x83\x69traitwire\x01\x9f\xfa\x7f\x80\x00\x00\xff");
+}
+
+#[test]
+fn cbor_is_noticed_wherever_a_read_ends() {
+    let snapshot = saved(&[f32::INFINITY]).unwrap();
+    for end in 0..snapshot.len() {
+        let in_two_reads = snapshot[..end].chain(&snapshot[end..]);
+        assert!(io::copy(&mut WithoutCbor::new(in_two_reads), &mut io::sink()).is_err(), "{end}");
+    }
 }
 
 #[test]
