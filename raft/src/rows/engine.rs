@@ -168,6 +168,9 @@ impl Engine {
 
     /// Blocks while a compaction needs the time or the space more than a flush does, and then notes that one has begun.
     /// Fails only if the engine is closed.
+    ///
+    /// A time limit would gain nothing, because the rows must reach the base in any case. Callers do not wait with it:
+    /// they have their deadlines, and a leader hands over once a `WriteStall` shows.
     fn begin_flush(&self) -> io::Result<()> {
         let inner = &self.inner;
         if !inner.try_begin_flush() {

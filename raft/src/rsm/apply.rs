@@ -49,7 +49,8 @@ const TURN_TIME: Duration = Duration::from_millis(2);
 /// How long a stopping node waits for the check that its last snapshot needs. The leader may be gone already.
 const LAST_CHECK_WAIT: Duration = Duration::from_secs(2);
 
-/// A stopping node hashes a state of up to this many values, which takes some tens of milliseconds.
+/// A stopping node hashes a state of up to this many values, which takes some tens of milliseconds. It also hashes one
+/// that it has not counted since its start. The quota bounds that, and loading it has taken longer.
 const HASHED_AT_STOP_VALUES_MAX: u64 = 1_000_000;
 
 /// Asks the applier to end.

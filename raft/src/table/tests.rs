@@ -68,7 +68,8 @@ fn name(random: &mut fastrand::Rng) -> Name {
 }
 
 fn change(table: &mut Table<Name, String>, map: &mut BTreeMap<Name, String>, random: &mut fastrand::Rng) {
-    let (key, value) = (name(random), random.alphabetic().to_string().repeat(random.usize(..400)));
+    let key = name(random);
+    let value = random.alphabetic().to_string().repeat(random.usize(..400));
     let copy = |(key, value): (&Name, &String)| (key.clone(), value.clone());
     match random.u16(..400) {
         0..170 => assert_eq!(table.insert(key.clone(), value.clone()), map.insert(key, value)),
@@ -101,9 +102,11 @@ fn change(table: &mut Table<Name, String>, map: &mut BTreeMap<Name, String>, ran
 }
 
 fn live(backend: &Backend, mut random: fastrand::Rng) {
-    let (mut node, mut model) = (Node::<[Table<Name, String>; 2]>::new(backend.clone()), Model::default());
+    let mut node = Node::<[Table<Name, String>; 2]>::new(backend.clone());
+    let mut model = Model::default();
     let mut newest = (node.checkpoint(1), model.clone());
-    let (mut unflushed, mut backup) = (None, None);
+    let mut unflushed = None;
+    let mut backup = None;
     for index in 2..60 {
         for side in std::iter::repeat_n([0, 1], random.usize(..40)).flatten() {
             change(&mut node.state[side], &mut model[side], &mut random);
@@ -166,7 +169,8 @@ fn to_others_it_is_a_map_or_a_set() {
     type Maps = (BTreeMap<u32, String>, BTreeSet<String>);
     type Tables = (Table<u32, String>, TableSet<String>);
     let json = r#"[{"7":"x","10":"y"},["ab","ac","b"]]"#;
-    let (maps, tables): (Maps, Tables) = (serde_json::from_str(json).unwrap(), serde_json::from_str(json).unwrap());
+    let maps: Maps = serde_json::from_str(json).unwrap();
+    let tables: Tables = serde_json::from_str(json).unwrap();
     assert_eq!(serde_json::to_string(&tables).unwrap(), json);
     assert_eq!(bytes(tables.compact_snapshot()), bytes(maps.compact_snapshot()));
     assert_eq!(schemars::schema_for!(Tables), schemars::schema_for!(Maps));
@@ -201,16 +205,19 @@ proptest! {
     #[test]
     fn the_digest_of_changes_depends_only_on_the_rows_in_the_end(seed: u64) {
         let sums = |command: &mut dyn FnMut()| {
-            let (mut rows, mut sums) = (None, BTreeMap::new());
+            let mut rows = None;
+let mut sums = BTreeMap::new();
             written::run(&mut rows, WriteRules { refuses_unreadable_rows: true, digests_changes: true }, command);
             rows.unwrap().add_sums_to(&mut sums, |_| "table".to_owned());
             sums.retain(|_, sum| *sum != 0);
             sums
         };
-        let (mut table, mut random) = (Table::<u8, BTreeMap<u8, Vec<u8>>>::new(), fastrand::Rng::with_seed(seed));
+        let mut table = Table::<u8, BTreeMap<u8, Vec<u8>>>::new();
+let mut random = fastrand::Rng::with_seed(seed);
         let by_many_writes = sums(&mut || {
             for _ in 0..300 {
-                let (key, value) = (random.u8(..20), BTreeMap::from([(random.u8(..3), vec![random.u8(..); 2])]));
+                let key = random.u8(..20);
+let value = BTreeMap::from([(random.u8(..3), vec![random.u8(..); 2])]);
                 match random.u8(..12) {
                     0..3 => drop(table.insert(key, value)),
                     3 => table.set(key, value),
