@@ -409,15 +409,7 @@ impl Driver {
             self.disk.write(batch);
         }
         self.hand_out();
-        // A term that a crash may undo is not reported.
-        if self.core.term_is_durable() {
-            let status = status_of(&self.core, self.disk_space, self.leader_commit_index);
-            self.status.send_if_modified(|published| {
-                let has_changed = *published != status;
-                *published = status;
-                has_changed
-            });
-        }
+        self.publish_status();
         let was_sending = self.sends_snapshot;
         self.sends_snapshot = self.core.sends_snapshot();
         if was_sending && !self.sends_snapshot {
@@ -429,5 +421,19 @@ impl Driver {
                 let _ = waiting.send(());
             }
         }
+    }
+
+    fn publish_status(&self) {
+        // A term that a crash may undo is not reported.
+        let status = if self.core.term_is_durable() {
+            status_of(&self.core, self.disk_space, self.leader_commit_index)
+        } else {
+            self.status.borrow().after_its_term()
+        };
+        self.status.send_if_modified(|published| {
+            let has_changed = *published != status;
+            *published = status;
+            has_changed
+        });
     }
 }

@@ -37,6 +37,15 @@ impl Status {
     pub(crate) fn newest_index(&self) -> Index {
         self.last_index.max(self.leader_commit_index)
     }
+
+    /// What is left of this status once the node has seen a later term. It no longer leads, even if its disk hangs and
+    /// never gets that term.
+    pub(super) fn after_its_term(self) -> Self {
+        if self.role != RaftRole::Leader {
+            return self;
+        }
+        Self { role: RaftRole::Follower, leader: None, ..self }
+    }
 }
 
 pub(super) fn status_of(core: &Core, disk: DiskSpace, leader_commit_index: Index) -> Status {

@@ -34,14 +34,25 @@ enum Fault {
     SlowSyncs,
     /// Syncs of `tables-*` do not return, while those of the log do.
     HangingTables,
+    /// Syncs of the log do not return, so the node cannot store the term of its successor.
+    HangingLog,
 }
 
 impl Fault {
+    /// What the node reports if its syncs do not return. `None` for the other faults.
+    fn problem_of_hang(self) -> Option<&'static str> {
+        match self {
+            Self::HangingTables => Some("waiting for the disk"),
+            Self::HangingLog => Some("has not finished a write"),
+            _ => None,
+        }
+    }
+
     /// The paths that it strikes; none for all paths.
     fn paths(self, data: &Path) -> Vec<PathBuf> {
         let numbered = |name: &dyn Fn(u64) -> String| Vec::from_iter((0..FILE_NUMBERS).map(|it| data.join(name(it))));
         match self {
-            Self::Log => numbered(&|number| format!("wal-{number:016}.log")),
+            Self::Log | Self::HangingLog => numbered(&|number| format!("wal-{number:016}.log")),
             Self::Snapshots | Self::UnreadableSnapshots | Self::SlowSnapshots => {
                 numbered(&|number| format!("snapshot-{number}.tmp"))
             }
@@ -64,7 +75,7 @@ impl Fault {
             Self::AllButLog => ("/^(mkdir|rename)", "error=ENOSPC"),
             Self::SlowSnapshots => (SYNCS, "delay_enter=5s"),
             Self::SlowSyncs => (SYNCS, "delay_enter=300ms"),
-            Self::HangingTables => (SYNCS, "delay_enter=1000s"),
+            Self::HangingTables | Self::HangingLog => (SYNCS, "delay_enter=1000s"),
         };
         let mut command = new_command("strace");
         command.args(["-f", "-s0", &format!("-etrace={calls}"), &format!("-einject={calls}:{effect}")]);
@@ -79,9 +90,10 @@ impl Fault {
 
     /// Ends the fault, which must have struck, and waits until the node is well. It may exit, but not abort.
     async fn end(self, mut strace: Process, machines: &mut Machines, id: u64) {
-        let is_slow = matches!(self, Self::SlowSnapshots | Self::SlowSyncs | Self::HangingTables);
+        let hangs = self.problem_of_hang().is_some();
+        let is_slow = hangs || matches!(self, Self::SlowSnapshots | Self::SlowSyncs);
         // strace logs a call once it returns. That one hangs shows in the node's problem.
-        if self != Self::HangingTables {
+        if !hangs {
             strace.logged(&[if is_slow { "(DELAYED)" } else { "(INJECTED)" }]).await;
         }
         strace.kill().await;
@@ -142,8 +154,9 @@ async fn at_the_leader(fault: Fault) {
     };
     let has_made_way = async || {
         let leader = machines.status_of(healthy).await.leader;
-        let shows_fault = if fault == Fault::HangingTables {
-            machines.status_of(failing).await.problem.is_some_and(|text| text.contains("waiting for the disk"))
+        let shows_fault = if let Some(problem) = fault.problem_of_hang() {
+            let status = machines.status_of(failing).await;
+            status.leader != Some(failing) && status.problem.is_some_and(|text| text.contains(problem))
         } else {
             !is_ready(&machines, failing).await
         };
@@ -187,5 +200,6 @@ faults! {
     a_leader_that_cannot_read_its_new_snapshots_makes_way: at_the_leader, UnreadableSnapshots;
     a_leader_that_cannot_write_its_tables_makes_way: at_the_leader, Tables;
     a_leader_whose_tables_hang_makes_way: at_the_leader, HangingTables;
+    a_leader_whose_log_hangs_makes_way_and_says_so: at_the_leader, HangingLog;
     a_leader_that_cannot_write_its_small_files_stops_no_write: at_the_leader, SmallFiles;
 }
