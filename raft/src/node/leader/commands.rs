@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout_at};
-use traitwire::{CallContext, RpcError};
+use traitwire::{Backoff, CallContext, RpcError};
 
 use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_safe_to_retry, no_answer_in_time};
 use crate::access::caller_name;
@@ -33,6 +33,9 @@ const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How often a forwarded command checks whether its leader has been replaced.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pauses between copies that find no room. Each may become a log entry, and a limit can stay reached for hours.
+const NO_ROOM_BACKOFF: Backoff = Backoff::new(LEADER_PAUSE, Duration::from_secs(1)).jitter(0.25);
 
 /// What the forwarded commands of a node share.
 pub(super) struct Forwarder {
@@ -69,6 +72,8 @@ struct Pending<'a> {
     own: Option<OwnRequestId>,
     /// Whether an earlier copy may have taken effect.
     is_uncertain: bool,
+    /// How many copies were refused for lack of room.
+    refusals: u32,
     limits: TimeLimits,
 }
 
@@ -98,7 +103,7 @@ impl DynLeaderClient {
         let Request { command, method, ticket, key, mut announce } = request;
         let limits = TimeLimits::new(command.get().len(), key.as_ref());
         let origin = CommandOrigin { caller: caller_name::current(self.rsm.raft().cluster()), key };
-        let mut pending = Pending { command, method, origin, ticket, own: None, is_uncertain: false, limits };
+        let mut pending = Pending::new(command, method, origin, ticket, limits);
         let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(route) = self.route() {
@@ -122,7 +127,7 @@ impl DynLeaderClient {
                     break;
                 }
             }
-            if !Box::pin(self.wait_to_repeat(&pending, &last_error)).await {
+            if !Box::pin(self.wait_to_repeat(&mut pending, &last_error)).await {
                 break;
             }
         }
@@ -163,7 +168,8 @@ impl DynLeaderClient {
     }
 
     /// Waits before the next copy of a command whose last one has failed with `error`. Returns false if the time is up.
-    async fn wait_to_repeat(&self, pending: &Pending<'_>, error: &ReplyErr) -> bool {
+    async fn wait_to_repeat(&self, pending: &mut Pending<'_>, error: &ReplyErr) -> bool {
+        let pause = pending.pause_after(error);
         let crowded_out = if *error == ReplyErr::TooManyUnanswered { pending.own.as_ref() } else { None };
         let deserves_more_time = pending.is_uncertain || crowded_out.is_some();
         let until = if !deserves_more_time || self.freshness.check_running().is_err() {
@@ -180,10 +186,10 @@ impl DynLeaderClient {
             // A copy that the deadline cuts short would turn the refusal into an unknown outcome.
             return has_turn && Instant::now() + REFUSAL_TIME < until;
         }
-        if Instant::now() + LEADER_PAUSE >= until {
+        if Instant::now() + pause >= until {
             return false;
         }
-        sleep(LEADER_PAUSE).await;
+        sleep(pause).await;
         true
     }
 
@@ -298,7 +304,27 @@ impl DynLeaderClient {
     }
 }
 
-impl Pending<'_> {
+impl<'a> Pending<'a> {
+    fn new(
+        command: &'a RawValue,
+        method: Option<&'static str>,
+        origin: CommandOrigin,
+        ticket: Option<Ticket>,
+        limits: TimeLimits,
+    ) -> Self {
+        Self { command, method, origin, ticket, own: None, is_uncertain: false, refusals: 0, limits }
+    }
+
+    /// How long to wait before the next copy, now that the last one has failed with `error`.
+    fn pause_after(&mut self, error: &ReplyErr) -> Duration {
+        if !matches!(error, ReplyErr::Exhausted(_)) {
+            return LEADER_PAUSE;
+        }
+        let pause = NO_ROOM_BACKOFF.delay(self.refusals);
+        self.refusals += 1;
+        pause
+    }
+
     /// The command as this node proposes it, if it leads.
     fn submission(&self) -> Submission<'_> {
         let caller = self.origin.caller.as_deref();
@@ -366,6 +392,17 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test]
+    async fn copies_that_find_no_room_become_rare_but_a_new_leader_gets_one_at_once() {
+        let origin = CommandOrigin { caller: None, key: None };
+        let mut pending = Pending::new(RawValue::NULL, None, origin, None, TimeLimits::new(0, None));
+        let no_room = ReplyErr::Exhausted("the keys take their limit".into());
+        assert!(pending.pause_after(&no_room) <= LEADER_PAUSE);
+        let next_fifty: Duration = (0..50).map(|_| pending.pause_after(&no_room)).sum();
+        assert!((30..50).contains(&next_fifty.as_secs()), "{next_fifty:?}");
+        assert_eq!(pending.pause_after(&ReplyErr::WrongLeader { leader: None, submitted: false }), LEADER_PAUSE);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_forwarded_copy_waits_long_and_leaves_time_for_another() {
         // The ends of the search for a leader, of the first copy, of repeating, and of repeating without a leader.
@@ -384,7 +421,7 @@ mod tests {
             let limits = CallContext::from(&call).scope(async { TimeLimits::new(0, key.as_ref()) }).await;
             let ticket = has_ticket.then_some(Ticket { session: 1, number: 1, answered_below: 1 });
             let (command, origin) = (RawValue::NULL, CommandOrigin { caller: None, key });
-            let pending = Pending { command, method: None, origin, ticket, own: None, is_uncertain: false, limits };
+            let pending = Pending::new(command, None, origin, ticket, limits);
             let ends = [limits.submit_by, pending.end_of_copy(), limits.repeat_by, limits.settle_by];
             assert_eq!(
                 ends.map(|end| (end - Instant::now()).as_millis()),
