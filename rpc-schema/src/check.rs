@@ -75,17 +75,17 @@ pub(crate) fn check_definition(
     check_with(&definitions[name], definitions, value, &|_, _| None)
 }
 
-/// A further rule for texts. It returns what is wrong with one.
-pub(crate) type TextRule<'a> = &'a dyn Fn(&Schema, &str) -> Option<String>;
+/// A further rule for values. It returns what is wrong with one.
+pub(crate) type ExtraRule<'a> = &'a dyn Fn(&Schema, &Value) -> Option<String>;
 
-/// Checks `value` against a schema, and each text in it against `text_rule` too.
+/// Checks `value` against a schema, and each of its parts against `extra_rule` too.
 pub(crate) fn check_with(
     schema: &Schema,
     definitions: &Definitions,
     value: &Value,
-    text_rule: TextRule<'_>,
+    extra_rule: ExtraRule<'_>,
 ) -> Result<Vec<SchemaViolation>, SchemaTooComplex> {
-    let mut checker = Checker { definitions, text_rule, steps: 0, depth: 0, is_exhausted: false };
+    let mut checker = Checker { definitions, extra_rule, steps: 0, depth: 0, is_exhausted: false };
     // The empty path stands for the value as a whole.
     let violations = checker.whole(schema, value, "");
     if checker.is_exhausted { Err(SchemaTooComplex) } else { Ok(violations) }
@@ -111,7 +111,7 @@ impl std::error::Error for SchemaTooComplex {}
 /// Walks a schema and a value together.
 struct Checker<'a> {
     definitions: &'a Definitions,
-    text_rule: TextRule<'a>,
+    extra_rule: ExtraRule<'a>,
     /// How many pairs of a schema and a value have been checked.
     steps: usize,
     /// How many schemas enclose the current one.
@@ -185,7 +185,7 @@ impl<'a> Checker<'a> {
         }
         // The schema `false` allows no value. `refusal` checks type, bounds and lengths, but not fields or items.
         let refusal = if schema.is_false { Some("must be absent".to_owned()) } else { values::refusal(schema, value) };
-        if let Some(message) = refusal.or_else(|| (self.text_rule)(schema, value.as_str()?)) {
+        if let Some(message) = refusal.or_else(|| (self.extra_rule)(schema, value)) {
             // The value is wrong as a whole, so its fields are not reported too.
             let mut outcome = Outcome::open();
             outcome.refuse(path, message);

@@ -1,5 +1,6 @@
 //! The store and the examples pass. `system` runs the tests of `counter` and `jobs`, with their histories.
 
+use traitwire::{RpcResult, check_server};
 use traitwire_kv::services::kv::KvCalls;
 use traitwire_kv::state::KvState;
 
@@ -40,4 +41,28 @@ fn seats_has_only_its_known_flaw() {
     for seed in seeds(100) {
         check().skip("seats.divide").seed(seed).run();
     }
+}
+
+#[traitwire::service]
+trait Gauges: Send + Sync {
+    async fn wide(&self, level: f64) -> RpcResult<f64>;
+    async fn narrow(&self, level: f32) -> RpcResult<f32>;
+}
+
+struct Echo;
+
+#[traitwire::service]
+impl Gauges for Echo {
+    async fn wide(&self, level: f64) -> RpcResult<f64> {
+        Ok(level)
+    }
+
+    async fn narrow(&self, level: f32) -> RpcResult<f32> {
+        Ok(level)
+    }
+}
+
+#[tokio::test]
+async fn a_number_is_repeated_only_in_a_type_that_holds_it() {
+    check_server(|| GaugesServer::new(Echo)).await;
 }

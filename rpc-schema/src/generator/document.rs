@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 
+use super::numbers::largest_float;
 use super::pattern::Matchers;
 use super::texts::resembles_format;
 use crate::ViolationKind;
-use crate::check::{TextRule, check_with};
+use crate::check::{ExtraRule, check_with};
 use crate::example::{Heights, height, heights};
 use crate::schema::{Definitions, ROOT, Schema};
 
@@ -29,7 +30,7 @@ impl Document {
         self.violation_of(self.root(), value)
     }
 
-    /// Whether a value fits without doubt: its texts resemble their formats, and have patterns that could be checked.
+    /// Whether a value fits without doubt: its texts and numbers have their formats, and all patterns could be checked.
     pub fn surely_fits(&self, value: &Value) -> bool {
         self.surely_allows(self.root(), value)
     }
@@ -55,28 +56,31 @@ impl Document {
 
     /// [`Document::violation`] for a part of the document.
     pub(super) fn violation_of(&self, schema: &Schema, value: &Value) -> Option<String> {
-        self.first_violation(schema, value, &|schema, text| {
+        self.first_violation(schema, value, &|schema, part| {
             let pattern = schema.string.pattern.as_ref()?;
+            let text = part.as_str()?;
             if self.matchers.is_match(pattern, text)? { None } else { Some(format!("must match `{pattern}`")) }
         })
     }
 
     /// [`Document::surely_fits`] for a part of the document.
     pub(super) fn surely_allows(&self, schema: &Schema, value: &Value) -> bool {
-        let doubt = self.first_violation(schema, value, &|schema, text| {
-            let is_sure = match &schema.string.pattern {
-                Some(pattern) => self.matchers.is_match(pattern, text) == Some(true),
-                None => resembles_format(schema, text),
+        let doubt = self.first_violation(schema, value, &|schema, part| {
+            let is_sure = match (part, &schema.string.pattern) {
+                (Value::String(text), Some(pattern)) => self.matchers.is_match(pattern, text) == Some(true),
+                (Value::String(text), None) => resembles_format(schema, text),
+                (Value::Number(number), _) => number.as_f64().is_some_and(|it| it.abs() <= largest_float(schema)),
+                _ => true,
             };
-            let is_example = schema.examples.iter().any(|example| example == text);
+            let is_example = schema.examples.contains(part);
             if is_sure || is_example { None } else { Some("may have the wrong form".to_owned()) }
         });
         doubt.is_none()
     }
 
-    fn first_violation(&self, schema: &Schema, value: &Value, text_rule: TextRule<'_>) -> Option<String> {
+    fn first_violation(&self, schema: &Schema, value: &Value, extra_rule: ExtraRule<'_>) -> Option<String> {
         // A value that is too large to be checked is not known to be wrong.
-        let violations = check_with(schema, &self.definitions, value, text_rule).ok()?;
+        let violations = check_with(schema, &self.definitions, value, extra_rule).ok()?;
         violations.iter().find(|violation| violation.kind == ViolationKind::Invalid).map(ToString::to_string)
     }
 

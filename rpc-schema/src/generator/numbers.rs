@@ -67,8 +67,13 @@ pub(super) fn edge_float(schema: &Schema, random: &mut Rng) -> Value {
     pick(random, &edges).max(low).min(high).into()
 }
 
+/// The schema of an `f32` states no range, but serde reads a larger number as infinity.
+pub(super) fn largest_float(schema: &Schema) -> f64 {
+    if schema.format.as_deref() == Some("float") { f64::from(f32::MAX) } else { f64::MAX }
+}
+
 fn float_ends(schema: &Schema) -> (f64, f64) {
-    let largest = if schema.format.as_deref() == Some("float") { f64::from(f32::MAX) } else { f64::MAX };
+    let largest = largest_float(schema);
     let range = schema.range(false);
     (range.low.map_or(-largest, |edge| edge.value.real()), range.high.map_or(largest, |edge| edge.value.real()))
 }
