@@ -71,7 +71,7 @@ async fn prepared_values_are_reused_and_a_method_may_wait_forever() {
     });
     let summary = prepared.timeout(std::time::Duration::from_millis(10)).await;
     assert!(["password", "shown", "peer"].iter().all(|method| summary.successes(method) > 0), "{summary}");
-    assert!(matches!(summary.notes(), [note] if note.contains("`poll` waits long: 0 of")));
+    assert!(matches!(summary.notes(), [note] if note.starts_with("`poll` hangs") && note.ends_with("call poll '{}'")));
 }
 
 #[traitwire::service(prefix = "vault", replicated)]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::contract::Contract;
+use super::report::action_line;
 use super::run::Step;
 use super::target::Outcome;
 use crate::error::{Code, RpcError};
@@ -34,8 +35,10 @@ struct Tally {
     /// How many items its streams have sent. `None` if it returns no stream.
     items: Option<u64>,
     last_error: Option<RpcError>,
-    /// The last error with the code `internal`, which may stand for a panic in another task.
-    internal_error: Option<RpcError>,
+    /// The first error with the code `internal`, which may stand for a panic in another task, and the line of its call.
+    internal_error: Option<(RpcError, String)>,
+    /// The line of the first call that has not ended in time.
+    unanswered_call: Option<String>,
     waited: Duration,
     has_waited_enough: bool,
 }
@@ -85,14 +88,16 @@ impl CheckSummary {
             Outcome::Failed(error) => {
                 tally.last_error = Some(error.clone());
                 if error.code() == Code::Internal {
-                    tally.internal_error = Some(error.clone());
+                    tally.internal_error.get_or_insert_with(|| (error.clone(), action_line(&step.action)));
                 }
             }
             Outcome::Refused(error) => {
                 tally.refusals += 1;
                 tally.last_error = Some(error.clone());
             }
-            Outcome::None => {}
+            Outcome::None => {
+                tally.unanswered_call.get_or_insert_with(|| action_line(&step.action));
+            }
         }
     }
 
@@ -127,13 +132,16 @@ impl Tally {
     /// What is most worth knowing about the method `name`, if anything.
     fn note(&self, name: &str) -> Option<String> {
         let Self { calls, successes, .. } = *self;
-        let was_never_answered = successes == 0 && self.last_error.is_none();
-        if let Some(error) = &self.internal_error {
-            Some(format!("`{name}` has failed with {}; {successes} of {calls} calls have succeeded", brief(error)))
-        } else if self.has_waited_enough || was_never_answered {
+        let share = format!("{successes} of {calls} calls have succeeded");
+        if let Some((error, call)) = &self.internal_error {
+            Some(format!("`{name}` has failed with {}; {share}. One that fails is: {}", brief(error), brief(call)))
+        } else if let Some(call) = &self.unanswered_call {
             Some(format!(
-                "`{name}` waits long: {successes} of {calls} calls have succeeded; raise `.timeout(..)` for more"
+                "`{name}` hangs, or needs a longer `.timeout(..)`: {share}. One that waits is: {}",
+                brief(call)
             ))
+        } else if self.has_waited_enough {
+            Some(format!("`{name}` waits long: {share}; raise `.timeout(..)` for more"))
         } else if successes == 0 {
             let reason = brief(self.last_error.as_ref()?);
             Some(format!("none of {calls} calls of `{name}` has succeeded ({reason}); `.prepare(..)` can lead there"))
@@ -178,11 +186,13 @@ mod tests {
     fn each_gap_has_its_note() {
         let good =
             || Tally { calls: 9, successes: 4, last_error: Some(RpcError::unavailable("shut")), ..Tally::default() };
+        let internal = || Some((RpcError::internal("oh"), "call m '1'".to_owned()));
         assert_eq!(good().note("m"), None);
         for (tally, words) in [
-            (Tally { internal_error: Some(RpcError::internal("oh")), ..good() }, "failed with internal: oh"),
+            (Tally { internal_error: internal(), ..good() }, "failed with internal: oh"),
+            (Tally { internal_error: internal(), ..good() }, "fails is: call m '1'"),
+            (Tally { unanswered_call: Some("call m '2'".to_owned()), ..good() }, "waits is: call m '2'"),
             (Tally { has_waited_enough: true, ..good() }, "waits long: 4 of 9"),
-            (Tally { successes: 0, last_error: None, ..good() }, "waits long: 0 of 9"),
             (Tally { successes: 0, ..good() }, "(unavailable: shut); `.prepare(..)`"),
             (Tally { items: Some(0), ..good() }, "no stream of `m`"),
         ] {
