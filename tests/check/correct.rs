@@ -1,5 +1,7 @@
 //! The store and the examples pass. `system` runs the tests of `counter` and `jobs`, with their histories.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use traitwire::{RpcResult, check_server};
 use traitwire_kv::services::kv::KvCalls;
 use traitwire_kv::state::KvState;
@@ -43,10 +45,22 @@ fn seats_has_only_its_known_flaw() {
     }
 }
 
+/// Within `flatten`, serde does not refuse a number that is too large for an `f32`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Reading {
+    #[serde(flatten)]
+    narrow: Narrow,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Narrow {
+    level: f32,
+}
+
 #[traitwire::service]
 trait Gauges: Send + Sync {
     async fn wide(&self, level: f64) -> RpcResult<f64>;
-    async fn narrow(&self, level: f32) -> RpcResult<f32>;
+    async fn narrow(&self, reading: Reading) -> RpcResult<f32>;
 }
 
 struct Echo;
@@ -57,8 +71,8 @@ impl Gauges for Echo {
         Ok(level)
     }
 
-    async fn narrow(&self, level: f32) -> RpcResult<f32> {
-        Ok(level)
+    async fn narrow(&self, reading: Reading) -> RpcResult<f32> {
+        Ok(reading.narrow.level)
     }
 }
 

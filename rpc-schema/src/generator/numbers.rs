@@ -67,7 +67,7 @@ pub(super) fn edge_float(schema: &Schema, random: &mut Rng) -> Value {
     pick(random, &edges).max(low).min(high).into()
 }
 
-/// The schema of an `f32` states no range, but serde reads a larger number as infinity.
+/// The schema of an `f32` states no range, but serde refuses a larger number, or reads it as infinity.
 pub(super) fn largest_float(schema: &Schema) -> f64 {
     if schema.format.as_deref() == Some("float") { f64::from(f32::MAX) } else { f64::MAX }
 }
