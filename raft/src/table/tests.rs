@@ -206,18 +206,18 @@ proptest! {
     fn the_digest_of_changes_depends_only_on_the_rows_in_the_end(seed: u64) {
         let sums = |command: &mut dyn FnMut()| {
             let mut rows = None;
-let mut sums = BTreeMap::new();
+            let mut sums = BTreeMap::new();
             written::run(&mut rows, WriteRules { refuses_unreadable_rows: true, digests_changes: true }, command);
             rows.unwrap().add_sums_to(&mut sums, |_| "table".to_owned());
             sums.retain(|_, sum| *sum != 0);
             sums
         };
         let mut table = Table::<u8, BTreeMap<u8, Vec<u8>>>::new();
-let mut random = fastrand::Rng::with_seed(seed);
+        let mut random = fastrand::Rng::with_seed(seed);
         let by_many_writes = sums(&mut || {
             for _ in 0..300 {
                 let key = random.u8(..20);
-let value = BTreeMap::from([(random.u8(..3), vec![random.u8(..); 2])]);
+                let value = BTreeMap::from([(random.u8(..3), vec![random.u8(..); 2])]);
                 match random.u8(..12) {
                     0..3 => drop(table.insert(key, value)),
                     3 => table.set(key, value),
