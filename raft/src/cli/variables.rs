@@ -4,15 +4,17 @@
 //! command. Those of `serve` leave out the command. An option that means the same everywhere, such as `--ca`, declares
 //! a shared variable itself.
 
+mod flags;
 mod unknown;
 
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
-use clap::builder::{BoolishValueParser, TypedValueParser};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::builder::BoolishValueParser;
+use clap::{Arg, ArgMatches, Command};
 use traitwire::cli::arguments::{print_usage, wants_json};
 
+use self::flags::{PlainFlags, is_flag, switch};
 pub(super) use self::unknown::unknown;
 use super::application::variable_prefix;
 use super::failure::Failure;
@@ -21,9 +23,6 @@ use super::output::{note, report};
 
 /// The options that say how to reach the nodes. They may stand before the command, so that an alias can hold them.
 const CONNECTION_OPTIONS: [&str; 5] = ["--endpoints", "--ca", "--cert", "--key", "--token-file"];
-
-/// The values with which a variable leaves a flag off. They are those of [`BoolishValueParser`].
-const OFF: [&str; 6] = ["false", "0", "no", "off", "n", "f"];
 
 /// An option that has its value from the environment.
 struct FromEnvironment {
@@ -44,9 +43,11 @@ pub(super) fn parse<T>(
     arguments: &[OsString],
     read: impl FnOnce(&ArgMatches) -> Result<T, clap::Error>,
 ) -> Result<(T, bool), ExitCode> {
-    let mut command = ignore_disabled_flags(command());
+    let command = command();
     // `jobs --ca FILE status` becomes `jobs status --ca FILE`.
-    let arguments = &with_leading_options_moved(&command, arguments);
+    let arguments = with_leading_options_moved(&command, arguments);
+    let PlainFlags { arguments, disabled } = &PlainFlags::new(selected(&command, &arguments), &arguments);
+    let mut command = ignore_disabled_flags(command, disabled);
     // These options get their values from variables.
     let in_effect = in_effect(&command, arguments);
     let json = wants_json(arguments) || in_effect.iter().any(|set| set.option == "--json");
@@ -99,17 +100,17 @@ fn join(prefix: &str, name: &str) -> String {
     format!("{prefix}_{}", name.to_uppercase().replace(['-', '.'], "_"))
 }
 
-fn is_flag(option: &Arg) -> bool {
-    matches!(option.get_action(), ArgAction::SetTrue)
-}
-
-/// Ignores the variables that leave a flag off. For clap the flag would be present, so that `TRAITWIRE_INSECURE=false`
-/// would conflict with `--cert`.
-fn ignore_disabled_flags(command: Command) -> Command {
-    command.mut_subcommands(ignore_disabled_flags).mut_args(|option| {
+/// Ignores the variables that leave a flag off, and those of the flags that the arguments have `disabled`. For clap the
+/// flag would be present, so that `TRAITWIRE_INSECURE=false` would conflict with `--cert`.
+fn ignore_disabled_flags(command: Command, disabled: &[String]) -> Command {
+    command.mut_subcommands(|command| ignore_disabled_flags(command, disabled)).mut_args(|option| {
+        if !is_flag(&option) {
+            return option;
+        }
         let value = option.get_env().and_then(value_of);
-        let is_off = value.is_some_and(|value| OFF.iter().any(|off| value.eq_ignore_ascii_case(off)));
-        if is_flag(&option) && is_off { option.env(None) } else { option }
+        let is_off = value.is_some_and(|value| switch(&value) == Some(false));
+        let is_overridden = disabled.iter().any(|name| option.get_long() == Some(name));
+        if is_off || is_overridden { option.env(None) } else { option }
     })
 }
 
@@ -168,7 +169,7 @@ fn with_trimmed_variables(
 /// Whether a variable belongs to a flag of the command, and this value means true.
 fn turns_flag_on(command: &Command, variable: &OsStr, value: &str) -> bool {
     let is_of_flag = command.get_arguments().any(|option| is_flag(option) && option.get_env() == Some(variable));
-    is_of_flag && BoolishValueParser::new().parse_ref(command, None, value.as_ref()).is_ok_and(|is_on| is_on)
+    is_of_flag && switch(value.as_ref()) == Some(true)
 }
 
 /// Moves the [`CONNECTION_OPTIONS`] that stand before the names of a command behind them: `jobs --ca FILE member list`
@@ -203,21 +204,29 @@ fn option_name(word: &str) -> &str {
     word.split_once('=').map_or(word, |(name, _)| name)
 }
 
-/// The options of the selected command whose variables are set, and which the arguments do not override.
-fn in_effect(mut command: &Command, arguments: &[OsString]) -> Vec<FromEnvironment> {
-    // Words after `--` are neither commands nor options.
-    let words: Vec<_> = arguments.iter().skip(1).take_while(|argument| *argument != "--").collect();
-    for word in &words {
+/// The arguments that may be commands or options: neither the name of the binary, nor what follows `--`.
+fn words(arguments: &[OsString]) -> impl Iterator<Item = &OsString> {
+    arguments.iter().skip(1).take_while(|argument| *argument != "--")
+}
+
+/// The innermost command that the arguments name.
+fn selected<'a>(mut command: &'a Command, arguments: &[OsString]) -> &'a Command {
+    for word in words(arguments) {
         if let Some(subcommand) = command.find_subcommand(word) {
             command = subcommand;
         }
     }
+    command
+}
+
+/// The options of the selected command whose variables are set, and which the arguments do not override.
+fn in_effect(command: &Command, arguments: &[OsString]) -> Vec<FromEnvironment> {
     let mut in_effect = Vec::new();
-    for argument in command.get_arguments() {
+    for argument in selected(command, arguments).get_arguments() {
         let Some(long) = argument.get_long() else { continue };
         let Some(variable) = argument.get_env() else { continue };
         let option = format!("--{long}");
-        let is_typed = words.iter().any(|word| option_name(&word.to_string_lossy()) == option);
+        let is_typed = words(arguments).any(|word| option_name(&word.to_string_lossy()) == option);
         if !is_typed && std::env::var_os(variable).is_some() {
             in_effect.push(FromEnvironment { option, variable: variable.to_owned() });
         }

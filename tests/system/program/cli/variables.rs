@@ -19,6 +19,9 @@ async fn variables_stand_for_the_options_of_their_command() {
         ("ALLOW_HOST", "a.example,b.example", "serve --check", 0, r#""b.example""#),
         ("BOOTSTRAP", "false", "serve --check --memory", 0, r#""bootstrap": false"#),
         ("BOOTSTRAP", "true", "serve --check --memory", 2, "TRAITWIRE_BOOTSTRAP"),
+        ("BOOTSTRAP", "true", "serve --check --memory --bootstrap=false", 0, r#""bootstrap": false"#),
+        ("INSECURE", "false", "serve --check --listen 0.0.0.0:7101 --insecure=true", 0, "0.0.0.0:7101"),
+        ("INSECURE", "true", "serve --check --listen 0.0.0.0:7101 --insecure=false", 2, "other machines can reach"),
         // A restore never goes to the folder of a node by accident.
         ("DATA", "node", "restore backup", 2, "--data"),
         ("TOKEN_ADD_WRITE", "", "token add ada", 2, "TRAITWIRE_TOKEN_ADD_WRITE is empty"),
