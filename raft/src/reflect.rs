@@ -36,6 +36,7 @@ pub trait Visitor {
 
 /// A value without children.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub enum Leaf<'a> {
     Null,
     Bool(bool),
@@ -71,6 +72,7 @@ pub(crate) enum Shape {
 /// What a child is called in its group.
 #[derive(Clone, Copy)]
 #[expect(missing_debug_implementations, reason = "a key has no type any more")]
+#[non_exhaustive]
 pub enum Label<'a> {
     /// The name of a field, or the key in a map.
     Key(&'a dyn Reflect),
@@ -79,6 +81,7 @@ pub enum Label<'a> {
 
 /// Why a visit has ended early.
 #[derive(Debug, PartialEq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Stop {
     /// The visitor has what it wanted.
     #[error("the visit is done")]

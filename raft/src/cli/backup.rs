@@ -3,40 +3,34 @@
 mod download;
 pub(super) mod input;
 pub(super) mod series;
+pub(super) mod sources;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, IsTerminal, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use serde_json::json;
 use tempfile::{Builder, NamedTempFile};
-use tokio::time::{sleep, timeout};
 use traitwire::log::Excerpt;
-use traitwire::{CallOptions, Code, RpcClient, RpcError};
+use traitwire::{CallOptions, RpcClient};
 
-use self::download::Download;
 pub(super) use self::download::Interrupted;
 pub use self::download::progress;
-use super::arguments::{Endpoints, attempts};
+use self::download::{Download, Unsaved};
+use self::sources::{Begun, Sources, failed};
+use super::arguments::Endpoints;
 use super::failure::Failure;
-use super::files::{cannot_write, directory_of};
+use super::files::{IfExists, cannot_write, directory_of, publish};
 use super::output::{note, print_line};
 use crate::backup::Summary;
-use crate::services::backup::{Backup as _, BackupHeader, BackupReply, BackupStub};
-use crate::services::rsm::{Agreement, NodeRole, Rsm, RsmStub, StatusReply};
+use crate::services::backup::{Backup as _, BackupHeader, BackupStub};
 
 /// The file name that means standard output, or standard input for a command that reads a backup.
 pub(super) const STANDARD: &str = "-";
-/// How long a node may take to report its role, by which the nodes are ordered.
-const STATUS_TIME: Duration = Duration::from_secs(1);
 /// How long a node may take to note a saved backup.
 const CONFIRM_TIME: Duration = Duration::from_secs(5);
-/// The pause before another attempt, in which a load balancer can notice a dead node.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Save the state of a running cluster to a file. The cluster stays available meanwhile.
 ///
@@ -66,31 +60,6 @@ pub(super) struct Backup {
     /// Print a JSON object that describes the backup. Cannot be combined with `--out -`.
     #[arg(long)]
     json: bool,
-    /// Whether a write has failed for lack of space.
-    #[arg(skip)]
-    is_disk_full: Arc<AtomicBool>,
-}
-
-/// A file that notes whether its disk is full.
-struct WatchedFile {
-    file: File,
-    is_disk_full: Arc<AtomicBool>,
-}
-
-impl Write for WatchedFile {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write(bytes).inspect_err(|error| note_if_full(error, &self.is_disk_full))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
-}
-
-fn note_if_full(error: &io::Error, is_disk_full: &AtomicBool) {
-    if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
-        is_disk_full.store(true, Ordering::Relaxed);
-    }
 }
 
 /// A complete backup.
@@ -108,33 +77,10 @@ impl Written {
     }
 }
 
-/// How suitable a node is as the source of a backup, best first. Followers come first, to spare the leader.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Preference {
-    Follower,
-    Learner,
-    LeaderOrCandidate,
-    KnowsNoLeader,
-    NoAnswer,
-}
-
-impl Preference {
-    fn for_node(status: &StatusReply) -> Self {
-        if status.leader.is_none() {
-            return Self::KnowsNoLeader;
-        }
-        match status.role {
-            NodeRole::Follower => Self::Follower,
-            NodeRole::Learner => Self::Learner,
-            NodeRole::Leader | NodeRole::Candidate => Self::LeaderOrCandidate,
-        }
-    }
-}
-
 impl Backup {
     /// Writes the backup. With `--keep`, it names the file after the time, and also deletes old and abandoned backups.
     pub(super) async fn run(mut self) -> Result<u8, Failure> {
-        let Some(keep) = self.keep else { return self.write().await };
+        let Some(keep) = self.keep else { return self.write().await.map_err(|unsaved| unsaved.failure) };
         if !self.out.is_dir() {
             return Err(Failure::usage(format_args!(
                 "with --keep, --out must be a directory: {} is not",
@@ -161,8 +107,9 @@ impl Backup {
     async fn write_making_room(&self, directory: &Path) -> Result<u8, Failure> {
         loop {
             let failure = match self.write().await {
-                Err(failure) if self.is_disk_full.swap(false, Ordering::Relaxed) => failure,
-                outcome => return outcome,
+                Ok(code) => return Ok(code),
+                Err(unsaved) if unsaved.is_disk_full => unsaved.failure,
+                Err(unsaved) => return Err(unsaved.failure),
             };
             match series::make_room(directory) {
                 Ok(Some(file)) => note(format_args!("the disk is full: deleted {} early", file.display())),
@@ -175,7 +122,7 @@ impl Backup {
         }
     }
 
-    async fn write(&self) -> Result<u8, Failure> {
+    async fn write(&self) -> Result<u8, Unsaved> {
         if self.is_to_standard_output() { self.write_to_standard_output().await } else { self.write_to_file().await }
     }
 
@@ -183,12 +130,14 @@ impl Backup {
         self.out == Path::new(STANDARD)
     }
 
-    async fn write_to_standard_output(&self) -> Result<u8, Failure> {
+    async fn write_to_standard_output(&self) -> Result<u8, Unsaved> {
         if self.json {
-            return Err(Failure::usage("`--json` and `--out -` both write to standard output: use only one of them"));
+            return Err(
+                Failure::usage("`--json` and `--out -` both write to standard output: use only one of them").into()
+            );
         }
         if io::stdout().is_terminal() {
-            return Err(Failure::usage("standard output is a terminal: write the backup to a file or a pipe"));
+            return Err(Failure::usage("standard output is a terminal: write the backup to a file or a pipe").into());
         }
         let written = self.save(|| Ok(io::stdout())).await?;
         written.confirm().await;
@@ -196,15 +145,11 @@ impl Backup {
         Ok(0)
     }
 
-    /// Writes a temporary file, syncs it, renames it and syncs its directory. So the file that the user has named is
-    /// never incomplete, even after a crash.
-    async fn write_to_file(&self) -> Result<u8, Failure> {
+    /// Writes a temporary file, which gets its name once it is complete.
+    async fn write_to_file(&self) -> Result<u8, Unsaved> {
         self.check_target()?;
         let directory = directory_of(&self.out);
-        let cannot = |error: io::Error| {
-            note_if_full(&error, &self.is_disk_full);
-            cannot_write(&self.out, &error)
-        };
+        let cannot = |error: io::Error| Unsaved::caused_by(&error, cannot_write(&self.out, &error));
         // The closure runs for each attempt, and leaves its temporary file here. `save` writes through a second handle.
         let mut file: Option<NamedTempFile> = None;
         let written = self
@@ -214,17 +159,15 @@ impl Backup {
                 let made = Builder::new().prefix(series::UNFINISHED).tempfile_in(directory).map_err(cannot)?;
                 let out = made.reopen().map_err(cannot)?;
                 file = Some(made);
-                Ok(WatchedFile { file: out, is_disk_full: self.is_disk_full.clone() })
+                Ok(out)
             })
             .await?;
         let file = file.ok_or_else(|| Failure::new("no backup was written"))?;
-        file.as_file().sync_all().map_err(cannot)?;
-        let named = if self.force { file.persist(&self.out) } else { file.persist_noclobber(&self.out) };
-        named.map_err(|error| match error.error.kind() {
-            io::ErrorKind::AlreadyExists => self.exists(),
-            _ => cannot(error.error),
+        let if_exists = if self.force { IfExists::Replace } else { IfExists::Fail };
+        publish(file, &self.out, if_exists).map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => self.exists().into(),
+            _ => cannot(error),
         })?;
-        File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot)?;
         written.confirm().await;
         if self.json {
             print_line(json_of(&written, &self.out))?;
@@ -258,103 +201,22 @@ impl Backup {
     /// standard output breaks off.
     async fn save<W: Write + Send + 'static>(
         &self,
-        mut output: impl FnMut() -> Result<W, Failure>,
-    ) -> Result<Written, Failure> {
-        // Nodes that do not answer come last, so the first failure says most.
-        let mut first_failure = None;
-        // Each node is tried once. A single URL, which may be a load balancer, is tried several times.
-        for (url, client) in attempts(nodes(&self.endpoints).await?) {
-            if first_failure.is_some() {
-                sleep(RETRY_PAUSE).await;
-            }
-            let error = match Download::begin(client.clone()).await {
-                Ok((head, download)) => {
-                    warn_if_inconsistent(&head);
-                    // Each attempt reopens the output. A write error is final, since it is not the node's fault.
-                    match download.copy_to(output()?).await {
-                        Ok(summary) => return Ok(Written { url, client, header: head.header, summary }),
-                        Err(Interrupted::Output(failure)) => return Err(failure),
-                        // Output in a pipe cannot be taken back, so another attempt would follow a broken one.
-                        Err(Interrupted::Node(error)) if self.is_to_standard_output() => {
-                            return Err(failed(&url, &error));
-                        }
-                        Err(Interrupted::Node(error)) => error,
-                    }
+        mut output: impl FnMut() -> Result<W, Unsaved>,
+    ) -> Result<Written, Unsaved> {
+        let mut sources = Sources::find(&self.endpoints).await?;
+        loop {
+            let Begun { url, client, head, download } = sources.begin_at_next().await?;
+            match download.copy_to(output()?).await {
+                Ok(summary) => return Ok(Written { url, client, header: head.header, summary }),
+                // A write error is final, since it is not the node's fault.
+                Err(Interrupted::Output(unsaved)) => return Err(unsaved),
+                // Output in a pipe cannot be taken back, so another attempt would follow a broken one.
+                Err(Interrupted::Node(error)) if self.is_to_standard_output() => {
+                    return Err(failed(&url, &error).into());
                 }
-                Err(error) => error,
-            };
-            if first_failure.is_none() {
-                first_failure = Some(failed(&url, &error));
+                Err(Interrupted::Node(error)) => sources.note_failure(&url, &error),
             }
         }
-        Err(first_failure.unwrap_or_else(|| Failure::usage("--endpoints names no node")))
-    }
-}
-
-/// Begins a backup at the most suitable node that can, and returns its URL too. If none can, returns the first failure.
-pub(super) async fn begin_at_any_node(endpoints: &Endpoints) -> Result<(String, BackupReply, Download), Failure> {
-    let mut first_failure = None;
-    for (url, client) in attempts(nodes(endpoints).await?) {
-        if first_failure.is_some() {
-            sleep(RETRY_PAUSE).await;
-        }
-        match Download::begin(client).await {
-            Ok((head, download)) => {
-                warn_if_inconsistent(&head);
-                return Ok((url, head, download));
-            }
-            Err(error) => first_failure = first_failure.or(Some(failed(&url, &error))),
-        }
-    }
-    Err(first_failure.unwrap_or_else(|| Failure::usage("--endpoints names no node")))
-}
-
-/// Asks all nodes for their status at once, and returns them in the order of their [`Preference`].
-async fn nodes(endpoints: &Endpoints) -> Result<Vec<(String, RpcClient)>, Failure> {
-    let mut asked = Vec::new();
-    // This fails if the nodes belong to several clusters. The clients have no deadline.
-    for (url, client) in endpoints.in_one_cluster().await?.clients(None) {
-        let stub = RsmStub::new(client.clone());
-        let status = tokio::spawn(async move { timeout(STATUS_TIME, stub.status()).await });
-        asked.push(((url, client), status));
-    }
-    let mut nodes = Vec::new();
-    for (node, status) in asked {
-        // The task, the time limit and the call can each fail.
-        let preference = match status.await {
-            Ok(Ok(Ok(status))) => Preference::for_node(&status),
-            Ok(_) | Err(_) => Preference::NoAnswer,
-        };
-        nodes.push((preference, node));
-    }
-    nodes.sort_by_key(|(preference, _)| *preference);
-    Ok(nodes.into_iter().map(|(_, node)| node).collect())
-}
-
-/// The failure of a backup from the node at `url`, with a hint for the codes that have a known cause.
-pub(super) fn failed(url: &str, error: &RpcError) -> Failure {
-    let hint = match error.code() {
-        Code::Unimplemented => ": the server keeps its state in memory, or runs an earlier version",
-        Code::NotFound => ". With nodes of an earlier release, use the URL of one node, not of an HTTP load balancer",
-        _ => "",
-    };
-    Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())
-}
-
-/// Warns if the node's latest consistency check casts doubt on the state that it sends.
-fn warn_if_inconsistent(begun: &BackupReply) {
-    match begun.state_check.map(|check| (check.agreement, check.index)) {
-        Some((Agreement::Disputed, index)) => note(format_args!(
-            "traitwire: the nodes have different states at index {index}, and none has a majority: this backup \
-             contains that of node {}",
-            begun.header.node
-        )),
-        Some((Agreement::Differs, index)) => note(format_args!(
-            "traitwire: the state of node {} at index {index} differs from that of the majority: back up another node \
-             instead",
-            begun.header.node
-        )),
-        Some((Agreement::Agreed, _)) | None => {}
     }
 }
 

@@ -1,9 +1,11 @@
 //! Writes files that other processes may be reading, such as certificates and tokens.
 
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+
+use tempfile::NamedTempFile;
 
 use super::failure::Failure;
 
@@ -22,6 +24,24 @@ pub(super) fn replace(path: &Path, mode: u32, text: &str) -> Result<(), Failure>
         Ok(())
     };
     written().map_err(|error| cannot_write(path, &error))
+}
+
+/// What happens if a file with the name of a new one exists.
+#[derive(Clone, Copy)]
+pub(super) enum IfExists {
+    Replace,
+    Fail,
+}
+
+/// Syncs a complete temporary file, renames it and syncs its directory. So the file at `path` is never incomplete, even
+/// after a crash.
+pub(super) fn publish(file: NamedTempFile, path: &Path, if_exists: IfExists) -> io::Result<()> {
+    file.as_file().sync_all()?;
+    match if_exists {
+        IfExists::Replace => file.persist(path)?,
+        IfExists::Fail => file.persist_noclobber(path)?,
+    };
+    File::open(directory_of(path))?.sync_all()
 }
 
 /// The directory that contains a file. The parent of a bare file name is the empty path, which cannot be opened.

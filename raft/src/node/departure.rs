@@ -35,6 +35,15 @@ struct Answer {
     waits_to_stop: bool,
 }
 
+impl Answer {
+    /// Whether `node`, which gave this answer, still serves once `own` has stopped.
+    fn serves_after(self, node: NodeId, own: NodeId) -> bool {
+        // Of the nodes that wait, those with higher ids go first.
+        let stops_first = self.waits_to_stop && node > own;
+        self.is_ready && !stops_first
+    }
+}
+
 /// Whether the node `own` may stop. `answers` are those of the other voters that can be reached.
 fn may_stop(own: NodeId, membership: &Membership, answers: &BTreeMap<NodeId, Answer>) -> bool {
     // A voter that has lost its data is a learner until it has caught up, and still counts for the size.
@@ -43,8 +52,7 @@ fn may_stop(own: NodeId, membership: &Membership, answers: &BTreeMap<NodeId, Ans
     if !membership.is_voter(own) || size < VOTERS_MIN {
         return true;
     }
-    // Of the nodes that wait, those with higher ids go first.
-    let remains = |node| answers.get(&node).is_some_and(|it| it.is_ready && (!it.waits_to_stop || node < own));
+    let remains = |node| answers.get(&node).is_some_and(|answer| answer.serves_after(node, own));
     let has_quorum_now = membership.has_quorum(|node| node == own || answers.contains_key(&node));
     let is_whole_cluster_stopping = answers.values().all(|answer| answer.waits_to_stop);
     membership.has_quorum(remains) || !has_quorum_now || is_whole_cluster_stopping

@@ -36,7 +36,27 @@ pub(in crate::cli) enum Interrupted {
     /// The node has failed. Another one may succeed.
     Node(RpcError),
     /// The output cannot be written.
-    Output(Failure),
+    Output(Unsaved),
+}
+
+/// A failure that no further node would prevent.
+pub(in crate::cli) struct Unsaved {
+    pub(in crate::cli) failure: Failure,
+    /// Whether deleting an older backup may help.
+    pub(super) is_disk_full: bool,
+}
+
+impl Unsaved {
+    pub(super) fn caused_by(error: &io::Error, failure: Failure) -> Self {
+        let is_disk_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        Self { failure, is_disk_full }
+    }
+}
+
+impl From<Failure> for Unsaved {
+    fn from(failure: Failure) -> Self {
+        Self { failure, is_disk_full: false }
+    }
 }
 
 impl Download {
@@ -108,7 +128,7 @@ impl Download {
             let _ = stub.end(EndBackupArgs { backup }).await;
         }
         // The outer error is a panic of the task. The inner result is that of the copy.
-        copied.map_err(|error| Interrupted::Output(Failure::new(error)))?
+        copied.map_err(|error| Interrupted::Output(Failure::new(error).into()))?
     }
 }
 
@@ -152,10 +172,11 @@ impl<W: Write> Tee<W> {
 }
 
 fn output_failed(error: io::Error) -> Interrupted {
-    Interrupted::Output(match error.kind() {
+    let failure = match error.kind() {
         io::ErrorKind::BrokenPipe => write_failure(&error),
         _ => Failure::new(format!("cannot write the backup: {error}")),
-    })
+    };
+    Interrupted::Output(Unsaved::caused_by(&error, failure))
 }
 
 /// Decides whether a broken stream is the fault of the node or of a slow output.
@@ -164,9 +185,10 @@ fn blame(error: RpcError, longest_pause: Duration) -> Interrupted {
         return Interrupted::Node(error);
     }
     let seconds = longest_pause.as_secs();
-    Interrupted::Output(Failure::new(format!(
+    let failure = Failure::new(format!(
         "the output has paused for {seconds} s, and the node has closed the backup: write it to a file first ({error})"
-    )))
+    ));
+    Interrupted::Output(failure.into())
 }
 
 impl<W: Write> Read for Tee<W> {
@@ -201,6 +223,6 @@ mod tests {
     fn a_stream_that_breaks_after_a_long_pause_is_the_fault_of_the_output() {
         let blamed = |seconds| blame(RpcError::unavailable("closed"), Duration::from_secs(seconds));
         assert!(matches!(blamed(1), Interrupted::Node(_)));
-        assert!(matches!(blamed(30), Interrupted::Output(it) if it.to_string().contains("paused for 30 s")));
+        assert!(matches!(blamed(30), Interrupted::Output(it) if it.failure.to_string().contains("paused for 30 s")));
     }
 }

@@ -2,7 +2,6 @@
 
 mod lines;
 
-use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
@@ -14,9 +13,10 @@ use self::lines::{Exported, Lines};
 use crate::backup::{BackupError, StateFile};
 use crate::cli::arguments::Endpoints;
 use crate::cli::backup::input::{Input, unreadable};
+use crate::cli::backup::sources::{Begun, Sources, failed};
 use crate::cli::backup::{self, Interrupted, STANDARD};
 use crate::cli::failure::Failure;
-use crate::cli::files::{cannot_write, directory_of};
+use crate::cli::files::{IfExists, cannot_write, directory_of, publish};
 use crate::cli::output::{note, write_failure};
 use crate::cli::signals::or_signal;
 use crate::rsm::DynMachine;
@@ -85,10 +85,8 @@ impl Export {
         let out = Box::new(file.reopen().map_err(cannot)?);
         let job = Job { machine, only: self.table.clone(), out, out_path: Some(path.to_owned()) };
         let exported = self.read(job).await?;
-        file.as_file().sync_all().map_err(cannot)?;
-        let named = if self.force { file.persist(path) } else { file.persist_noclobber(path) };
-        named.map_err(|error| cannot(error.error))?;
-        File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot)?;
+        let if_exists = if self.force { IfExists::Replace } else { IfExists::Fail };
+        publish(file, path, if_exists).map_err(cannot)?;
         exported.report()
     }
 
@@ -135,7 +133,7 @@ async fn read_file(input: Input, job: Job) -> Result<Exported, Failure> {
 
 /// Exports a backup of the first node that begins one. No other node can continue it, since lines have been written.
 async fn read_cluster(endpoints: &Endpoints, job: Job) -> Result<Exported, Failure> {
-    let (url, head, download) = backup::begin_at_any_node(endpoints).await?;
+    let Begun { url, head, download, .. } = Sources::find(endpoints).await?.begin_at_next().await?;
     let progress = job.progress(head.state_bytes_estimate);
     let exported = download.read(io::sink(), progress, |file| {
         let file = StateFile::open(Box::new(file), None).map_err(Stopped::Input)?;
@@ -143,8 +141,8 @@ async fn read_cluster(endpoints: &Endpoints, job: Job) -> Result<Exported, Failu
     });
     match exported.await {
         Ok(exported) => exported.map_err(|stopped| stopped.into_failure(&format!("the backup from {url}"))),
-        Err(Interrupted::Node(error)) => Err(backup::failed(&url, &error)),
-        Err(Interrupted::Output(failure)) => Err(failure),
+        Err(Interrupted::Node(error)) => Err(failed(&url, &error)),
+        Err(Interrupted::Output(unsaved)) => Err(unsaved.failure),
     }
 }
 

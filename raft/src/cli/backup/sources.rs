@@ -1,0 +1,134 @@
+//! Chooses the node that a backup comes from, and the next one if that fails.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use traitwire::{Code, RpcClient, RpcError};
+
+use super::download::Download;
+use crate::cli::arguments::{Endpoints, attempts};
+use crate::cli::failure::Failure;
+use crate::cli::output::note;
+use crate::services::backup::BackupReply;
+use crate::services::rsm::{Agreement, NodeRole, Rsm, RsmStub, StatusReply};
+
+/// How long a node may take to report its role, by which the nodes are ordered.
+const STATUS_TIME: Duration = Duration::from_secs(1);
+/// The pause before another attempt, in which a load balancer can notice a dead node.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The nodes that have not been tried yet, best first.
+pub(in crate::cli) struct Sources {
+    untried: VecDeque<(String, RpcClient)>,
+    /// Nodes that do not answer come last, so the first failure says most.
+    first_failure: Option<Failure>,
+}
+
+/// A backup that a node has begun to send.
+pub(in crate::cli) struct Begun {
+    pub(in crate::cli) url: String,
+    pub(super) client: RpcClient,
+    pub(in crate::cli) head: BackupReply,
+    pub(in crate::cli) download: Download,
+}
+
+impl Sources {
+    /// Each node is tried once. A single URL, which may be a load balancer, is tried several times.
+    pub(in crate::cli) async fn find(endpoints: &Endpoints) -> Result<Self, Failure> {
+        Ok(Self { untried: VecDeque::from_iter(attempts(nodes(endpoints).await?)), first_failure: None })
+    }
+
+    /// Begins a backup at the next node that can. If none is left, returns the first failure.
+    pub(in crate::cli) async fn begin_at_next(&mut self) -> Result<Begun, Failure> {
+        while let Some((url, client)) = self.untried.pop_front() {
+            if self.first_failure.is_some() {
+                sleep(RETRY_PAUSE).await;
+            }
+            match Download::begin(client.clone()).await {
+                Ok((head, download)) => {
+                    warn_if_inconsistent(&head);
+                    return Ok(Begun { url, client, head, download });
+                }
+                Err(error) => self.note_failure(&url, &error),
+            }
+        }
+        Err(self.first_failure.take().unwrap_or_else(|| Failure::usage("--endpoints names no node")))
+    }
+
+    pub(super) fn note_failure(&mut self, url: &str, error: &RpcError) {
+        self.first_failure.get_or_insert_with(|| failed(url, error));
+    }
+}
+
+/// How suitable a node is as the source of a backup, best first. Followers come first, to spare the leader.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Preference {
+    Follower,
+    Learner,
+    LeaderOrCandidate,
+    KnowsNoLeader,
+    NoAnswer,
+}
+
+impl Preference {
+    fn for_node(status: &StatusReply) -> Self {
+        if status.leader.is_none() {
+            return Self::KnowsNoLeader;
+        }
+        match status.role {
+            NodeRole::Follower => Self::Follower,
+            NodeRole::Learner => Self::Learner,
+            NodeRole::Leader | NodeRole::Candidate => Self::LeaderOrCandidate,
+        }
+    }
+}
+
+/// Asks all nodes for their status at once, and returns them in the order of their [`Preference`].
+async fn nodes(endpoints: &Endpoints) -> Result<Vec<(String, RpcClient)>, Failure> {
+    let mut asked = Vec::new();
+    // This fails if the nodes belong to several clusters. The clients have no deadline.
+    for (url, client) in endpoints.in_one_cluster().await?.clients(None) {
+        let stub = RsmStub::new(client.clone());
+        let status = tokio::spawn(async move { timeout(STATUS_TIME, stub.status()).await });
+        asked.push(((url, client), status));
+    }
+    let mut nodes = Vec::new();
+    for (node, status) in asked {
+        // The task, the time limit and the call can each fail.
+        let preference = match status.await {
+            Ok(Ok(Ok(status))) => Preference::for_node(&status),
+            Ok(_) | Err(_) => Preference::NoAnswer,
+        };
+        nodes.push((preference, node));
+    }
+    nodes.sort_by_key(|(preference, _)| *preference);
+    Ok(nodes.into_iter().map(|(_, node)| node).collect())
+}
+
+/// The failure of a backup from the node at `url`, with a hint for the codes that have a known cause.
+pub(in crate::cli) fn failed(url: &str, error: &RpcError) -> Failure {
+    let hint = match error.code() {
+        Code::Unimplemented => ": the server keeps its state in memory, or runs an earlier version",
+        Code::NotFound => ". With nodes of an earlier release, use the URL of one node, not of an HTTP load balancer",
+        _ => "",
+    };
+    Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())
+}
+
+/// Warns if the node's latest consistency check casts doubt on the state that it sends.
+fn warn_if_inconsistent(begun: &BackupReply) {
+    match begun.state_check.map(|check| (check.agreement, check.index)) {
+        Some((Agreement::Disputed, index)) => note(format_args!(
+            "traitwire: the nodes have different states at index {index}, and none has a majority: this backup \
+             contains that of node {}",
+            begun.header.node
+        )),
+        Some((Agreement::Differs, index)) => note(format_args!(
+            "traitwire: the state of node {} at index {index} differs from that of the majority: back up another node \
+             instead",
+            begun.header.node
+        )),
+        Some((Agreement::Agreed, _)) | None => {}
+    }
+}
