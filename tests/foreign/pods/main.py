@@ -1,7 +1,6 @@
 """Follows docs/operating/kubernetes.md with the store and with the job queue, side by side: main.py WORK"""
 
 import os
-import re
 import socket
 import ssl
 import sys
@@ -12,7 +11,7 @@ from pathlib import Path
 
 from network import isolate
 
-from . import bad_days, owners
+from . import bad_days, customize, owners
 from .control_plane import PATIENCE_SECONDS, ControlPlane, run, wait_for
 from .machines import DOMAIN, Machines
 from .pod import Pod
@@ -50,9 +49,7 @@ def change(operator: Operator) -> None:
     wait_for("the new certificate", lambda: all(has_current_certificate(operator, pod) for pod in before))
     operator.follow_while_writing("Enlarge the volumes")
     assert operator.pods(3) == before, "a pod was restarted"
-    (patch,) = re.findall(r"(?s)```yaml\n(.*?)```", operator.page)
-    (operator.home / "kustomization.yaml").write_text(patch)
-    operator.follow("Customize")
+    customize.check(operator)
     operator.follow_while_writing("Tokens and the console")
     check_console(operator)
 

@@ -21,7 +21,7 @@ async fn the_console_works_behind_a_balancer_and_names_dead_nodes() {
 
 async fn balanced(browser: Arc<Browser>) {
     let mut machines = Machines::founded(3).await;
-    browser.open(&balancer([1, 2, 3].map(|id| machines.url(id))).await).await;
+    browser.open(&balancer([1, 2, 3].map(|id| machines.url(id)), &[]).await).await;
     browser.until(&shows("#health", "The cluster survives 1 failure.")).await;
     browser.until(&format!("{} && !{}", shows("#node", "Node 1Node 2Node 3"), shows("#members", "this one"))).await;
     for id in 1..=3 {
@@ -40,6 +40,21 @@ async fn balanced(browser: Arc<Browser>) {
     browser.until(&shows("#health", "No node answers at this URL")).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
+async fn the_console_names_the_cause_if_a_proxy_replaces_the_host() {
+    with_browser(refused).await;
+}
+
+async fn refused(browser: Arc<Browser>) {
+    let machines = Machines::founded(1).await;
+    // Without TLS, a browser sends `Sec-Fetch-Site` only to the local machine.
+    let url = balancer([1; 3].map(|id| machines.url(id)), &["host", "sec-fetch-site"]).await;
+    browser.open(&url).await;
+    browser.until(&shows("#health", &format!("refuses calls from {url}. Let the proxy pass the Host header"))).await;
+    browser.until("document.querySelector('#token').hidden").await;
+}
+
 /// The button saves a file that can be restored.
 async fn backup(browser: &Browser) {
     browser.click("#backup").await;
@@ -54,11 +69,14 @@ async fn backup(browser: &Browser) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Starts a proxy that sends each request to the next node that runs, and returns its URL.
-async fn balancer(nodes: [String; 3]) -> String {
+/// Starts a proxy that sends each request to the next node that runs, without the `dropped` headers. Returns its URL.
+async fn balancer(nodes: [String; 3], dropped: &'static [&str]) -> String {
     let (http, turns) = (reqwest::Client::builder().no_proxy().build().unwrap(), Arc::<[AtomicUsize; 2]>::default());
     let pass = move |method: Method, uri: Uri, mut headers: HeaderMap, body: Bytes| async move {
         headers.remove(header::ACCEPT_ENCODING);
+        for name in dropped {
+            headers.remove(*name);
+        }
         // Other requests must not keep those for metrics from a node by chance.
         let turns = &turns[usize::from(uri == "/metrics")];
         for node in nodes.iter().cycle().skip(turns.fetch_add(1, Ordering::Relaxed)).take(nodes.len()) {
