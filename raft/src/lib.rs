@@ -51,7 +51,8 @@
 //!   own calls.
 //! - `handle/` is what an application holds, [`RaftHandle`].
 //! - `rsm/` runs a state machine on the log, and `node/` is a whole node of it, with its services and health checks.
-//! - `replicated` makes a node from an annotated trait, and `client/` finds the leader for its callers.
+//! - `replicated` makes a node from an annotated trait. [`client`] finds the leader for its callers: it comes from
+//!   the crate `traitwire-raft-client`, which is all that they need.
 //! - `table/`, with the feature `tables`, is state on disk, and `rows/` stores it.
 //! - `services/` has the contracts on the wire. `shared/` has what several parts know, such as the problems of a node,
 //!   and `access/` decides who may call it.
@@ -97,7 +98,6 @@ pub mod backup;
 pub mod bugs;
 #[cfg(feature = "cli")]
 pub mod cli;
-pub mod client;
 pub mod core;
 mod deprecated;
 mod driver;
@@ -108,7 +108,6 @@ pub mod node;
 mod outbound;
 #[doc(hidden)]
 pub mod platform;
-mod program_name;
 #[doc(hidden)]
 pub mod reflect;
 pub mod replicated;
@@ -120,7 +119,8 @@ mod shared;
 pub mod storage;
 #[cfg(feature = "tables")]
 pub mod table;
-pub mod url;
+
+use traitwire_raft_client::program_name;
 
 pub use access::caller::{Caller, RequireCaller, WatchPermit};
 pub use access::caller_name::CALLER_BYTES_MAX;
@@ -130,12 +130,16 @@ pub use handle::snapshot_reader::{SnapshotReader, Superseded};
 pub use handle::{ApplyStream, RaftHandle};
 pub use inbound::RaftService;
 pub use inbound::sender_check::SenderRejection;
-pub use outbound::{COMMAND_BYTES_MAX, PROTOCOL, PeerTransport, RpcTransport};
+pub use outbound::{PROTOCOL, PeerTransport, RpcTransport};
 pub use shared::contacts::{Contacted, Contacts};
 pub use shared::membership::KnownMembership;
 pub use shared::metrics::RaftMetrics;
 pub use shared::problems::{ProblemKind, Problems};
 pub use shared::profile::Profile;
+#[doc(hidden)]
+pub use traitwire_raft_client::seeded_bugs;
+#[doc(inline)]
+pub use traitwire_raft_client::{COMMAND_BYTES_MAX, client, url};
 
 /// The annotated services of this crate. An application includes them in its own index: see
 /// [`ServiceIndex::with_index`](https://docs.rs/traitwire-schema).

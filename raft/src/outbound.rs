@@ -27,9 +27,6 @@ use crate::services::raft::{
 /// The newest version of the protocol between nodes. Two nodes use the newest one that both speak.
 pub const PROTOCOL: u32 = 1;
 
-/// The longest command, in bytes of JSON. With its envelope it fits into one message.
-pub const COMMAND_BYTES_MAX: usize = 3 << 20;
-
 /// The header with [`Profile::schema`]. It is not a field of `Sender`, since nothing depends on it.
 pub(super) static SCHEMA: HeaderName = HeaderName::from_static("x-traitwire-schema");
 

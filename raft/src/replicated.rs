@@ -111,7 +111,7 @@ use crate::rsm::{ApplyContext, PartType, Snapshot, Tree};
 pub use self::both::Both;
 #[cfg(feature = "testing")]
 pub use self::check::check;
-pub use self::follow::{Emits, Emitted, LIVE_QUERIES_MAX};
+pub use self::follow::{Emits, LIVE_QUERIES_MAX};
 pub use self::history::assert_history_holds;
 pub use self::leading::Leading;
 #[cfg(feature = "cli")]
@@ -126,7 +126,7 @@ pub use self::replica::Replica;
 #[doc(hidden)]
 pub use self::timer::Due;
 pub use self::timer::Timer;
-pub use crate::services::replicated::consistency::{CONSISTENCY, Consistency};
+pub use traitwire_raft_client::replicated::{CONSISTENCY, ConnectStub, Consistency, Emitted};
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the
 /// implementation for one service. It is the one dispatch table for requests and for entries of the log.
@@ -213,14 +213,6 @@ pub trait Replicated: Send + 'static {
     fn upgrade_service(state: &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {
         let _ = (state, cx, service, to);
     }
-}
-
-/// Gives the stub of a replicated service the constructor that other stubs have. It is in scope beside the service.
-///
-/// This is a trait so that a service can have a method with the same name.
-pub trait ConnectStub {
-    /// Calls the cluster of the node at `url`, like `cluster([url])`.
-    fn connect(url: impl Into<String>) -> Self;
 }
 
 /// The names of the methods that stream events. The other streams of replicated services are live queries.

@@ -401,12 +401,10 @@ impl DynRsm {
 
     /// The versions in the log beside those that this binary can run, and the number of timers of each method.
     pub(crate) fn versions(&self) -> VersionsReply {
-        VersionsReply {
-            versions: self.reporter.supported.beside(&self.status.versions()),
-            holds_version: self.reporter.holds_version.load(Ordering::Relaxed),
-            timers: self.effects().timer_counts(),
-            release: Some(crate::program_name::release()),
-        }
+        let versions = self.reporter.supported.beside(&self.status.versions());
+        let holds_version = self.reporter.holds_version.load(Ordering::Relaxed);
+        let release = crate::program_name::release();
+        VersionsReply::new(versions, holds_version, Some(release), self.effects().timer_counts())
     }
 
     /// The size of the state and its limits, as last measured.

@@ -1,4 +1,4 @@
-//! Finds modules of a crate that import each other, and imports that are forbidden, also through re-exports.
+//! Finds modules of a crate that import each other, also through re-exports.
 //!
 //! A module counts together with those inside it, so only siblings are compared. Paths outside of `use` are not seen.
 
@@ -58,22 +58,6 @@ impl Imports {
         Some(module)
     }
 
-    /// The imports by which a top-level module reaches one of `others`: by its path, or through a re-export.
-    fn between(&self, module: &str, others: &[&str]) -> Vec<String> {
-        assert!(self.0.contains_key(&vec![module.to_owned()]), "there is no module `{module}`");
-        let is_other = |name: &String| others.contains(&name.as_str());
-        let mut found = Vec::new();
-        for (from, paths) in self.0.iter().filter(|(from, _)| from.first().is_some_and(|name| name == module)) {
-            for path in paths {
-                let is_named = matches!(&path[..], [root, name, ..] if root == "crate" && is_other(name));
-                if is_named || self.resolve(from.clone(), path).is_some_and(|to| to.first().is_some_and(is_other)) {
-                    found.push(format!("{} -> {}", from.join("::"), path.join("::")));
-                }
-            }
-        }
-        found
-    }
-
     /// The imports that are part of a cycle, or lead from one to another.
     fn cycles(&self) -> Vec<String> {
         let mut edges = BTreeSet::new();
@@ -113,27 +97,4 @@ fn a_cycle_through_a_re_export_is_found() {
     ];
     let imports = Imports::new(files.map(|(file, text)| (file.to_owned(), text.to_owned())));
     assert_eq!(imports.cycles(), ["driver -> handle", "handle -> driver"]);
-}
-
-#[test]
-fn the_client_imports_nothing_of_the_node() {
-    let found = Imports::read("raft/src/").between("client", &["rsm", "node", "replicated"]);
-    assert!(found.is_empty(), "move what the client needs into `raft/src/services/`:\n{}", found.join("\n"));
-}
-
-#[test]
-fn a_forbidden_import_is_found_by_its_path_and_through_a_re_export() {
-    let files = [
-        ("lib.rs", "pub use rsm::Handle;"),
-        ("rsm.rs", "pub use crate::services::rsm::Ticket;"),
-        ("services/mod.rs", ""),
-        ("services/rsm.rs", ""),
-        ("client/mod.rs", "use crate::Handle;\nuse crate::services::rsm::Ticket;"),
-        ("client/session.rs", "use crate::rsm::Ticket;"),
-    ];
-    let imports = Imports::new(files.map(|(file, text)| (file.to_owned(), text.to_owned())));
-    assert_eq!(
-        imports.between("client", &["rsm"]),
-        ["client -> crate::Handle", "client::session -> crate::rsm::Ticket"]
-    );
 }

@@ -14,7 +14,7 @@ const FILE_LINES_MAX: usize = 400;
 const LINE_COLUMNS_MAX: usize = 120;
 
 /// Where the sources of the published libraries are.
-const CRATE_SOURCES: [&str; 4] = ["rpc-schema/src/", "lib/src/", "raft/src/", "src/"];
+const CRATE_SOURCES: [&str; 5] = ["rpc-schema/src/", "lib/src/", "raft-client/src/", "raft/src/", "src/"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

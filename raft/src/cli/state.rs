@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 use traitwire::log::Excerpt;
 use traitwire::{CallOptions, Code, RpcResult};
+use traitwire_raft_client::replicated::Consistency;
 
 use super::application::{Service, application};
 use super::arguments::Endpoints;
@@ -17,7 +18,6 @@ use super::request::{NodeError, Nodes};
 use crate::program_name::program_name;
 use crate::reflect::json::quoted;
 use crate::rsm::inspect::PAGE_ITEMS_MAX;
-use crate::services::replicated::consistency::Consistency;
 use crate::services::state::{
     StateEventsArgs, StateGetArgs, StateKeyArgs, StateReader as _, StateReaderStub, StateRow, StateRowsArgs,
     StateTimersArgs,

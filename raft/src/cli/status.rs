@@ -236,7 +236,7 @@ fn sizes(space: &SpaceReply) -> String {
 fn idempotency_keys(KeySpace { keys, bytes, limit_bytes }: KeySpace, holders: &[KeyHolder]) -> String {
     let mut lines =
         vec![format!("idempotency keys: {keys} in {}, with a limit of {}", HumanBytes(bytes), HumanBytes(limit_bytes))];
-    for KeyHolder { caller, keys, bytes } in holders {
+    for KeyHolder { caller, keys, bytes, .. } in holders {
         let name = match caller {
             // The quotes and escapes keep a name from passing for another line, or for the anonymous callers.
             Some(name) => format!("{name:?}"),

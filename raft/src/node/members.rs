@@ -114,27 +114,6 @@ fn stopping() -> MemberErr {
     MemberErr::NoAnswer { message: "the node is stopping".to_owned(), submitted: false, cause: None }
 }
 
-impl MemberErr {
-    /// Whether the call had no effect, and may soon succeed.
-    pub(crate) fn is_transient(&self) -> bool {
-        match self {
-            Self::NotLeader { .. } | Self::NotReady => true,
-            Self::NoAnswer { submitted, .. } => !submitted,
-            Self::InProgress(_)
-            | Self::NoMember { .. }
-            | Self::Exists { .. }
-            | Self::LastVoter { .. }
-            | Self::NoMajority { .. }
-            | Self::DiskFull
-            | Self::InvalidUrl(_)
-            | Self::Unreachable { .. }
-            | Self::Unsuitable { .. }
-            | Self::Unimplemented(_)
-            | Self::Denied(_) => false,
-        }
-    }
-}
-
 #[traitwire::async_trait]
 impl Members for MemberService {
     async fn list(&self) -> Result<MemberList, MemberErr> {

@@ -5,9 +5,9 @@ use std::sync::{Arc, MutexGuard, OnceLock};
 
 use traitwire::sync::{Mutex, RwLock};
 use traitwire::{HttpClientSource, RpcClient, RpcError, RpcResult};
+use traitwire_raft_client::replicated::cluster_header;
 
 use crate::SenderRejection;
-use crate::access::cluster_header;
 use crate::outbound::own_urls::OwnUrls;
 use crate::outbound::{node_client, only_to};
 use crate::rsm::NodeConfig;

@@ -29,23 +29,15 @@ impl NodeService {
             Some(probe_ms) => self.probe_peers(Duration::from_millis(probe_ms.into()).min(PROBE_TIME_MAX)).await,
             None => Vec::new(),
         };
-        let versions = Some(self.rsm.versions());
-        let space = Some(self.rsm.space());
+        let mut overview = OverviewReply::new(status(&self.rsm), Some(self.rsm.versions()), Some(self.rsm.space()));
+        overview.unreachable = unreachable;
         // The progress of a snapshot that the node is loading, unless its state has passed that one.
-        let snapshot = self.rsm.raft().loading.beyond(self.rsm.applied_index());
+        overview.snapshot = self.rsm.raft().loading.beyond(self.rsm.applied_index());
         let usage = self.rsm.key_usage();
-        let idempotency_keys =
-            Some(KeySpace { keys: usage.count, bytes: usage.bytes, limit_bytes: self.rsm.key_bytes_max() });
-        Ok(OverviewReply {
-            status: status(&self.rsm),
-            versions,
-            space,
-            unreachable,
-            snapshot,
-            idempotency_keys,
-            is_ready: Some(self.freshness.is_ready(&self.rsm)),
-            waits_to_stop: self.freshness.waits_to_stop(),
-        })
+        overview.idempotency_keys = Some(KeySpace::new(usage.count, usage.bytes, self.rsm.key_bytes_max()));
+        overview.is_ready = Some(self.freshness.is_ready(&self.rsm));
+        overview.waits_to_stop = self.freshness.waits_to_stop();
+        Ok(overview)
     }
 
     /// Calls all peers at once, and returns those that have not answered within `time`.
@@ -109,5 +101,5 @@ async fn failure(
         Ok(Err(error)) => cause(&error).to_owned(),
         Err(_) => format!("no answer within {time:?}"),
     };
-    Some(UnreachablePeer { id, url, reason })
+    Some(UnreachablePeer::new(id, url, reason))
 }

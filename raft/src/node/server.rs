@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
+use traitwire_raft_client::replicated::cluster_header;
 
 use super::{DynNode, metrics, service};
-use crate::access::cluster_header;
 use crate::rsm::{memory_limit, server_limits};
 use crate::{Caller, RequireCaller};
 

@@ -127,7 +127,7 @@ impl Rsm for NodeService {
     }
 
     async fn key_holders(&self) -> RpcResult<KeyHoldersReply> {
-        Ok(KeyHoldersReply { holders: self.rsm.key_holders() })
+        Ok(KeyHoldersReply::new(self.rsm.key_holders()))
     }
 
     async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<KeyHolder> {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 use traitwire::codegen::WrappedLayers;
 use traitwire::{Call, CallContext, RpcError, RpcResult};
+use traitwire_raft_client::replicated::Consistency;
 
 use super::service::NodeService;
 use crate::services::backup::BACKUP_SERVICE;
-use crate::services::replicated::consistency::Consistency;
 use crate::services::state::{
     StateEventsArgs, StateEventsReply, StateGetArgs, StateGetReply, StateKeyArgs, StateKeyReply, StateReader,
     StateRowsArgs, StateRowsReply, StateTablesReply, StateTimersArgs, StateTimersReply,

@@ -13,13 +13,13 @@ use traitwire::codegen::Unwritten;
 use traitwire::log::Excerpt;
 use traitwire::schema::generator::Document;
 use traitwire::{Check, Executed, Idempotency, RpcResult, ServiceDescriptor};
+use traitwire_raft_client::replicated::call::member;
 
 use self::copy::{Answer, Saved, StateCopy, pending_timers};
 use super::methods::Methods;
 use super::{Machine, Replicated};
 use crate::access::caller_name;
 use crate::rsm::{ApplyContext, DynMachine};
-use crate::services::replicated::call::member;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -9,8 +9,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 use traitwire::codegen::{answer_with_items, last_position, text};
 use traitwire::stream::ItemSender;
@@ -31,17 +29,6 @@ const LIVE_PAUSE: Duration = Duration::from_millis(10);
 
 /// How often a live query that reads the time is answered while the state does not change.
 const TIMED_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The events of one command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Emitted{T}")]
-#[non_exhaustive]
-pub struct Emitted<T> {
-    /// The revision of the command. Pass it as `after` to continue from here.
-    pub revision: u64,
-    /// The events, in order. Only the first item of a stream without `after` has none.
-    pub events: Vec<T>,
-}
 
 /// A service with the option `events`.
 pub trait Emits: Replicated {

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use traitwire::RpcClient;
+use traitwire_raft_client::replicated::call::first_member;
 
 use self::running::{HistoryRunner, record};
 use super::machine::MachineAccess;
@@ -23,7 +24,6 @@ use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::{DynMachine, MACHINERY, MachineType, Parts};
 use crate::services::raft::SnapshotBytes;
-use crate::services::replicated::call::first_member;
 use crate::storage::format;
 
 const FORMAT: u32 = 2;

@@ -13,6 +13,10 @@ use serde_json::value::RawValue;
 use traitwire::codegen::WrappedLayers;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, CallContext, IDEMPOTENCY_KEY, RpcError, RpcResult};
+use traitwire_raft_client::replicated::call::{
+    LoggedCall, bytes_of, read_outcome, read_replay, write_outcome, write_replay,
+};
+use traitwire_raft_client::replicated::forward_header::FORWARD;
 
 use super::methods::Methods;
 use crate::Caller;
@@ -21,8 +25,6 @@ use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{DynRsm, Submission};
 use crate::services::raft::Member;
-use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read_replay, write_outcome, write_replay};
-use crate::services::replicated::forward_header::FORWARD;
 use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand, KeyHolder,

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use traitwire::codegen::{text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
+use traitwire_raft_client::replicated::call::LoggedCall;
 
 use super::Replicated;
 use super::follow::{Emits, Emitted, LiveQueries, QueryAnswer, StreamSource, follow};
@@ -23,7 +24,6 @@ use super::undo::{DynState, TypedState, Undo};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Effects, Queue, Timer};
 use crate::rsm::idempotency::IdempotencyCache;
-use crate::services::replicated::call::LoggedCall;
 use crate::services::replicated::key_header::KeyRules;
 use crate::services::replicated::retries::RecentCommands;
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
+use traitwire_raft_client::replicated::call::{LoggedCall, first_member, write_outcome};
 
 use super::Replicated;
 use super::counts::CallCounts;
@@ -15,7 +16,6 @@ use super::methods::{Methods, invalid};
 use crate::bugs::RsmBug;
 use crate::rows::meter;
 use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, PartType, RawStateMachine, Snapshot, Tree};
-use crate::services::replicated::call::{LoggedCall, first_member, write_outcome};
 
 /// The state of replicated services as Raft keeps it.
 pub struct Machine<R: Replicated> {

@@ -8,10 +8,10 @@ use std::ops::RangeInclusive;
 
 use traitwire::codegen::{text, unknown_method, usual_form};
 use traitwire::{Bytes, MethodDescriptor, RpcError, RpcResult, ServiceDescriptor};
+use traitwire_raft_client::replicated::call::LoggedCall;
 
 use super::{Replicated, event_streams_of};
 use crate::rsm::InvalidInput;
-use crate::services::replicated::call::LoggedCall;
 
 /// The functions of [`Replicated`] that need no state.
 pub(super) struct Methods {

@@ -9,6 +9,8 @@ use traitwire::codegen::{text, to_wire};
 use traitwire::{
     Bytes, CallContext, Code, Executed, Idempotency, MethodDescriptor, RpcError, RpcResult, Server, ServiceDescriptor,
 };
+use traitwire_raft_client::replicated::call::{LoggedCall, bytes_of, first_member, read_outcome, read_replay};
+use traitwire_raft_client::replicated::ticket_header;
 
 use super::Consistency;
 use super::follow::{LiveQueries, QueryAnswer, StreamSource, follow};
@@ -16,9 +18,8 @@ use super::machine::MachineAccess;
 use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm};
-use crate::services::replicated::call::{LoggedCall, bytes_of, first_member, read_outcome, read_replay};
 use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
-use crate::services::replicated::{retries, ticket_header};
+use crate::services::replicated::retries;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 
 /// A node gives up shortly before the deadline, so that its answer arrives: by at most this part of the time that it

@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use traitwire::codegen::{Method, encode_message};
 use traitwire::{MethodDescriptor, ServiceDescriptor};
+use traitwire_raft_client::replicated::call::member;
 
 use crate::rsm::ApplyContext;
-use crate::services::replicated::call::member;
 
 /// The timer with a key. `Methods` is generated, and has the methods with `#[rpc(timer)]`.
 ///

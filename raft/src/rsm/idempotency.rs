@@ -329,7 +329,7 @@ impl IdempotencyCache {
     pub(super) fn holders(&self) -> impl Iterator<Item = KeyHolder> {
         self.holders.largest_first().map(|(name, held)| {
             let caller = if name.is_empty() { None } else { Some(String::from_utf8_lossy(name).into_owned()) };
-            KeyHolder { caller, keys: held.keys, bytes: held.bytes }
+            KeyHolder::new(caller, held.keys, held.bytes)
         })
     }
 }

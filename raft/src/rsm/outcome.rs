@@ -2,9 +2,9 @@
 
 use serde_json::value::RawValue;
 use traitwire::RpcError;
+use traitwire_raft_client::replicated::call::write_replay;
 
 use crate::rsm::idempotency::REPLY_DROPPED;
-use crate::services::replicated::call::write_replay;
 use crate::services::rsm::ReplyErr;
 
 /// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any

@@ -9,7 +9,6 @@ mod append;
 mod command;
 mod identify;
 mod membership;
-mod random_id;
 mod report;
 
 use base64::Engine as _;
@@ -19,20 +18,14 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use traitwire::{RpcError, RpcResult};
 
-#[cfg(feature = "bugs")]
-pub(crate) use self::random_id::draw_ids_from_seed;
 pub use command::Command;
 pub use identify::IdentifyReply;
-pub use membership::{Goal, Member, Membership};
-pub use random_id::{ClusterId, Incarnation, RunId};
+pub use membership::Membership;
 pub use report::{MarkDigests, MemoryLimits, NodeReport};
+#[cfg(feature = "bugs")]
+pub(crate) use traitwire_raft_client::services::raft::draw_ids_from_seed;
+pub use traitwire_raft_client::services::raft::{ClusterId, Goal, Incarnation, Index, Member, NodeId, RunId, Term};
 
-/// A period with at most one leader. 0 is the time before the first election.
-pub type Term = u64;
-/// The position of an entry in the log, counted from 1. 0 is the position before the first entry.
-pub type Index = u64;
-/// The id of a node, at least 1.
-pub type NodeId = u64;
 /// Numbers the messages of a leader. It grows with each message of a term.
 pub type Round = u64;
 

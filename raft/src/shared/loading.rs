@@ -14,7 +14,7 @@ pub(crate) struct Loading(Arc<Mutex<Option<SnapshotLoad>>>);
 
 impl Loading {
     pub(crate) fn note(&self, index: Index, step: LoadStep, bytes: u64) {
-        *self.0.lock() = Some(SnapshotLoad { index, step, bytes });
+        *self.0.lock() = Some(SnapshotLoad::new(index, step, bytes));
     }
 
     /// The progress, unless the state has passed that snapshot.
@@ -54,7 +54,7 @@ mod tests {
         let mut snapshot = loading.follow(7, &[0; 100][..]);
         for bytes in [30, 60] {
             snapshot.read_exact(&mut [0; 30]).unwrap();
-            assert_eq!(loading.beyond(6), Some(SnapshotLoad { index: 7, step: LoadStep::Loading, bytes }));
+            assert_eq!(loading.beyond(6), Some(SnapshotLoad::new(7, LoadStep::Loading, bytes)));
         }
         assert_eq!(loading.beyond(7), None);
     }

@@ -39,6 +39,7 @@ const SERVICE_OPTIONS: &[&str] = &[
     "state",
     "events",
     "keep_keys",
+    "node_feature",
     "crate",
     "reserved",
     "unknown_fields",

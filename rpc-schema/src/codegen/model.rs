@@ -58,6 +58,8 @@ pub(crate) struct Extensions {
     pub(crate) events: Option<Type>,
     /// The option `keep_keys`.
     pub(crate) keep_keys_seconds: Option<u64>,
+    /// The Cargo feature without which only the client is generated.
+    pub(crate) node_feature: Option<LitStr>,
     /// The name of the typed context, `KvContext`. Only a service with events or timers has one, so that other crates
     /// can go on using the name.
     pub(crate) context: Option<Ident>,
@@ -96,6 +98,19 @@ pub(crate) struct ArgumentChecks {
 }
 
 impl Extensions {
+    /// The crate from which a stub takes its cluster client. Both have it under the same paths.
+    pub(crate) fn client_crate(&self) -> Path {
+        match self.node_feature {
+            Some(_) => syn::parse_quote!(::traitwire_raft_client),
+            None => syn::parse_quote!(::traitwire_raft),
+        }
+    }
+
+    /// The `#[cfg]` of what only a node needs, if the service has the option `node_feature`.
+    pub(crate) fn node_cfg(&self) -> Option<Attribute> {
+        self.node_feature.as_ref().map(|feature| syn::parse_quote!(#[cfg(feature = #feature)]))
+    }
+
     /// Whether the service has options that its descriptor has no fields for, and so needs the generated function
     /// `extensions`.
     pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {

@@ -153,7 +153,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     // Reports names that clash or are reserved, and takes the methods that clash out of `service.methods`.
     validate(&mut service, diagnostics);
     // Events and live queries become further methods, whose indexes follow those of the trait's members.
-    followed::add_streams(&mut service, extensions.events.as_ref(), &live, first_free_index, diagnostics);
+    followed::add_streams(&mut service, &extensions, &live, first_free_index, diagnostics);
     extensions.upgrade = upgrade.found;
     extensions.context = context;
     Parsed::Service(Box::new(service), Box::new(extensions))
@@ -222,8 +222,7 @@ fn check_callable(item: &ItemTrait, extensions: &Extensions, has_upgrade: bool, 
     }
 }
 
-/// The values of the options `version`, `oldest`, `state`, `events` and `keep_keys`. Reports one of these options if a
-/// service that is not replicated has any.
+/// The values of the options that only a replicated service has. Reports one of them if another service has any.
 fn extensions_of(options: VersionAttributes, style: Style, diagnostics: &mut Diagnostics) -> Extensions {
     if style == Style::Async
         && let Some(option) = options.any()

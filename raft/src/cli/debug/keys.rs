@@ -33,8 +33,9 @@ pub(crate) enum Keys {
 
 impl Keys {
     pub(super) async fn run(self) -> Result<u8, Failure> {
-        let Self::Drop { caller, anonymous, request } = self;
-        let args = DropKeysArgs { caller, anonymous };
+        // The parser lets the caller be missing only with `--anonymous`.
+        let Self::Drop { caller, anonymous: _, request } = self;
+        let args = DropKeysArgs::of(caller);
         let KeyHolder { keys, bytes, .. } = request.send(async |node| node.drop_keys(args.clone()).await).await?;
         if keys == 0 {
             note("this caller had no keys: `status` names those that hold the most");

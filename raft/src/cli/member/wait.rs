@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_shown_in_bytes_and_never_exceeds_its_total() {
-        let load = SnapshotLoad { index: 9, step: LoadStep::Receiving, bytes: 2 << 20 };
+        let load = SnapshotLoad::new(9, LoadStep::Receiving, 2 << 20);
         let step = Step::for_snapshot(4, load, Some(8 << 20));
         assert_eq!(step.text, "node 4 is receiving a snapshot: 2.00 MiB of about 8.00 MiB");
         assert_eq!(Step::for_snapshot(4, load, Some(1)).bytes, Some((2 << 20, 2 << 20)));

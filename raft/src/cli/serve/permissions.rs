@@ -4,9 +4,9 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use traitwire::log::Excerpt;
 use traitwire::{Call, Code, RpcError, RpcResult, ServiceDescriptor};
+use traitwire_raft_client::replicated::call::LoggedCall;
 
 use crate::cli::token::MethodPermissions;
-use crate::services::replicated::call::LoggedCall;
 use crate::services::rsm::{QueryArgs, QueryBatchArgs, SubmitArgs, SubmitBatchArgs};
 
 /// What a client needs to find the leader, and a console to show the cluster.

@@ -17,7 +17,7 @@ pub(super) fn text(reply: &StateTablesReply) -> String {
     if reply.timers.is_empty() {
         lines.push("timers: none".to_owned());
     }
-    for TimerCount { method, pending, failed } in &reply.timers {
+    for TimerCount { method, pending, failed, .. } in &reply.timers {
         lines.push(format!("timers of {}: {pending} pending, {failed} failed", Excerpt(method)));
     }
     lines.push(format!("idempotency keys: {} in {}", reply.idempotency_keys, HumanBytes(reply.idempotency_key_bytes)));

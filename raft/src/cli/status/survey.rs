@@ -168,7 +168,7 @@ impl Status {
         let client = self.endpoints.client(url).build();
         let direct = pin!(self.in_time(self.ask(&client)));
         let relayed = || async move {
-            let node = relay.overview(OverviewArgs { id: Some(id), probe_ms: self.probe_ms() }).await?;
+            let node = relay.overview(OverviewArgs::new(Some(id), self.probe_ms())).await?;
             Ok(Answer::Node(Box::new(node)))
         };
         // Any answer is good enough, so the first one that is not an error counts.

@@ -64,7 +64,7 @@ impl MemberService {
         members.retain(|member| is_alive(member.id) && new.goal != Goal::Replace(member.id));
         let node = RsmStub::new(node_client(raft.profile().http.as_ref(), raft.id(), &new.url).build());
         // If the call itself fails, the node is admitted without this check: an earlier release lacks `rsm.probe`.
-        for UnreachablePeer { id, url, reason } in node.probe(members).await.unwrap_or_default() {
+        for UnreachablePeer { id, url, reason, .. } in node.probe(members).await.unwrap_or_default() {
             // A member that has just died is still listed as reachable. If this leader cannot reach it either, the new
             // node is not at fault.
             if let Some(probe) = self.others.probe(id)
@@ -102,7 +102,7 @@ impl MemberService {
     pub(super) async fn transfer_as_leader(&self, to: Option<NodeId>) -> Result<TransferReply, MemberErr> {
         let raft = self.rsm.raft();
         let membership = self.membership();
-        let reply = |leader, refusal: Option<&str>| Ok(TransferReply { leader, refusal: refusal.map(str::to_owned) });
+        let reply = |leader, refusal: Option<&str>| Ok(TransferReply::new(leader, refusal.map(str::to_owned)));
         match to {
             Some(id) if id == raft.id() => return reply(id, None),
             Some(id) if !membership.voters.contains(&id) => {

@@ -8,11 +8,11 @@ use serde_json::value::RawValue;
 use traitwire::RpcResult;
 use traitwire::check::{Rule, Sums, Violation};
 use traitwire::schema::generator::Document;
+use traitwire_raft_client::replicated::call::read_outcome;
 
 use crate::rows::meter::{self, Limit};
 use crate::rsm::effects::{Effects, item_json};
 use crate::rsm::{ApplyContext, Digest, DynMachine, Effect};
-use crate::services::replicated::call::read_outcome;
 
 pub(super) struct StateCopy {
     pub(super) machine: Box<dyn DynMachine>,

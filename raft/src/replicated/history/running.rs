@@ -8,6 +8,7 @@ use std::time::Duration;
 use traitwire::codegen::{text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDescriptor};
+use traitwire_raft_client::replicated::call::{LoggedCall, read_outcome};
 
 use super::{Calls, HistoryLine, TestedServices};
 use crate::access::caller_name;
@@ -17,7 +18,6 @@ use crate::rsm::machine::digest::Sums;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::{ApplyContext, Digest, DynMachine, Parts, Tree};
 use crate::services::raft::SnapshotBytes;
-use crate::services::replicated::call::{LoggedCall, read_outcome};
 
 /// How many timers run after the last call: with one key, and in all. Timers may keep setting others.
 const LATER_RUNS_PER_KEY: u32 = 3;

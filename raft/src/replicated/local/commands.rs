@@ -2,12 +2,12 @@
 
 use serde_json::value::RawValue;
 use traitwire::{Bytes, CallContext, Idempotency, MethodDescriptor, OrInternal, RpcError, RpcResult};
+use traitwire_raft_client::replicated::call::{read_outcome, write_outcome};
 
 use super::{Cause, LocalNode};
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
 use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey, limit_for};
-use crate::services::replicated::call::{read_outcome, write_outcome};
 use crate::services::replicated::key_header::{self, KeyHeader};
 use crate::services::replicated::retries;
 

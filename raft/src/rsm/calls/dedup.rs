@@ -37,7 +37,7 @@ impl DynRsm {
     fn keys_of(&self, caller: Option<String>) -> KeyHolder {
         let state = self.state_if_consistent();
         let found = state.and_then(|state| state.dedup.keys.holders().find(|holder| holder.caller == caller));
-        found.unwrap_or(KeyHolder { caller, keys: 0, bytes: 0 })
+        found.unwrap_or(KeyHolder::new(caller, 0, 0))
     }
 
     /// Commits a decision that forgets the keys of a caller, or of all that have no name. Returns what the caller held

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use traitwire::log::Excerpt;
+use traitwire_raft_client::replicated::call::first_member;
 
 use crate::rsm::InvalidInput;
 use crate::rsm::machine::timer_turn::TimerTurn;
-use crate::services::replicated::call::first_member;
 use crate::services::rsm::TimerCount;
 
 /// With this many pending timers, a cluster accepts only commands that free space.
@@ -246,7 +246,7 @@ impl Timers {
         for (method, &[by_time, by_date, failed]) in &self.counts {
             let pending = by_time + by_date;
             if pending > 0 || failed > 0 {
-                counts.push(TimerCount { method: method.to_string(), pending, failed });
+                counts.push(TimerCount::new(method.to_string(), pending, failed));
             }
         }
         counts

@@ -2,13 +2,14 @@
 
 use std::io::Read;
 
+use traitwire_raft_client::replicated::call::LoggedCall;
+
 use super::date;
 use crate::reflect::json::on_one_line;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::log::entry::{Action, Entry};
 use crate::rsm::state::header::SnapshotHeader;
 use crate::services::raft::{Command, Index, Term};
-use crate::services::replicated::call::LoggedCall;
 
 /// What one entry does.
 #[derive(Debug, Default, PartialEq)]

@@ -4,13 +4,13 @@
 
 use serde_json::value::RawValue;
 use traitwire::{RpcError, RpcResult};
+use traitwire_raft_client::replicated::call::{method_of_outcome, read_outcome};
 
 use super::{date, raw_json};
 use crate::reflect::json::on_one_line;
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::outcome::CommandOutcome;
 use crate::rsm::state::AppliedState;
-use crate::services::replicated::call::{method_of_outcome, read_outcome};
 use crate::services::replicated::key_header::key_text;
 use crate::services::rsm::CommandKey;
 use crate::services::state::{StateKeyArgs, StateKeyUse};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use traitwire::RpcResult;
+use traitwire_raft_client::replicated::call::first_member;
 
 use super::typed_key::as_text;
 use super::{PAGE_BYTES, bad_cursor, date, page_items, raw_json};
 use crate::reflect::json::on_one_line;
 use crate::rsm::effects::{Effects, Queue, Timer, TimerCursor, Timers};
-use crate::services::replicated::call::first_member;
 use crate::services::state::{StateEvents, StateEventsArgs, StateTimer, StateTimersArgs};
 
 /// A page of timers, and the cursor of the next page.

@@ -201,11 +201,8 @@ impl SupportedVersions {
 
     /// The versions of this binary beside those of a log.
     pub(crate) fn beside(&self, log: &Versions) -> Vec<VersionInfo> {
-        let info = |(name, versions): (&str, RangeInclusive<u32>)| VersionInfo {
-            name: name.to_owned(),
-            version: log.get(name),
-            oldest: *versions.start(),
-            newest: *versions.end(),
+        let info = |(name, versions): (&str, RangeInclusive<u32>)| {
+            VersionInfo::new(name.to_owned(), log.get(name), *versions.start(), *versions.end())
         };
         self.all().map(info).collect()
     }

@@ -113,7 +113,7 @@ impl Tables {
     /// The sizes for the status. `None` without stored tables.
     pub(in crate::rsm) fn space(&self) -> Option<TableSpace> {
         let totals = (*self.totals.lock())?;
-        Some(TableSpace { rows: totals.rows, row_bytes: totals.bytes, file_bytes: self.store.file_bytes() })
+        Some(TableSpace::new(totals.rows, totals.bytes, self.store.file_bytes()))
     }
 }
 

@@ -235,15 +235,14 @@ impl SpaceMonitor {
         // A node is not reported as full while a snapshot is about to make room.
         let is_full = grant.is_full && !is_snapshot_pending;
         raft.problems().set(raft.id(), MachineProblem::Space, is_full.then(|| grant.obstacle.message()));
-        let status = SpaceReply {
-            // Before the first snapshot, the least size may be 0 however much was written.
-            state_bytes: if usage.snapshot_bytes == 0 { size.total.most } else { size.total.least },
-            quota_bytes: grant.quota,
-            disk_free_bytes: usage.free_bytes,
-            disk_room_bytes: own.room.map(commands_that_fit),
-            refuses_growth: is_full || raft.status().disk == DiskSpace::Full,
-            tables: self.rsm.handles.tables.space(),
-        };
+        let mut status = SpaceReply::default();
+        // Before the first snapshot, the least size may be 0 however much was written.
+        status.state_bytes = if usage.snapshot_bytes == 0 { size.total.most } else { size.total.least };
+        status.quota_bytes = grant.quota;
+        status.disk_free_bytes = usage.free_bytes;
+        status.disk_room_bytes = own.room.map(commands_that_fit);
+        status.refuses_growth = is_full || raft.status().disk == DiskSpace::Full;
+        status.tables = self.rsm.handles.tables.space();
         Allowance {
             status,
             own_limits: own,

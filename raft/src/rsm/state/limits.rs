@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use traitwire::log::Excerpt;
+use traitwire_raft_client::replicated::call::first_member;
 
 use super::AppliedState;
 use super::run::KeyedCommand;
@@ -14,7 +15,6 @@ use crate::bugs::bounds::BoundBug;
 use crate::rsm::ApplyContext;
 use crate::rsm::idempotency::limit_for;
 use crate::services::raft::MemoryLimits;
-use crate::services::replicated::call::first_member;
 use crate::services::rsm::ReplyErr;
 
 /// With this many refused methods, all are refused. Only a state machine whose commands have no fixed names gets there.

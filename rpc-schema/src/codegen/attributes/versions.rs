@@ -1,6 +1,6 @@
-//! The options `version`, `oldest`, `state`, `events` and `keep_keys` of a replicated service.
+//! The options `version`, `oldest`, `state`, `events`, `keep_keys` and `node_feature` of a replicated service.
 
-use syn::{Ident, Type};
+use syn::{Ident, LitStr, Type};
 
 use super::{Setting, duration};
 use crate::codegen::diagnostics::Diagnostics;
@@ -14,10 +14,11 @@ pub(crate) struct VersionAttributes {
     state: Option<(Ident, Option<Type>)>,
     events: Option<(Ident, Option<Type>)>,
     keep_keys: Option<(Ident, Option<u64>)>,
+    node_feature: Option<(Ident, Option<LitStr>)>,
 }
 
 impl VersionAttributes {
-    /// Stores one of the five options. The caller passes no other, so the last arm is `state`.
+    /// Stores one of the six options. The caller passes no other, so the last arm is `state`.
     pub(super) fn set(&mut self, setting: &Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.clone();
         match name.to_string().as_str() {
@@ -25,6 +26,7 @@ impl VersionAttributes {
             "oldest" => self.oldest = Some((name, version(setting, diagnostics))),
             "events" => self.events = Some((name, setting.ty(diagnostics))),
             "keep_keys" => self.keep_keys = Some((name, setting.parsed_text(duration::lifetime_seconds, diagnostics))),
+            "node_feature" => self.node_feature = Some((name, setting.text(diagnostics))),
             _ => self.state = Some((name, setting.ty(diagnostics))),
         }
     }
@@ -33,7 +35,9 @@ impl VersionAttributes {
     pub(crate) fn any(&self) -> Option<&Ident> {
         let numbers = self.version.iter().chain(&self.oldest).map(|(name, _)| name);
         let types = self.state.iter().chain(&self.events).map(|(name, _)| name);
-        numbers.chain(types).chain(self.keep_keys.iter().map(|(name, _)| name)).next()
+        let keep_keys = self.keep_keys.iter().map(|(name, _)| name);
+        let node_feature = self.node_feature.iter().map(|(name, _)| name);
+        numbers.chain(types).chain(keep_keys).chain(node_feature).next()
     }
 
     /// The values, with defaults for those that are absent or invalid. Reports an `oldest` above `version`.
@@ -60,6 +64,7 @@ impl VersionAttributes {
             state: self.state.and_then(|(_, state)| state),
             events: self.events.and_then(|(_, events)| events),
             keep_keys_seconds: self.keep_keys.and_then(|(_, seconds)| seconds),
+            node_feature: self.node_feature.and_then(|(_, feature)| feature),
             // `parse_trait` fills in the rest, from the methods and the other options.
             context: None,
             has_timers: false,

@@ -69,7 +69,10 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let timers = extensions.has_timers.then(|| quote! { .with_timers(#timers) });
     let runtime = &service.runtime;
     let methods = &service.names.methods;
-    let state = state.as_ref().map(|state| quote! { .with_state(#runtime::codegen::state_schema::<#state>) });
+    let node_cfg = extensions.node_cfg();
+    let state = state.as_ref().map(|state| {
+        quote! { #node_cfg let extensions = extensions.with_state(#runtime::codegen::state_schema::<#state>); }
+    });
     let streams = service.methods.iter().filter(|method| method.input_item().is_some());
     let streams: Vec<_> = streams.map(|method| &method.wire_name.text).collect();
     let streams = (!streams.is_empty()).then(|| quote! { .with_client_streams(&[#(#streams),*]) });
@@ -92,9 +95,10 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
         #quiet
         impl #methods {
             fn extensions() -> #runtime::codegen::ServiceExtensions {
-                <#runtime::codegen::ServiceExtensions as ::core::default::Default>::default()
+                let extensions = <#runtime::codegen::ServiceExtensions as ::core::default::Default>::default();
+                #state
+                extensions
                     .with_versions(#oldest, #version)
-                    #state
                     #timers
                     #streams
                     #keep_keys
@@ -112,7 +116,8 @@ fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, Toke
     let name = name.as_ref()?;
     // The services of the store and of its nodes also exist in binaries without the feature.
     let is_ours = name.value().starts_with("traitwire.");
-    let needs_feature = (!is_ours).then(|| quote! { #runtime::codegen::needs_grpc! {} });
+    let node_cfg = extensions.node_cfg();
+    let needs_feature = (!is_ours).then(|| quote! { #node_cfg #runtime::codegen::needs_grpc! {} });
     // With the span of the path, `include_str!` resolves it relative to the file of the trait.
     let numbers = numbers.as_ref().map(|path| quote_spanned! { path.span() => (#path, ::core::include_str!(#path)) });
     let numbers = option(numbers);

@@ -21,7 +21,32 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let stub = stub(service, extensions);
     let context = effects::context(service, extensions);
     let runtime = &service.runtime;
-    quote! { #runtime::codegen::needs_raft! {} #contract #arguments #methods #descriptor #calls #nodes #stub #context }
+    let contract = only_for_nodes(extensions, quote! { #runtime::codegen::needs_raft! {} #contract });
+    let nodes = only_for_nodes(extensions, quote! { #calls #nodes });
+    let context = only_for_nodes(extensions, quote! { #context });
+    let documented = documented_contract(service, extensions);
+    quote! { #contract #documented #arguments #methods #descriptor #nodes #stub #context }
+}
+
+/// Puts items behind the `node_feature`, if there is one. Each gets its own `#[cfg]`, so that the compiler names the
+/// feature to a crate that uses an item without it.
+fn only_for_nodes(extensions: &Extensions, items: TokenStream) -> TokenStream {
+    let Some(cfg) = extensions.node_cfg() else { return items };
+    match syn::parse2::<syn::File>(items) {
+        Ok(syn::File { items, .. }) => quote! { #(#cfg #items)* },
+        Err(error) => error.to_compile_error(),
+    }
+}
+
+/// Without the `node_feature`, rustdoc gets an empty trait with the doc comment, to which that of the stub links.
+fn documented_contract(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
+    let feature = extensions.node_feature.as_ref()?;
+    let Service { visibility, ident, docs, .. } = service;
+    Some(quote! {
+        #[cfg(all(doc, not(feature = #feature)))]
+        #[doc = #docs]
+        #visibility trait #ident {}
+    })
 }
 
 /// The trait as it is written, without `#[rpc]`.
@@ -319,6 +344,7 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     let visibility = &service.visibility;
     let docs = format!(" The client of [`{name}`]. Its methods are those of the trait, made as calls.");
     let methods = offered(service, extensions).map(|method| stub_method(service, method)).collect();
+    let client = extensions.client_crate();
     let cluster = quote! {
         /// Calls a cluster, of which it needs the URL of one node. The client finds the leader, and a command takes
         /// effect once, however often it has to be sent.
@@ -328,7 +354,7 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
         #visibility fn cluster<U: ::core::convert::Into<::std::string::String>>(
             urls: impl ::core::iter::IntoIterator<Item = U>,
         ) -> Self {
-            Self::new(::traitwire_raft::client::ClusterTransport::new(urls).into_client())
+            Self::new(#client::client::ClusterTransport::new(urls).into_client())
         }
     };
     let declaration = super::stub::declaration(service, extensions, &docs, &cluster, &methods);
@@ -338,14 +364,14 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
         #declaration
 
         #quiet
-        impl ::traitwire_raft::replicated::ConnectStub for #stub {
+        impl #client::replicated::ConnectStub for #stub {
             fn connect(url: impl ::core::convert::Into<::std::string::String>) -> Self {
                 Self::cluster([url])
             }
         }
 
         #[allow(unused_imports, unreachable_pub)]
-        #visibility use ::traitwire_raft::replicated::ConnectStub as _;
+        #visibility use #client::replicated::ConnectStub as _;
     }
 }
 

@@ -4,11 +4,11 @@
 use proc_macro2::Literal;
 use quote::format_ident;
 use syn::ext::IdentExt;
-use syn::{Ident, TraitItemFn, Type, parse_quote};
+use syn::{Ident, TraitItemFn, parse_quote};
 
 use super::{Style, docs, method};
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Method, Service, Stream, WireName};
+use crate::codegen::model::{Extensions, Method, Service, Stream, WireName};
 use crate::codegen::names;
 
 /// The longest silence of these streams.
@@ -18,12 +18,12 @@ const HEARTBEAT_MS: u64 = 5_000;
 /// a written method has is reported instead. `index` is the first number that no method has.
 pub(super) fn add_streams(
     service: &mut Service,
-    events: Option<&Type>,
+    extensions: &Extensions,
     live: &[Ident],
     index: usize,
     diagnostics: &mut Diagnostics,
 ) {
-    let events = events.and_then(|event| events_method(service, event, index, diagnostics));
+    let events = events_method(service, extensions, index, diagnostics);
     let queries = service.methods.iter().filter(|method| live.contains(method.ident()));
     // The stream of events has `index`, and the live queries follow it. Each stream is paired with its option's name.
     let followed = queries.zip(index + 1..).map(|(query, index)| ("live", live_method(service, query, index)));
@@ -44,7 +44,14 @@ pub(super) fn add_streams(
 }
 
 /// The method `events`, which is parsed as if the user had written it.
-fn events_method(service: &Service, event: &Type, index: usize, diagnostics: &mut Diagnostics) -> Option<Method> {
+fn events_method(
+    service: &Service,
+    extensions: &Extensions,
+    index: usize,
+    diagnostics: &mut Diagnostics,
+) -> Option<Method> {
+    let event = extensions.events.as_ref()?;
+    let client = extensions.client_crate();
     // `Style::Async` below lets it return a stream, which the methods of a replicated service cannot.
     let mut item: TraitItemFn = parse_quote! {
         #[doc = " Reports the events after a revision, or from now on."]
@@ -58,7 +65,7 @@ fn events_method(service: &Service, event: &Type, index: usize, diagnostics: &mu
             #[rpc(default)]
             #[schemars(example = ::core::option::Option::None::<u64>)]
             after: ::core::option::Option<u64>,
-        ) -> RpcResult<RpcStream<::traitwire_raft::replicated::Emitted<#event>>>;
+        ) -> RpcResult<RpcStream<#client::replicated::Emitted<#event>>>;
     };
     let owner = super::Owner { name: &service.ident, prefix: &service.prefix, style: Style::Async, context: None };
     let (mut method, _) = method::parse(index, &mut item, owner, diagnostics)?;

@@ -1,0 +1,192 @@
+//! Repeated calls: how long, with which pauses, and why a client gives up.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use traitwire::{Backoff, Bytes, Code, Executed, RpcError, RpcResult};
+
+use crate::services::rsm::ReplyErr;
+
+/// The pauses between attempts. A client notices that a server is back within the longest one.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), PAUSE_MAX).jitter(0.5);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// The time that must be left to repeat a call for which there was no room. An attempt that the deadline cuts short
+/// would turn that refusal into an unknown outcome.
+pub const REFUSAL_TIME: Duration = Duration::from_millis(100);
+
+/// How often a command with an idempotency key is repeated. It needs a limit, because the method itself may have
+/// returned `unavailable`, and then every copy gets that stored reply.
+const KEYED_REPEATS_MAX: usize = 16;
+
+/// How long a call is repeated while it gets no answer.
+pub trait Deadline: Copy + Send {
+    /// The error of a call that has no answer at the deadline.
+    type Missed: Send;
+
+    /// The deadline, if there is one.
+    fn at(self) -> Option<Instant>;
+
+    /// Ends the call with `error` if the next attempt, at `next`, would come too late.
+    fn check(self, next: Instant, error: RpcError) -> Result<(), Self::Missed>;
+}
+
+/// No deadline: such a call cannot fail for want of an answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Never;
+
+impl Deadline for Never {
+    type Missed = Infallible;
+
+    fn at(self) -> Option<Instant> {
+        None
+    }
+
+    fn check(self, _: Instant, _: RpcError) -> Result<(), Infallible> {
+        Ok(())
+    }
+}
+
+/// `None` stands for a deadline that is too far away to be represented.
+impl Deadline for Option<Instant> {
+    type Missed = RpcError;
+
+    fn at(self) -> Self {
+        self
+    }
+
+    fn check(self, next: Instant, error: RpcError) -> Result<(), RpcError> {
+        if self.is_some_and(|end| next >= end) { Err(error) } else { Ok(()) }
+    }
+}
+
+/// Why a call is not repeated any more. The deadline decides whether `Missed` can happen.
+#[derive(Debug)]
+pub enum GivenUp<Missed> {
+    /// Every server refuses the call, so that no further attempt can help.
+    Invalid(RpcError),
+    /// The deadline has passed.
+    Missed(Missed),
+}
+
+impl From<GivenUp<Self>> for RpcError {
+    fn from(given_up: GivenUp<Self>) -> Self {
+        match given_up {
+            GivenUp::Invalid(error) | GivenUp::Missed(error) => error,
+        }
+    }
+}
+
+/// Ends a call at `end`.
+pub async fn within<T, E: From<RpcError>>(
+    end: Option<Instant>,
+    call: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    match end {
+        None => call.await,
+        Some(end) => match tokio::time::timeout_at(end, call).await {
+            Ok(result) => result,
+            Err(_) => Err(RpcError::deadline_exceeded("no answer in time").into()),
+        },
+    }
+}
+
+/// Pauses between attempts: each one longer than the last, and randomized, so that clients do not return all at once.
+#[derive(Debug, Default)]
+pub struct Pause {
+    attempts: u32,
+    /// The time that must be left for another attempt.
+    least: Duration,
+}
+
+impl Pause {
+    /// Pauses between calls that are retried at a lower level too. That level gives up once its next pause would pass
+    /// the deadline. So this one also gives up if less than the longest pause is left.
+    pub fn after_others() -> Self {
+        Self { attempts: 0, least: PAUSE_MAX }
+    }
+
+    /// Waits before the next attempt, or ends the call if that cannot help or comes too late.
+    pub async fn before_another<D: Deadline>(
+        &mut self,
+        error: RpcError,
+        deadline: D,
+    ) -> Result<(), GivenUp<D::Missed>> {
+        if is_permanent(error.code()) {
+            return Err(GivenUp::Invalid(error));
+        }
+        let pause = BACKOFF.delay(self.attempts);
+        self.attempts += 1;
+        // After a refusal for lack of room, the next attempt needs time to finish. If the deadline cut it short, the
+        // clear refusal would become an unknown outcome.
+        let attempt_time = if error.code() == Code::ResourceExhausted { REFUSAL_TIME } else { Duration::ZERO };
+        // `least` is zero unless a lower level retries too, and needs time for a pause of its own.
+        let time_needed = pause.max(self.least) + attempt_time;
+        // This gives up with `error` if less than `time_needed` is left.
+        deadline.check(Instant::now() + time_needed, error).map_err(GivenUp::Missed)?;
+        Box::pin(tokio::time::sleep(pause)).await;
+        Ok(())
+    }
+}
+
+/// Whether every node would refuse the call in the same way, so that another attempt cannot help.
+fn is_permanent(code: Code) -> bool {
+    matches!(
+        code,
+        Code::InvalidArgument
+            | Code::FailedPrecondition
+            | Code::NotFound
+            | Code::PermissionDenied
+            | Code::Unauthenticated
+    )
+}
+
+/// Sends a command with an idempotency key, and repeats it while its outcome is unknown: until the deadline, and at
+/// most `KEYED_REPEATS_MAX` times.
+pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
+    deadline: Option<Instant>,
+    submit: impl Fn() -> F,
+) -> RpcResult<Bytes> {
+    // `submit` has retries of its own, which these pauses allow for.
+    let mut pause = Pause::after_others();
+    let mut result = submit().await;
+    for _ in 0..KEYED_REPEATS_MAX {
+        match result {
+            Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::Unknown => {
+                pause.before_another(error, deadline).await?;
+            }
+            _ => break,
+        }
+        // Whatever the error of this copy says, an earlier one may have taken effect.
+        result = submit().await.map_err(RpcError::maybe_executed);
+    }
+    result
+}
+
+/// Separates a node's temporary failure (the outer error) from the result of the call.
+pub(super) fn split_node_failure(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
+    match replied {
+        Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
+            Err(error.into())
+        }
+        replied => Ok(replied),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_without_room_is_repeated_only_while_its_refusal_can_arrive() {
+        for seed in 0..50 {
+            fastrand::seed(seed);
+            let (mut pause, end) = (Pause::default(), Instant::now() + Duration::from_secs(1));
+            while pause.before_another(RpcError::resource_exhausted("full"), Some(end)).await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            assert!((end - 2 * PAUSE_MAX..end).contains(&Instant::now()), "seed {seed}");
+        }
+    }
+}

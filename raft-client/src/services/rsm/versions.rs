@@ -1,0 +1,72 @@
+//! The versions of the services of a node.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The versions that a node works by, and those that its program can run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct VersionsReply {
+    /// One for each replicated service, after `rsm`, which stands for everything below them.
+    pub versions: Vec<VersionInfo>,
+    /// Whether this node keeps the cluster from raising its versions.
+    pub holds_version: bool,
+    /// The release of the node's binary, for people. Absent if it does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
+    /// The methods that have timers. The next release must be able to run them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timers: Vec<TimerCount>,
+}
+
+impl VersionsReply {
+    #[doc(hidden)]
+    pub fn new(
+        versions: Vec<VersionInfo>,
+        holds_version: bool,
+        release: Option<String>,
+        timers: Vec<TimerCount>,
+    ) -> Self {
+        Self { versions, holds_version, release, timers }
+    }
+}
+
+/// The timers of one method.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TimerCount {
+    /// The name of the method.
+    pub method: String,
+    /// How many wait for their time.
+    pub pending: u64,
+    /// How many have panicked. They run again after a version rises, or after `rsm.retry_timers`.
+    pub failed: u64,
+}
+
+impl TimerCount {
+    #[doc(hidden)]
+    pub fn new(method: String, pending: u64, failed: u64) -> Self {
+        Self { method, pending, failed }
+    }
+}
+
+/// The versions of one service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct VersionInfo {
+    /// The prefix of the service, or the name of its trait.
+    pub name: String,
+    /// The version by which commands run, as far as the node has applied the log.
+    pub version: u32,
+    /// The oldest version whose rules the program has.
+    pub oldest: u32,
+    /// The version of the program.
+    pub newest: u32,
+}
+
+impl VersionInfo {
+    #[doc(hidden)]
+    pub fn new(name: String, version: u32, oldest: u32, newest: u32) -> Self {
+        Self { name, version, oldest, newest }
+    }
+}
