@@ -208,7 +208,7 @@ fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, Stri
 fn keep_unchanged(new: &mut Known, old: &Known) {
     for (token, recognized) in new {
         if let Some(same) = old.get(token)
-            && same.entry == recognized.entry
+            && same.entry.grants_the_same_as(&recognized.entry)
         {
             *recognized = Arc::clone(same);
         }
