@@ -174,6 +174,12 @@ async fn requests_get_the_errors_of_the_protocol() {
         (&[("role", "stranger")], &call("lab_tree", "{}"), 401, -32600),
         (&[], &request("ping", "null"), 200, 0),
         (&[], r#"{"jsonrpc":"2.0","method":"notifications/initialized"}"#, 202, 0),
+        (&[], r#"[{"jsonrpc":"2.0","method":"notifications/initialized"}]"#, 202, 0),
+        (&[], "[]", 400, -32600),
+        (&[], "[{", 400, -32700),
+        (&[], &format!("[{}]", vec![request("ping", "{}"); 65].join(",")), 400, -32600),
+        (&[("mcp-protocol-version", "2025-06-18")], &format!("[{}]", request("ping", "{}")), 400, -32600),
+        (&[("role", "stranger")], &format!("[{}]", request("tools/list", "{}")), 401, -32600),
         (&[], "{", 400, -32700),
         (&[], r#"["2.0",1,"ping"]"#, 400, -32600),
         (&[], r#"{"jsonrpc":"2.0","id":null,"method":"ping"}"#, 400, -32600),
@@ -189,6 +195,19 @@ async fn requests_get_the_errors_of_the_protocol() {
         let (found, reply) = client.post(headers, body).await;
         assert_eq!((found, reply["error"]["code"].as_i64().unwrap_or(0)), (*status, *code), "{body}: {reply}");
     }
+}
+
+#[tokio::test]
+async fn a_client_of_the_oldest_revision_connects_and_sends_a_batch() {
+    let client = Client::start(false).await;
+    let (_, reply) = client.post(&[], &request("initialize", r#"{"protocolVersion":"2025-03-26"}"#)).await;
+    assert_eq!(reply["result"]["protocolVersion"], "2025-03-26");
+    let notification = r#"{"jsonrpc":"2.0","method":"notifications/initialized"}"#;
+    let batch = format!("[{notification},{},{}]", call("lab_fill", r#"{"bytes":"2"}"#), call("lab_none", "{}"));
+    let (status, replies) = client.post(&[("mcp-protocol-version", "2025-03-26")], &batch).await;
+    assert_eq!((status, replies.as_array().unwrap().len()), (200, 2));
+    assert_eq!(replies[0]["result"]["structuredContent"]["result"], "xx");
+    assert_eq!(replies[1]["error"]["code"], -32602);
 }
 
 mod marked {

@@ -2,6 +2,8 @@
 //! kept between requests, so any node of a cluster can answer any of them. A tool call becomes an ordinary call.
 
 mod arguments;
+mod batch;
+mod lenient;
 mod reply;
 mod request;
 
@@ -14,7 +16,7 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
 use traitwire_schema::{Tool, nearest};
 
-use self::reply::{Failure, Reply};
+use self::reply::{Failure, KeyUse, Reply};
 use self::request::{HANDSHAKE_REVISIONS, Params, REVISIONS, Request};
 use super::text::{self, BodyKind};
 use crate::call::{Call, ReplyHeaders, TRACEPARENT};
@@ -54,13 +56,45 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
         Ok(body) => body,
         Err(rejection) => return refuse(rejection),
     };
+    let call = match unnamed_call(source, head) {
+        Ok(call) => call,
+        Err(failure) => return failure.into_response(None),
+    };
+    if body.trim_ascii_start().starts_with(b"[") && request::allows_batches(&call.headers) {
+        return batch::answer(state, &call, &body).await.unwrap_or_else(|failure| failure.into_response(None));
+    }
     match Request::parse(&body) {
-        Ok(request) => {
-            let served = serve(state, source, head, &request, &body).await;
-            served.unwrap_or_else(|failure| failure.into_response(request.id))
-        }
+        Ok(request) => respond(state, call, &request, &body).await,
         Err((id, failure)) => failure.into_response(id),
     }
+}
+
+/// A call that has no method yet. It carries the caller's headers and extensions, by which the layers judge each tool
+/// that is called or listed.
+fn unnamed_call(source: RequestSource<'_>, head: Parts) -> Result<Call, Failure> {
+    Ok(Call {
+        method: "".into(),
+        descriptor: None,
+        arguments: Bytes::from_static(b"{}"),
+        deadline: content::deadline(&head.headers)?,
+        headers: Arc::new(head.headers),
+        extensions: source.extensions(head.extensions),
+        reply_headers: None,
+        shares_headers: false,
+        stream: None,
+        input: None,
+    })
+}
+
+async fn respond(state: &ServerState, call: Call, request: &Request<'_>, body: &Bytes) -> Response<Body> {
+    serve(state, call, request, body).await.unwrap_or_else(|failure| failure.into_response(request.id))
+}
+
+/// The response to notifications. They have no reply, and this server acts on none.
+fn accepted() -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::ACCEPTED;
+    response
 }
 
 /// Checks what can be checked before the body is read. Returns whether the body is in gzip.
@@ -77,34 +111,14 @@ fn check_headers(head: &Parts) -> Result<bool, Rejection> {
 /// revision, and each result names the server.
 async fn serve(
     state: &ServerState,
-    source: RequestSource<'_>,
-    head: Parts,
+    call: Call,
     request: &Request<'_>,
     body: &Bytes,
 ) -> Result<Response<Body>, Failure> {
     // This fails if the revision is not supported, or if the headers disagree with the body.
-    let is_stateless = request.check_revision(&head.headers)?;
-    let Some(id) = request.id else {
-        // A notification has no reply, and this server acts on none.
-        let mut response = Response::new(Body::empty());
-        *response.status_mut() = StatusCode::ACCEPTED;
-        return Ok(response);
-    };
+    let is_stateless = request.check_revision(&call.headers)?;
+    let Some(id) = request.id else { return Ok(accepted()) };
     let reply = Reply { id, server: is_stateless.then_some(&*state.documents().tool_server) };
-    // This call has no method yet. It carries the caller's headers and extensions, by which the layers judge each tool
-    // that is called or listed below.
-    let call = Call {
-        method: "".into(),
-        descriptor: None,
-        arguments: Bytes::from_static(b"{}"),
-        deadline: content::deadline(&head.headers)?,
-        headers: Arc::new(head.headers),
-        extensions: source.extensions(head.extensions),
-        reply_headers: None,
-        shares_headers: false,
-        stream: None,
-        input: None,
-    };
     if request.method == "tools/call" {
         return call_tool(state, call, &request.params, body, reply).await;
     }
@@ -205,11 +219,17 @@ async fn call_tool(
     };
     let mut response = json(StatusCode::OK, Body::empty());
     add_headers_and_trailers(&mut response, &added);
-    let is_replayed = has_key && response.headers().contains_key(&IDEMPOTENT_REPLAYED);
+    let key = match (response.headers().contains_key(&IDEMPOTENT_REPLAYED), has_key) {
+        (true, _) => KeyUse::Replayed,
+        (false, true) => KeyUse::InArguments,
+        (false, false) => KeyUse::None,
+    };
+    // A stored reply that does not fit the limits is not a stored error, so it must not lead to a new key.
+    let key_of_error = if result.is_ok() && key == KeyUse::Replayed { KeyUse::None } else { key };
     let written = result.and_then(|value| {
         // Both the value and the reply around it must be within the limits.
         let value = state.count_reply(value)?;
-        state.count_reply(reply.success(tool, &value, is_replayed))
+        state.count_reply(reply.success(tool, &value, key))
     });
     let written = match written {
         Ok(written) => written,
@@ -219,9 +239,9 @@ async fn call_tool(
         }
         Err(error) => {
             // A typed error can be as large as a reply, so it counts like one.
-            let counted = state.count_reply(reply.error(tool, &error, has_key));
+            let counted = state.count_reply(reply.error(tool, &error, key_of_error));
             // If it does not fit, that refusal is sent instead, and still says whether the call has run.
-            counted.unwrap_or_else(|refused| reply.error(tool, &refused.with_executed_of(&error), has_key))
+            counted.unwrap_or_else(|refused| reply.error(tool, &refused.with_executed_of(&error), key_of_error))
         }
     };
     *response.body_mut() = Body::from(written);

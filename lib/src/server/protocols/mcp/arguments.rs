@@ -1,13 +1,13 @@
 //! Turns the arguments of a tool into those of its method. Values are copied as text, so numbers keep all digits.
 
 use std::fmt;
-use std::sync::Arc;
 
 use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use traitwire_schema::Tool;
 
+use super::lenient;
 use crate::call::Call;
 use crate::error::{RpcError, RpcResult};
 use crate::idempotency::{IDEMPOTENCY_KEY, header_value};
@@ -19,17 +19,16 @@ use crate::log::{Excerpt, brief};
 pub(super) fn translate(tool: &Tool, call: &mut Call) -> RpcResult<bool> {
     // A tool can differ from its method in two ways: by an extra argument for the idempotency key (`takes_key`), and by
     // having the whole message in the one argument `Tool::VALUE` (`wraps_arguments`).
-    if !tool.takes_key && !tool.wraps_arguments {
-        return Ok(false);
-    }
     let split = Split { tool, message: Vec::with_capacity(call.arguments.len()) };
     let (message, key) = serde_json::Deserializer::from_slice(&call.arguments)
         .deserialize_map(split)
         .map_err(|error| RpcError::invalid_argument(brief(error)))?;
     call.arguments = message.into();
-    let Some(key) = key else { return Ok(false) };
-    // If the request has another key as a header, the service refuses both.
-    Arc::make_mut(&mut call.headers).append(&IDEMPOTENCY_KEY, header_value(&key)?);
+    let Some(key) = key.filter(|key| !key.is_empty()) else { return Ok(false) };
+    // A key in the header gives way. It may come from a proxy, which makes a new one for each retry.
+    call.set_header(IDEMPOTENCY_KEY.clone(), header_value(&key)?);
+    // Even in a batch, this key belongs to one call.
+    call.shares_headers = false;
     Ok(true)
 }
 
@@ -51,14 +50,16 @@ impl<'de> Visitor<'de> for Split<'_> {
     fn visit_map<M: MapAccess<'de>>(self, mut members: M) -> Result<Self::Value, M::Error> {
         let Self { tool, mut message } = self;
         let mut key: Option<String> = None;
-        let is_declared = |name: &str| tool.definition["inputSchema"]["properties"].get(name).is_some();
+        let input = &tool.definition["inputSchema"];
+        let is_declared = |name: &str| input["properties"].get(name).is_some();
         while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
-            if tool.takes_key && name == Tool::KEY {
+            let is_key = name == Tool::KEY || (name.strip_prefix('_') == Some(Tool::KEY) && !is_declared(&name));
+            if tool.takes_key && is_key {
                 let not_one_string = || M::Error::custom(format_args!("`{name}` must be one string"));
                 if key.is_some() {
                     return Err(not_one_string());
                 }
-                // Null stands for no key.
+                // Null and the empty string stand for no key.
                 key = serde_json::from_str(value.get()).map_err(|_| not_one_string())?;
                 continue;
             }
@@ -66,6 +67,7 @@ impl<'de> Visitor<'de> for Split<'_> {
             if tool.takes_key && resembles_key(&name) && !is_declared(&name) {
                 return Err(M::Error::custom(format_args!("write `{}` instead of `{}`", Tool::KEY, Excerpt(&name))));
             }
+            let Some(value) = lenient::meant(input, &name, value.get()) else { continue };
             if tool.wraps_arguments {
                 // The value of the only member is the whole message.
                 if name != Tool::VALUE || !message.is_empty() {
@@ -78,7 +80,7 @@ impl<'de> Visitor<'de> for Split<'_> {
                 write_json(&mut message, &name);
                 message.push(b':');
             }
-            message.extend_from_slice(value.get().as_bytes());
+            message.extend_from_slice(value.as_bytes());
         }
         if tool.wraps_arguments {
             if message.is_empty() {

@@ -16,6 +16,19 @@ const ENVELOPE_BYTES: usize = 320;
 
 const REPLAYED: &str = "This is the reply to an earlier call with the same `idempotency_key`. Nothing ran again.";
 
+const REPLAYED_ERROR: &str = "This is the error of an earlier call with the same `idempotency_key`, and may no longer \
+                              apply. Nothing ran again. With a new key, the tool would run again.";
+
+/// What an idempotency key has meant for a tool call.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum KeyUse {
+    None,
+    /// The model has chosen one, with which it can safely repeat the call.
+    InArguments,
+    /// The result is the stored one of an earlier call.
+    Replayed,
+}
+
 /// The reply to one request.
 #[derive(Clone, Copy)]
 pub(super) struct Reply<'a> {
@@ -36,9 +49,9 @@ impl Reply<'_> {
         out.into()
     }
 
-    /// The reply to a tool call whose method has returned the JSON `value`. If it `is_replayed`, a second text tells
+    /// The reply to a tool call whose method has returned the JSON `value`. If it is replayed, a second text tells
     /// the model that this is the stored reply of an earlier call with the same idempotency key.
-    pub(super) fn success(self, tool: &Tool, value: &[u8], is_replayed: bool) -> Bytes {
+    pub(super) fn success(self, tool: &Tool, value: &[u8], key: KeyUse) -> Bytes {
         let mut value = String::from_utf8_lossy(value);
         // `structuredContent` must be an object, so a tool may wrap its reply in the field `result` of one.
         if tool.wraps_reply {
@@ -48,7 +61,7 @@ impl Reply<'_> {
         let mut out = self.begin(value.len() * 9 / 4);
         append(&mut out, [r#""structuredContent":"#, &value, r#","content":[{"type":"text","text":"#]);
         write_json(&mut out, &value);
-        if is_replayed {
+        if key == KeyUse::Replayed {
             append(&mut out, [r#"},{"type":"text","text":""#, REPLAYED, "\""]);
         }
         // This closes the last text and `content`, and then the result and the reply, which `begin` has opened.
@@ -58,11 +71,14 @@ impl Reply<'_> {
 
     /// The reply to a tool call that has failed, with advice on repeating it. It has no `structuredContent`, which
     /// clients would check against the output schema.
-    pub(super) fn error(self, tool: &Tool, error: &RpcError, has_key: bool) -> Bytes {
+    pub(super) fn error(self, tool: &Tool, error: &RpcError, key: KeyUse) -> Bytes {
         let outcome = match (tool.method.idempotency, error.executed()) {
+            _ if key == KeyUse::Replayed => REPLAYED_ERROR,
             (Idempotency::ReadOnly, _) | (_, Executed::No) => "This call had no effect.",
             (Idempotency::Idempotent, _) => "This call may have run. It is safe to repeat.",
-            _ if has_key => "This call may have run. It is safe to repeat with the same `idempotency_key`.",
+            _ if key == KeyUse::InArguments => {
+                "This call may have run. It is safe to repeat with the same `idempotency_key`."
+            }
             _ => "This call may have run. Check its effect before you repeat it.",
         };
         let typed = error.typed_json().map(|typed| format!("\nError: {typed}")).unwrap_or_default();

@@ -16,9 +16,11 @@ use crate::jsonrpc::{INVALID_PARAMS, INVALID_REQUEST, PARSE_ERROR, StructAsMap};
 use crate::log::{Excerpt, brief};
 
 /// The revisions of the protocol, the newest first. Only the first is stateless.
-pub(super) const REVISIONS: [&str; 3] = ["2026-07-28", "2025-11-25", "2025-06-18"];
+pub(super) const REVISIONS: [&str; 4] = ["2026-07-28", "2025-11-25", "2025-06-18", BATCH_REVISION];
 /// Those whose clients begin with `initialize`.
-pub(super) const HANDSHAKE_REVISIONS: [&str; 2] = [REVISIONS[1], REVISIONS[2]];
+pub(super) const HANDSHAKE_REVISIONS: [&str; 3] = [REVISIONS[1], REVISIONS[2], REVISIONS[3]];
+/// The only one that has batches.
+const BATCH_REVISION: &str = "2025-03-26";
 
 const HEADER_MISMATCH: i32 = -32020;
 const UNSUPPORTED_REVISION: i32 = -32022;
@@ -163,6 +165,11 @@ impl<'a> Request<'a> {
     }
 }
 
+/// Whether the client may send batches. Their revision is the only one whose clients need not name it in a header.
+pub(super) fn allows_batches(headers: &HeaderMap) -> bool {
+    headers.get(&REVISION).is_none_or(|revision| revision == BATCH_REVISION)
+}
+
 /// Checks that each header `name` says what the body says. It may be missing unless it `is_required`.
 fn check_header(headers: &HeaderMap, name: &HeaderName, in_body: &str, is_required: bool) -> Result<(), Failure> {
     // The name of a tool may also be written as `=?base64?...?=`.
@@ -176,6 +183,6 @@ fn check_header(headers: &HeaderMap, name: &HeaderName, in_body: &str, is_requir
     Err(malformed(HEADER_MISMATCH, format!("the header `{name}` must be `{}`, as in the body", Excerpt(in_body))))
 }
 
-fn malformed(code: i32, message: impl Into<String>) -> Failure {
+pub(super) fn malformed(code: i32, message: impl Into<String>) -> Failure {
     Failure::new(StatusCode::BAD_REQUEST, code, message)
 }
