@@ -53,7 +53,8 @@ pub trait Kv {
 
     /// Writes a key if its version is the one given; 0 creates a key that does not exist.
     ///
-    /// If `err` in the reply is not null, nothing has changed. `get` returns the current version.
+    /// If `err` in the reply is not null, nothing has changed: a server never answers `Maybe`. `get` returns the
+    /// current version.
     #[rpc(timeout = "2s", tool = "opt-in")]
     fn put(
         &mut self,
@@ -79,7 +80,8 @@ pub trait Kv {
 
     /// Removes a key if its version is the one given. If it is created again, its versions begin with 1.
     ///
-    /// If `err` in the reply is not null, nothing has changed. `get` returns the current version.
+    /// If `err` in the reply is not null, nothing has changed: a server never answers `Maybe`. `get` returns the
+    /// current version.
     #[rpc(timeout = "2s", frees_space, tool = "opt-in")]
     fn delete(
         &mut self,

@@ -124,6 +124,14 @@ impl HttpServer {
         self
     }
 
+    /// Changes some of the limits that were set so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn change_limits(mut self, change: impl FnOnce(Limits) -> Limits) -> Self {
+        self.parts.limits = change(self.parts.limits);
+        self
+    }
+
     /// Lets [`HttpServer::serve`] run connections on up to 256 threads of its own. Its runtime then only accepts them,
     /// and keeps the WebSockets of [peers](HttpServer::reserve_for_peers). The default is 0: all stay there.
     ///

@@ -171,7 +171,7 @@ impl Serve {
             server = server.outer_layer(RequireCaller::new(&config.cluster));
         }
         // `allow` applies `--allow-origin`, `--allow-host` and `--mcp`. The console is the web page at `/`.
-        server = console::add(self.options.allow(server).threads(self.options.threads()));
+        server = console::add(self.options.configure(server).threads(self.options.threads()));
         server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
         server = server.metrics(|registry| metrics::register(registry, tls.clone()));
         // Each `outer_layer` goes around the earlier ones. So tokens are recognized before `RequireCaller` runs, and a

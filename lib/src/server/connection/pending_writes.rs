@@ -18,6 +18,7 @@ use hyper::body::Frame;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::log::LogThrottle;
 use crate::server::admission::budget::Reservation;
 use crate::server::sockets::table::{ActiveRequest, Connection};
 use crate::sync::Mutex;
@@ -28,6 +29,9 @@ const PIECE_BYTES: usize = 64 << 10;
 /// A response up to this size is handed over with its end, which saves a write. Then only closing the connection can
 /// get rid of it.
 const SMALL_BYTES: usize = 16 << 10;
+
+/// Callers can cause any number of resets.
+static RESET_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
 
 tokio::task_local! {
     /// Ends the task of a stream, which resets the stream.
@@ -83,6 +87,9 @@ impl PendingWrites {
         for piece in pieces.waiting.values_mut().take_while(|piece| piece.since.elapsed() >= timeout) {
             if let Some(task) = piece.task.take() {
                 task.abort();
+                if let Some(suppressed) = RESET_LOG.permit() {
+                    tracing::warn!(suppressed, "reset a stream of HTTP/2 whose caller has not read it for {timeout:?}");
+                }
             }
         }
     }

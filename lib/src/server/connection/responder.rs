@@ -50,8 +50,9 @@ impl Responder {
         let is_complete = self.omits_body || body.is_end_stream();
         let stream = self.sender.send_response(Response::from_parts(head, ()), is_complete)?;
         if !is_complete {
-            // If the task is aborted from here on, it is because the caller does not read.
-            self.reset = Some(Reason::CANCEL);
+            // If the task is aborted from here on, it is because the caller does not read. gRPC clients report this
+            // reason as `RESOURCE_EXHAUSTED`. They would take `CANCEL` for their own act, and not reopen the stream.
+            self.reset = Some(Reason::ENHANCE_YOUR_CALM);
             if let Err(error) = send_body(stream, watch(body)).await {
                 self.reset = Some(Reason::INTERNAL_ERROR);
                 return Err(error);

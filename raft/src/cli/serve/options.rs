@@ -61,6 +61,10 @@ pub(in crate::cli) struct NodeOptions {
     /// address, `localhost` or the host of a member. Can be repeated.
     #[arg(long, value_name = "HOST,…", value_parser = ListOf(AllowedHost::from_str))]
     allow_host: Vec<List<AllowedHost>>,
+    /// Close a connection that has been idle for this long, by default 30s. Behind a load balancer, choose more than
+    /// its own idle timeout, or it may send a call just as the node closes the connection.
+    #[arg(id = "connection-idle-timeout", long = "idle-timeout", value_name = "TIME", value_parser = idle_timeout)]
+    idle_timeout: Option<Duration>,
     /// How long a node waits for a leader's heartbeat before it starts an election. The actual time is random, between
     /// this and twice this, and longer if round trips to a quorum are slow.
     #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = seconds)]
@@ -105,6 +109,9 @@ impl NodeOptions {
         if let Some(threads) = self.threads {
             arguments.push(format!("--{}={threads}", application().own_option("threads")).into());
         }
+        if let Some(timeout) = self.idle_timeout {
+            arguments.push(format!("--{}={}", application().own_option("idle-timeout"), time(timeout)).into());
+        }
         if self.opt_in_tools {
             arguments.push(format!("--{}", application().own_option("mcp")).into());
         }
@@ -129,6 +136,7 @@ impl NodeOptions {
             "log_cache_bytes": self.log_cache_bytes,
             "quota_bytes": self.quota_bytes,
             "threads": self.threads(),
+            "idle_timeout_ms": self.idle_timeout.map(|timeout| timeout.as_millis()),
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
             "hold_version": self.hold_version,
@@ -146,8 +154,11 @@ impl NodeOptions {
         thread_count(self.threads, cores, memory_limit()) as usize
     }
 
-    /// Allows the listed origins and hosts, and the opt-in tools.
-    pub(super) fn allow(&self, mut server: HttpServer) -> HttpServer {
+    /// Sets the idle timeout, and allows the listed origins and hosts, and the opt-in tools.
+    pub(super) fn configure(&self, mut server: HttpServer) -> HttpServer {
+        if let Some(timeout) = self.idle_timeout {
+            server = server.change_limits(|limits| limits.header_timeout(timeout));
+        }
         for origin in items(&self.allow_origin) {
             server = server.allow_origin(origin.clone());
         }
@@ -156,6 +167,16 @@ impl NodeOptions {
         }
         server.opt_in_tools(self.opt_in_tools)
     }
+}
+
+/// Parses `--idle-timeout`. The Rust client and the peers count on the default, so it can only be raised.
+fn idle_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = seconds(text)?;
+    let least = traitwire::Limits::default().header_timeout;
+    if timeout < least {
+        return Err(format!("write at least {least:?}"));
+    }
+    Ok(timeout)
 }
 
 /// The number of threads for connections; with 0, the main thread serves them. It is `wanted`, the value of

@@ -15,6 +15,19 @@ const EXECUTED: &str = "rpc.Executed";
 const EXECUTION: &str = "rpc.Execution";
 const CODE: &str = "rpc.Code";
 
+/// The statuses of errors, with that of a proxy whose server is down.
+///
+/// Some generated clients return nothing for a status that is not listed or has no body, just as for a reply without a
+/// value. So 502 is described with the body of an error: such a client then fails on the proxy's page.
+fn statuses() -> Vec<(u16, Vec<ErrorCode>)> {
+    let docs = "A proxy has no answer from the server, and the call may have run. The body is the proxy's own, and may \
+                not be JSON.";
+    let mut statuses = by_status();
+    statuses.push((502, vec![ErrorCode { name: Code::Unavailable.as_str(), docs }]));
+    statuses.sort_by_key(|(status, _)| *status);
+    statuses
+}
+
 impl Catalogue {
     /// The responses of failed calls, by HTTP status. A method without an error type of its own refers to the shared
     /// responses. For a method with one, every status has a schema with that type, since such an error can have any
@@ -22,7 +35,7 @@ impl Catalogue {
     pub(super) fn error_responses(&self, method: &MethodDescriptor) -> impl Iterator<Item = (String, Value)> {
         // Examples of the method's own error. There are none if it has no such error.
         let own = self.own_errors(method);
-        by_status().into_iter().map(move |(status, codes)| {
+        statuses().into_iter().map(move |(status, codes)| {
             let response = match &own[..] {
                 [] => json!({ "$ref": format!("#/components/responses/{}", response_name(status, method)) }),
                 examples => typed_response(method, &codes, examples),
@@ -89,7 +102,7 @@ fn response_name(status: u16, method: &MethodDescriptor) -> String {
 /// The error responses of methods without errors of their own.
 pub(super) fn shared_responses() -> Map<String, Value> {
     let mut responses = Map::new();
-    for (status, codes) in by_status() {
+    for (status, codes) in statuses() {
         for (kind, schema, is_read_only) in [("change", CHANGE_ERROR, false), ("read", READ_ERROR, true)] {
             responses.insert(format!("error.{status}.{kind}"), response(schema, &codes, is_read_only));
         }

@@ -18,7 +18,7 @@ async fn expect_reset(mut unread: h2::RecvStream) {
             break error;
         }
     };
-    assert!(reset.is_reset(), "{reset}");
+    assert!(reset.is_reset() && reset.reason() == Some(h2::Reason::ENHANCE_YOUR_CALM), "{reset}");
 }
 
 #[tokio::test]
