@@ -27,7 +27,7 @@ pub use bounds::{
     BoxFuture, Described, DescribedState, FromFailedCall, Method, answer, answer_typed, arguments_schema, ask,
     ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,
 };
-pub use in_place::{InPlace, Text, Unwritten, check, check_logged, query, query_typed, run, run_typed};
+pub use in_place::{InPlace, Text, Unwritten, check, check_logged, query, query_typed, received, run, run_typed};
 pub use input::{
     answer_from_items, answer_with_stream_from_items, ask_for_stream_with_items, ask_with_items, into_own_error,
     own_error,

@@ -208,6 +208,14 @@ pub trait Replicated: Send + 'static {
         None
     }
 
+    /// The arguments of a command as a whole message, without the members that it ignores. `None` if they have that
+    /// form already.
+    #[doc(hidden)]
+    fn received(method: &str, arguments: &str) -> Option<String> {
+        let _ = (method, arguments);
+        None
+    }
+
     /// Runs the `#[rpc(upgrade)]` method of the service with this [version name](ServiceDescriptor::version_name), if
     /// it has one.
     fn upgrade_service(state: &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {

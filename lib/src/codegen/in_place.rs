@@ -79,6 +79,16 @@ pub fn check_logged<M: InPlace<INDEX>, const INDEX: usize>(
     with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), Source::Log, |_| ())
 }
 
+/// Checked arguments as the method receives them: as a whole message, and without the members that it ignores. `None`
+/// if they have that form already, as most do.
+pub fn received<M: InPlace<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    arguments: &str,
+) -> Option<String> {
+    let is_all_read = decode::in_place::<M::Borrowed<'_>>(arguments).is_some_and(|(_, has_skipped)| !has_skipped);
+    if is_all_read { None } else { Some(decode::received::<M::Arguments>(method, arguments)) }
+}
+
 /// Runs a method with arguments from the log. The inner result is that of the method, with its reply as JSON; the outer
 /// error says that the arguments do not fit it.
 pub fn run<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(

@@ -5,6 +5,7 @@
 //! costs nothing at run time. Only what is refused there is decoded a second time, with integers read by their value
 //! and with the path to the mistake.
 
+mod ignored;
 mod integers;
 mod round_trip;
 mod rules;
@@ -44,6 +45,12 @@ fn message<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
         }
         Parameters::Fields(_) | Parameters::Message => Cow::Borrowed(json),
     }
+}
+
+/// The arguments as their method receives them: as a whole message, and without the members that it ignores.
+#[cold]
+pub(crate) fn received<A: DeserializeOwned>(method: &MethodDescriptor, json: &str) -> String {
+    ignored::remove::<A>(&message(method, json))
 }
 
 /// Rewrites arguments that were refused into their usual form, for a second attempt. `None` if neither case applies:

@@ -296,6 +296,9 @@ pub enum ReplyErr {
     Unimplemented(RpcError),
 }
 
+/// How the error for a reused key begins in every release. [`ReplyErr`] cannot get a variant for it.
+const KEY_REUSED: &str = "this idempotency key was used with another method or other arguments";
+
 fn wrong_leader(leader: Option<NodeId>) -> String {
     match leader {
         Some(leader) => format!("node {leader} leads, not the one that was asked"),
@@ -315,6 +318,20 @@ impl ReplyErr {
             | Self::NotYetKnown(_) => false,
             Self::Failed(error) | Self::Unimplemented(error) => error.executed() == Executed::Unknown,
         }
+    }
+
+    /// The error for an idempotency key that belongs to another command.
+    #[doc(hidden)]
+    pub fn key_reused() -> Self {
+        Self::Invalid(format!(
+            "{KEY_REUSED}, and that earlier command has run. To get its reply, send it again unchanged. Use a new key \
+             only if this is a further command"
+        ))
+    }
+
+    #[doc(hidden)]
+    pub fn is_key_reused(&self) -> bool {
+        matches!(self, Self::Invalid(message) if message.starts_with(KEY_REUSED))
     }
 
     /// Turns the error of an earlier step, such as opening a session, into that of a command that was not sent yet.
@@ -373,6 +390,9 @@ impl From<ReplyErr> for RpcError {
         let message = error.to_string();
         let converted = match &error {
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => Self::resource_exhausted(message),
+            ReplyErr::Invalid(_) if error.is_key_reused() => {
+                Self::invalid_argument(message).with_detail(serde_json::json!({ "reason": "idempotency_key_reused" }))
+            }
             ReplyErr::Invalid(_) => Self::invalid_argument(message),
             ReplyErr::NotYetKnown(_) => Self::new(Code::FailedPrecondition, message),
             // `submitted` decides below whether the command may have run, so what the cause says of it is reset.

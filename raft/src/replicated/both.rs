@@ -73,6 +73,10 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         }
     }
 
+    fn received(method: &str, arguments: &str) -> Option<String> {
+        A::received(method, arguments).or_else(|| B::received(method, arguments))
+    }
+
     fn parameter(method: &str) -> Option<&'static str> {
         A::parameter(method).or_else(|| B::parameter(method))
     }

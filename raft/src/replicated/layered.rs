@@ -25,7 +25,8 @@ use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{DynRsm, Submission};
 use crate::services::raft::Member;
-use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
+use crate::services::replicated::key_header::{self, KeyHeader};
+use crate::services::replicated::key_rules::{BoundKey, KeyRules, submit_with};
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand, KeyHolder,
     KeyHoldersReply, NumberedCommand, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply,
@@ -86,20 +87,26 @@ impl<S: Rsm> Layered<S> {
         into_json(outcome)
     }
 
+    /// Adds a hash of the command to its key, if it has one, so that a reuse for another command is detected.
+    fn bind(&self, key: Option<&KeyHeader>, command: &RawValue) -> Result<Option<BoundKey>, ReplyErr> {
+        let Some(key) = key else { return Ok(None) };
+        let call = call_in(self.methods, command)?;
+        Ok(self.keys.bind(key.clone(), &call.method, &into_text(call.arguments), self.rsm.key_comparison()))
+    }
+
     /// Runs the command of a cluster client at this node, which must lead, and returns its outcome. With an idempotency
     /// `key`, that may be the stored outcome of an earlier call, which `read_replay` recognizes.
     async fn submit_here(&self, args: SubmitArgs, key: Option<&KeyHeader>) -> Result<Box<RawValue>, ReplyErr> {
         let SubmitArgs { ticket, command } = args;
         let submit = move |command: Box<RawValue>| async move {
-            let Some(key) = key else { return self.rsm.submit_raw(&command, ticket).await };
-            let call = call_in(self.methods, &command)?;
-            // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
-            let key = self.keys.bind(key.clone(), &call.method, &into_text(call.arguments));
             let caller = caller_name::current(self.rsm.raft().cluster());
             let caller = caller.as_deref();
-            let key = key.map(|key| LoggedKey::new(caller, &key));
-            // With `checked: None`, the node checks the command before it enters the log.
-            self.rsm.submit(Submission { command: &command, checked: None, ticket, caller, key }).await
+            let submitted = submit_with(self.bind(key, &command)?, |key| {
+                let key = key.map(|key| LoggedKey::new(caller, &key));
+                // With `checked: None`, the node checks the command before it enters the log.
+                self.rsm.submit(Submission { command: &command, checked: None, ticket, caller, key })
+            });
+            submitted.await
         };
         self.submit_through_layers(command, submit).await
     }
@@ -114,12 +121,10 @@ impl<S: Rsm> Layered<S> {
         let SubmitArgs { ticket, command } = args;
         let submit = move |command: Box<RawValue>| async move {
             let method = self.methods.check_command(command.get())?;
-            let call = call_in(self.methods, &command)?;
-            // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
-            let key = key.and_then(|key| self.keys.bind(key.clone(), &call.method, &into_text(call.arguments)));
-            let request = Request { command: &command, method, ticket, key, announce: None };
+            let request = |key| Request { command: &command, method, ticket, key, announce: None };
+            let submitted = submit_with(self.bind(key, &command)?, |key| self.leader.submit(request(key)));
             // Only the outer call has the headers that the layers of the leader need.
-            self.await_forwarded(context.clone().scope(self.leader.submit(request))).await
+            self.await_forwarded(context.clone().scope(submitted)).await
         };
         self.submit_through_layers(command, submit).await
     }

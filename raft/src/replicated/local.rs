@@ -24,7 +24,7 @@ use super::undo::{DynState, TypedState, Undo};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Effects, Queue, Timer};
 use crate::rsm::idempotency::IdempotencyCache;
-use crate::services::replicated::key_header::KeyRules;
+use crate::services::replicated::key_rules::KeyRules;
 use crate::services::replicated::retries::RecentCommands;
 
 /// The longest sleep of a stream that waits for the next timer.
@@ -254,7 +254,7 @@ impl DynLocalServer {
             began_date,
             effects,
             live: LiveQueries::default(),
-            key_rules: KeyRules::new(methods.services),
+            key_rules: KeyRules::new(methods.services, methods.received),
             cluster: "".into(),
         }))
     }

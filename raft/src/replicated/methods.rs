@@ -18,6 +18,7 @@ pub(super) struct Methods {
     pub(super) services: fn() -> Vec<&'static ServiceDescriptor>,
     pub(super) method: fn(&str) -> Option<&'static MethodDescriptor>,
     pub(super) frees_space: fn(&str) -> bool,
+    pub(super) received: fn(&str, &str) -> Option<String>,
     check: fn(&str, &str) -> RpcResult<()>,
     parameter: fn(&str) -> Option<&'static str>,
 }
@@ -29,6 +30,7 @@ impl Methods {
                 services: R::services,
                 method: R::method,
                 frees_space: R::frees_space,
+                received: R::received,
                 check: R::check,
                 parameter: R::parameter,
             }

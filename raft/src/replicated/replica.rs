@@ -15,7 +15,7 @@ use super::{Machine, Replicated};
 use crate::node::{DynNode, Node};
 use crate::rsm::{NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
-use crate::services::replicated::key_header::KeyRules;
+use crate::services::replicated::key_rules::KeyRules;
 
 /// One node of replicated services. The generated `CounterReplica` is this type for the service `Counter`. Clones are
 /// the same node.
@@ -144,7 +144,7 @@ impl DynReplica {
     /// All that the node serves: the replicated services, those beside them, and its own.
     pub(super) fn services(&self) -> Services {
         let methods = self.access.methods;
-        let keys = Arc::new(KeyRules::new(methods.services));
+        let keys = Arc::new(KeyRules::new(methods.services, methods.received));
         let mut services = Services::new().mount(ReplicaService {
             rsm: self.node.rsm().clone(),
             leader: self.node.leader(),

@@ -18,7 +18,8 @@ use super::machine::MachineAccess;
 use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm};
-use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
+use crate::services::replicated::key_header;
+use crate::services::replicated::key_rules::{KeyRules, submit_with};
 use crate::services::replicated::retries;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 
@@ -145,11 +146,10 @@ impl ReplicaService {
         let began = Instant::now();
         let command = LoggedCall::write(method.name, args)?;
         let ticket = ticket_header::read(&context.headers)?;
+        let (_, arguments) = first_member(command.get()).expect("it was just written");
+        let key = self.keys.find(&context, method.name, arguments)?;
         // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
-        let key = KeyHeader::read(&context)?.and_then(|header| {
-            let (_, arguments) = first_member(command.get()).expect("it was just written");
-            self.keys.bind(header, method.name, arguments)
-        });
+        let key = key.and_then(|key| self.keys.bind(key, method.name, arguments, self.rsm.key_comparison()));
         // A retry is safe with an idempotency key, with a request id (`ticket`), or for an idempotent method.
         let may_be_retried = key.is_some() || ticket.is_some() || method.idempotency != Idempotency::None;
         // gRPC clients mark their own retries. An unsafe one is refused if an earlier attempt may have taken effect.
@@ -159,8 +159,8 @@ impl ReplicaService {
         // A gRPC client does not retry once it has the response headers. So if a retry would be unsafe, those leave
         // before the command can take effect.
         let announce = if may_be_retried { None } else { Some(&context) };
-        let request = Request { command: &command, method: Some(method.name), ticket, key, announce };
-        let outcome = self.leader.submit(request).await.map_err(|error| {
+        let request = |key| Request { command: &command, method: Some(method.name), ticket, key, announce };
+        let outcome = submit_with(key, |key| self.leader.submit(request(key))).await.map_err(|error| {
             // This lets a gRPC client retry after the error, but only if the call has an idempotency key.
             context.allow_retries();
             let error = error_for_caller(error, began);

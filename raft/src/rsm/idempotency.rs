@@ -159,10 +159,7 @@ impl IdempotencyCache {
     pub(crate) fn find(&self, key: LoggedKey, now_ms: u64) -> Result<Option<String>, ReplyErr> {
         let Some(record) = self.record_of(key, now_ms) else { return Ok(None) };
         if record.header.fingerprint != key.fingerprint {
-            return Err(ReplyErr::Invalid(
-                "this idempotency key was used with another method or other arguments: use a new key for each command"
-                    .to_owned(),
-            ));
+            return Err(ReplyErr::key_reused());
         }
         Ok(Some(String::from_utf8_lossy(record.reply).into_owned()))
     }

@@ -8,11 +8,13 @@ use std::any::type_name;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::Range;
 
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, Unexpected, VariantAccess, Visitor,
 };
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::integers;
 use super::unknown::{Screened, Search};
@@ -53,6 +55,8 @@ pub(super) struct Seen {
     buffered_list: Cell<bool>,
     skipped: Cell<bool>,
     pub(super) search: RefCell<Search>,
+    /// The addresses of the values that serde has skipped, in order. An exact pass records them if this is `Some`.
+    pub(super) skipped_values: RefCell<Option<Vec<Range<usize>>>>,
 }
 
 impl Seen {
@@ -136,6 +140,14 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.seen.skipped.set(true);
+        if P::INTEGERS_BY_VALUE
+            && let Some(values) = &mut *self.seen.skipped_values.borrow_mut()
+        {
+            let value: &RawValue = serde::Deserialize::deserialize(self.inner)?;
+            let bytes = value.get().as_bytes().as_ptr_range();
+            values.push(bytes.start.addr()..bytes.end.addr());
+            return visitor.visit_unit();
+        }
         self.inner.deserialize_ignored_any(visitor)
     }
 

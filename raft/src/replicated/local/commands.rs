@@ -8,7 +8,8 @@ use super::{Cause, LocalNode};
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
 use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey, limit_for};
-use crate::services::replicated::key_header::{self, KeyHeader};
+use crate::services::replicated::key_header;
+use crate::services::replicated::key_rules::Compared;
 use crate::services::replicated::retries;
 
 impl LocalNode {
@@ -55,12 +56,12 @@ impl LocalNode {
         result.map(Bytes::from)
     }
 
-    /// The idempotency key in the headers of a call, tied to its caller, its method and its arguments.
+    /// The idempotency key of a call, tied to its caller, its method and its arguments.
     fn idempotency_key(&self, context: &CallContext, method: &str, arguments: &str) -> RpcResult<Option<LoggedKey>> {
-        let Some(header) = KeyHeader::read(context)? else { return Ok(None) };
+        let Some(header) = self.key_rules.find(context, method, arguments)? else { return Ok(None) };
         // `bind` returns `None` for a query, which needs no key.
-        let Some(key) = self.key_rules.bind(header, method, arguments) else { return Ok(None) };
+        let Some(bound) = self.key_rules.bind(header, method, arguments, Compared::AsReceived) else { return Ok(None) };
         let caller = caller_name::current(&self.cluster);
-        Ok(Some(LoggedKey::new(caller.as_deref(), &key)))
+        Ok(Some(LoggedKey::new(caller.as_deref(), &bound.key)))
     }
 }

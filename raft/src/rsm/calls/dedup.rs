@@ -6,6 +6,7 @@ use crate::rsm::DynRsm;
 use crate::rsm::idempotency::{KeyUsage, LoggedKey, limit_for, refusal};
 use crate::rsm::log::decision::Decision;
 use crate::services::replicated::key_header;
+use crate::services::replicated::key_rules::Compared;
 use crate::services::rsm::{KeyHolder, ReplyErr};
 
 /// The status names this many callers that hold idempotency keys.
@@ -19,6 +20,11 @@ impl DynRsm {
     /// How much the idempotency keys take, as the applier has last published it.
     pub(crate) fn key_usage(&self) -> KeyUsage {
         self.status.summary().state.keys
+    }
+
+    /// How new keys are compared. A retry may reach any member, so all must know that way.
+    pub(crate) fn key_comparison(&self) -> Compared {
+        if self.status.rsm_version().compares_received_arguments() { Compared::AsReceived } else { Compared::AsSent }
     }
 
     /// How much all idempotency keys may take.

@@ -167,6 +167,11 @@ impl RsmVersion {
 
 /// The rules of version 5.
 impl RsmVersion {
+    /// The fingerprint of a new idempotency key leaves out what the method ignores.
+    pub(crate) fn compares_received_arguments(self) -> bool {
+        self.0 >= 5
+    }
+
     /// The log says how much memory idempotency keys, stored replies and timers may take, and each node enforces that
     /// while it applies a command.
     pub(crate) fn has_limits_in_log(self) -> bool {

@@ -1,24 +1,26 @@
 //! The idempotency key in the headers of a call.
 
-use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::time::Duration;
 
-use traitwire::http::{HeaderMap, HeaderValue};
-use traitwire::{
-    CallContext, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED, RpcError, RpcResult, ServiceDescriptor,
-};
+use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
+use traitwire::log::LogThrottle;
+use traitwire::{CallContext, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED, RpcError, RpcResult};
 
-use super::fingerprint::Fingerprinter;
-use crate::services::rsm::{CommandKey, ReplyErr};
+use crate::services::rsm::ReplyErr;
+
+/// The name that some other APIs give the header.
+static PREFIXED_KEY: HeaderName = HeaderName::from_static("x-idempotency-key");
+
+static IGNORED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(60));
 
 const KEY_BYTES_MAX: usize = 255;
 
 /// A key as its caller has sent it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeyHeader {
-    text: String,
+    pub(super) text: String,
     /// `u64::MAX` if the caller has asked for no lifetime. The service's limit applies then.
-    lifetime_s: u64,
+    pub(super) lifetime_s: u64,
 }
 
 impl KeyHeader {
@@ -26,8 +28,22 @@ impl KeyHeader {
     pub(crate) fn read(context: &CallContext) -> RpcResult<Option<Self>> {
         match Self::parse(&context.headers)? {
             Some(_) if context.shares_headers() => Err(covers_many()),
-            key => Ok(key),
+            Some(key) => Ok(Some(key)),
+            None => Self::read_prefixed(context),
         }
+    }
+
+    /// The key in `X-Idempotency-Key`, if there is one.
+    fn read_prefixed(context: &CallContext) -> RpcResult<Option<Self>> {
+        let Some(key) = context.headers.get(&PREFIXED_KEY).filter(|key| !key.is_empty()) else { return Ok(None) };
+        // Releases have run batches with this header, so they are not refused.
+        if context.shares_headers() {
+            if let Some(suppressed) = IGNORED_LOG.permit() {
+                tracing::warn!(suppressed, "`X-Idempotency-Key` is ignored: it cannot cover a batch or a WebSocket");
+            }
+            return Ok(None);
+        }
+        Self::new(key.as_bytes(), &context.headers).map(Some)
     }
 
     /// The key in these headers with its lifetime, if there is one. A malformed key or lifetime is an error.
@@ -37,7 +53,12 @@ impl KeyHeader {
         if keys.any(|other| other != key) {
             return Err(invalid("the call has several different idempotency keys: send one".to_owned()));
         }
-        let text = key_text(key.as_bytes());
+        Self::new(key.as_bytes(), headers).map(Some)
+    }
+
+    /// Checks a key, and gives it the lifetime that `headers` ask for.
+    pub(super) fn new(key: &[u8], headers: &HeaderMap) -> RpcResult<Self> {
+        let text = key_text(key);
         // `key_text` has made one character of each byte, so the characters are counted, not their length in UTF-8.
         let bytes = if text.is_ascii() { text.len() } else { text.chars().count() };
         if !(1..=KEY_BYTES_MAX).contains(&bytes) {
@@ -48,7 +69,7 @@ impl KeyHeader {
             // The lifetime is later cut to the service's limit, so this asks for that limit.
             None => u64::MAX,
         };
-        Ok(Some(Self { text, lifetime_s }))
+        Ok(Self { text, lifetime_s })
     }
 }
 
@@ -83,46 +104,6 @@ pub(crate) fn key_text(value: &[u8]) -> String {
         }
     }
     text
-}
-
-/// What services say about the keys of their commands.
-pub(crate) struct KeyRules {
-    services: fn() -> Vec<&'static ServiceDescriptor>,
-    /// The rule of each command. They need the schemas of all commands, so they are made when the first key arrives.
-    commands: OnceLock<BTreeMap<&'static str, CommandRule>>,
-}
-
-/// How the keys of one command are treated.
-struct CommandRule {
-    lifetime_max_s: u64,
-    fingerprinter: Fingerprinter,
-}
-
-impl KeyRules {
-    pub(crate) fn new(services: fn() -> Vec<&'static ServiceDescriptor>) -> Self {
-        Self { services, commands: OnceLock::new() }
-    }
-
-    /// Adds a fingerprint (a hash) of the call to its key, so that reuse of the key for another call can be detected,
-    /// and limits the key's lifetime. Returns `None` for a query. `method` must not be an alias.
-    pub(crate) fn bind(&self, key: KeyHeader, method: &str, arguments: &str) -> Option<CommandKey> {
-        let rule = self.commands.get_or_init(|| self.make_rules()).get(method)?;
-        let fingerprint = rule.fingerprinter.hash_call(method, arguments);
-        Some(CommandKey { text: key.text, fingerprint, lifetime_s: key.lifetime_s.min(rule.lifetime_max_s) })
-    }
-
-    /// The rule of each command of all services, by the name of its method. Queries get none.
-    fn make_rules(&self) -> BTreeMap<&'static str, CommandRule> {
-        let mut rules = BTreeMap::new();
-        for service in (self.services)() {
-            // `keep_keys` is how long the service keeps an idempotency key and its reply.
-            let lifetime_max_s = service.extensions().keep_keys().as_secs_f64().ceil() as u64;
-            for command in service.methods.iter().filter(|method| !method.is_read_only()) {
-                rules.insert(command.name, CommandRule { lifetime_max_s, fingerprinter: Fingerprinter::new(command) });
-            }
-        }
-        rules
-    }
 }
 
 /// Tells the caller that its reply is a stored one.

@@ -18,7 +18,7 @@ const SECONDS_MAX: u32 = 30;
 const COMMANDS_MAX: usize = 1 << 18;
 
 pub(crate) fn is_retry(context: &CallContext) -> bool {
-    context.headers.contains_key(&PREVIOUS_ATTEMPTS)
+    context.headers.get(&PREVIOUS_ATTEMPTS).is_some_and(|attempts| attempts != "0")
 }
 
 pub(crate) fn refusal() -> RpcError {

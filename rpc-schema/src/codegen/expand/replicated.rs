@@ -93,9 +93,8 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, extensions, method, &enter));
     // Further functions of the trait `Replicated`. Each is generated only if some method needs it.
-    let frees_space = frees_space(&extensions.freeing);
-    let parameter = parameter(service);
-    let is_timer = effects::is_timer(service, extensions);
+    let optional = [frees_space(&extensions.freeing), effects::is_timer(service, extensions), parameter(service)];
+    let received = received(service, extensions);
     let result = quote! { ::core::result::Result };
     let text = quote! { ::std::string::String };
     let error = quote! { #runtime::RpcError };
@@ -153,10 +152,29 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
                 }
             }
 
-            #frees_space
-            #is_timer
-            #parameter
+            #received
+            #(#optional)*
             #upgrade
+        }
+    }
+}
+
+/// Generates the function `received`, by which an idempotency key compares the arguments of commands.
+fn received(service: &Service, extensions: &Extensions) -> TokenStream {
+    let runtime = &service.runtime;
+    let stub = &service.names.stub;
+    let arms = offered(service, extensions).filter(|method| !is_query(method)).map(|method| {
+        let Method { cfgs, constant, .. } = method;
+        let name = &method.wire_name.text;
+        let types = turbofish(service, method);
+        quote! { #(#cfgs)* #name => #runtime::codegen::received #types(#stub::#constant, arguments), }
+    });
+    quote! {
+        fn received(method: &str, arguments: &str) -> ::core::option::Option<::std::string::String> {
+            match method {
+                #(#arms)*
+                _ => ::core::option::Option::None,
+            }
         }
     }
 }
