@@ -19,18 +19,6 @@ install_judges() {
     hash grpcurl 2>/dev/null || micromamba create --yes --quiet --prefix "$cache/grpcurl" -c conda-forge grpcurl=1.9.3
 }
 
-# `listening NAME COMMAND...` starts a server that ends with this shell, and sets `at` to the URL that it prints first.
-listening() {
-    : >"$work/$1.out"
-    "${@:2}" >"$work/$1.out" 2>"$work/$1.err" &
-    trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
-    for _ in $(seq 600); do
-        at=$(grep -Eom 1 'https?://127[0-9.:]+' "$work/$1.out") && at=${at%%$'\n'*} && return
-        sleep 0.1
-    done
-    cat "$work/$1.err" && return 1
-}
-
 # Each case is named. The client's other cases would look for credentials on the network.
 their_interop_client() {
     local case client

@@ -14,3 +14,15 @@ step() {
         failed=1
     fi
 }
+
+# `listening NAME COMMAND...` starts a server that ends with this shell, and sets `at` to the URL that it prints first.
+listening() {
+    : >"$work/$1.out"
+    "${@:2}" >"$work/$1.out" 2>"$work/$1.err" &
+    trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
+    for _ in $(seq 600); do
+        at=$(grep -Eom 1 'https?://127[0-9.:]+' "$work/$1.out") && at=${at%%$'\n'*} && return
+        sleep 0.1
+    done
+    cat "$work/$1.err" && return 1
+}

@@ -16,11 +16,13 @@ TESTS_MAX=2400
 # The test targets that cargo builds only if they are named.
 NAMED_TESTS=(soak attack fail services)
 
-SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,balancers,bench,build-commit,callers,crates,fuzz,grpc.sh,kubernetes,mcp,names,semver,targets} benches/figures)
+SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,balancers,bench,build-commit,callers,crates,fuzz,grpc.sh,kubernetes,light,mcp,names,python,semver,targets} benches/figures)
 PYTHON_SCRIPTS=(.ci/dependencies.py benches/tables.py tests/releases/freeze.py tests/foreign/cluster/*.py tests/foreign/{names,network}/*.py tests/foreign/pods/*.py)
-PYTHON_SCRIPTS+=(tests/foreign/{balancers,mcp}/*.py examples/callers/*.py)
+PYTHON_SCRIPTS+=(tests/foreign/{balancers,mcp}/*.py .ci/moved.py)
 # These are linted, but their types are not checked.
-PYTHON_TESTS=(tests/foreign/grpc tests/foreign/mcp/clients)
+PYTHON_TESTS=(tests/foreign/grpc tests/foreign/mcp/clients tests/foreign/client_py)
+# The step `python` checks the types of these, which need generated clients or httpx.
+PYTHON_TESTS+=(examples/callers rpc-schema/schemas/client.py)
 
 fail() {
     echo "gate: $*" >&2

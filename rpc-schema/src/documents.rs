@@ -1,5 +1,5 @@
-//! The documents that describe a catalogue: OpenAPI, OpenRPC and `.proto` files for programs, TypeScript for web
-//! clients, Markdown, HTML and plain text for people. Each file adds methods to [`Catalogue`].
+//! The documents that describe a catalogue: OpenAPI, OpenRPC and `.proto` files for programs, clients in
+//! TypeScript and Python, and Markdown, HTML and plain text for people. Each file adds methods to [`Catalogue`].
 
 mod components;
 mod draft07;
@@ -9,10 +9,12 @@ mod html;
 mod index;
 mod keys;
 mod markdown;
+mod names;
 mod openapi;
 mod openrpc;
 mod outline;
 pub(crate) mod proto;
+mod python;
 mod state;
 mod text;
 #[allow(missing_docs, reason = "`Tool` is hidden")]
@@ -30,13 +32,14 @@ pub use tools::Tool;
 
 impl Catalogue {
     /// All documents as files, for people and programs that have no server to ask: the path and the text of each. These
-    /// are `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `index.json`, `openapi.json`,
+    /// are `client.py`, `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `index.json`, `openapi.json`,
     /// `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, those of
     /// [`Catalogue::proto_files`] below `proto/`, and those of [`Catalogue::grpc_files`] below `grpc/` unless it fails.
     /// A program with tools also has `tools.json`.
     pub fn files(&self) -> Vec<(String, String)> {
         let file = |path: &str, document: &Value| (path.to_owned(), text::pretty(document) + "\n");
         let mut files = vec![
+            ("client.py".to_owned(), self.python()),
             ("client.ts".to_owned(), self.typescript()),
             ("docs.html".to_owned(), self.html()),
             file("index.json", &self.index()),

@@ -12,8 +12,19 @@ use super::output::print_text;
 const STANDARD_OUTPUT: &str = "-";
 
 /// The options that write a single document.
-const FILES: [&str; 10] =
-    ["grpc", "html", "markdown", "openapi", "openapi_3_0", "openapi_3_1", "openrpc", "proto", "tools", "typescript"];
+const FILES: [&str; 11] = [
+    "grpc",
+    "html",
+    "markdown",
+    "openapi",
+    "openapi_3_0",
+    "openapi_3_1",
+    "openrpc",
+    "proto",
+    "python",
+    "tools",
+    "typescript",
+];
 
 /// Write the API descriptions of this binary's services to files.
 ///
@@ -51,6 +62,9 @@ pub(super) struct Export {
     /// Write the `.proto` files for Connect in JSON, one for each service, and the settings of `buf` for them.
     #[arg(long, value_name = "DIR")]
     proto: Option<PathBuf>,
+    /// Write the Python types and client.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
+    python: Option<PathBuf>,
     /// Write the list of MCP tools.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     tools: Option<PathBuf>,
@@ -73,6 +87,7 @@ impl Export {
             ("openapi-3.1.json", &self.openapi_3_1),
             ("openrpc.json", &self.openrpc),
             ("tools.json", &self.tools),
+            ("client.py", &self.python),
             ("client.ts", &self.typescript),
         ];
         // The `.proto` files use the field numbers that the lock file has recorded, if there is one.

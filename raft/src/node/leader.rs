@@ -303,7 +303,8 @@ fn no_answer_in_time() -> ReplyErr {
 fn headers_for_layers() -> Option<CallOptions> {
     // These describe the caller's own request. The forwarded call has its own.
     let is_protocol_header = |name: &HeaderName| {
-        let prefixes = ["accept", "connect-", "content-", "idempotency-", "sec-", "user-agent", "x-traitwire-"];
+        let prefixes =
+            ["accept", "connect-", "content-", "idempotency-", "sec-", "user-agent", "x-idempotency-", "x-traitwire-"];
         prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
     };
     let layers = WrappedLayers::current()?;

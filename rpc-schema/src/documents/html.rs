@@ -271,7 +271,8 @@ impl Catalogue {
         format!(
             "<footer><p>Fingerprint <code>{}</code></p>\n<p class=\"documents\" hidden>Also as \
              <a href=\"openapi.json\">OpenAPI</a>, <a href=\"openrpc.json\">OpenRPC</a>, \
-             <a href=\"client.ts\">TypeScript</a>, <a href=\"schema.md\">Markdown</a>.</p></footer>",
+             <a href=\"client.ts\">TypeScript</a>, <a href=\"client.py\">Python</a>, \
+             <a href=\"schema.md\">Markdown</a>.</p></footer>",
             self.fingerprint()
         )
     }

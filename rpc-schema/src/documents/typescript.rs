@@ -6,7 +6,7 @@ mod types;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use names::{Names, camel, document_names};
+use names::{camel, document_names};
 use types::{Types, comment_lines, key};
 
 use crate::documents::keys::keep_seconds;
@@ -34,7 +34,7 @@ impl Catalogue {
     /// - The document `Name.written` becomes the type `NameWritten`. A name that is reserved by the language or the
     ///   client gets a `_`, and so does a method whose name is special in JavaScript, such as `then`.
     pub fn typescript(&self) -> String {
-        let mut names = Names::for_types();
+        let mut names = names::for_types();
         let documents = self.document_names();
         // The TypeScript name of each type document. Types and classes share `names`, so that none is used twice.
         let types = document_names(&documents, &mut names);
@@ -65,7 +65,7 @@ impl Catalogue {
 
     /// The class `Client`, with a field for each service. `services` has the name of the class of each.
     fn typescript_client(&self, services: &[(&ServiceDescriptor, String)]) -> String {
-        let mut names = Names::for_members();
+        let mut names = names::for_members();
         let mut declarations = String::new();
         let mut assignments = String::new();
         for (service, class) in services {
@@ -89,7 +89,7 @@ impl Catalogue {
         if service.is_internal {
             docs.push("Internal: only other parts of the same system call this service.".to_owned());
         }
-        let mut names = Names::for_members();
+        let mut names = names::for_members();
         let prefix = format!("{}.", service.prefix);
         let mut methods = String::new();
         for method in service.methods {

@@ -98,6 +98,18 @@ class WithGeneratedKeys(WithKeys):
         return ""
 
 
+class JobAdder(Program):
+    """The generated Python client, with its own keys. All such callers share the numbers of one queue."""
+
+    def numbers(self) -> list[int]:
+        return [int(reply[-1]) for reply in self.replies.values() if reply]
+
+    def results(self) -> tuple[dict[str, int], dict[str, int]]:
+        replies = list(self.replies.values())
+        figures = {"jobs": len(replies), "replays": sum("true" in reply for reply in replies)}
+        return figures, {"unknown, or a gap in the events": replies.count([])}
+
+
 class StoreWriter(Program):
     """Each call writes a new key of the store, whose version then says how often the call has run."""
 

@@ -16,6 +16,7 @@ import page
 from callers import (
     IDLE_SECONDS_MAX,
     Caller,
+    JobAdder,
     StoreWriter,
     WithGeneratedKeys,
     WithKeys,
@@ -67,10 +68,11 @@ def open_quiet_stream(proxy: str, store: Cluster) -> "subprocess.Popen[str]":
 
 def start_callers(counter: Cluster) -> list[Caller]:
     shutil.copy(HERE / "replays.mjs", counter.directory)
+    shutil.copy(HERE.parent / "client_py/replays.py", counter.directory)
     typescript = "node --import ./replays.mjs add.mjs"
     callers = [
         WithKeys("curl", counter, "bash add.sh"),
-        WithKeys("python", counter, "python add.py"),
+        WithKeys("python", counter, "python replays.py add.py"),
         WithKeys("grpcio", counter, "python add_grpc.py"),
         WithKeys("typescript", counter, typescript),
         WithGeneratedKeys("typescript-generated-keys", counter, typescript),
@@ -81,11 +83,29 @@ def start_callers(counter: Cluster) -> list[Caller]:
     for proxy in page.PROXIES:
         address = page.start_proxy(proxy, counter)
         callers += [
-            WithKeys(f"{proxy}-python", counter, "python add.py", address),
+            WithKeys(f"{proxy}-python", counter, "python replays.py add.py", address),
             WithKeys(f"{proxy}-grpcio", counter, "python add_grpc.py", address),
             WithoutKeys(f"{proxy}-no-keys", counter, [address] * 3, IDLE_SECONDS_MAX),
         ]
     return callers
+
+
+def start_job_adders(jobs: Cluster) -> list[JobAdder]:
+    page.write_files(jobs)
+    shutil.copytree(HERE.parent / "client_py", jobs.directory, dirs_exist_ok=True)
+    run(jobs.directory, "jobs", "schema", "export", "--python=jobs_client.py")
+    routes = {"direct": ""} | {proxy: page.start_proxy(proxy, jobs) for proxy in page.PROXIES}
+    return [
+        JobAdder(f"{route}-python-{mode}-events", jobs, "python replays.py add_jobs.py", address)
+        for route, address in routes.items()
+        for mode in ("blocking", "async")
+    ]
+
+
+def check_jobs(jobs: Cluster, adders: list[JobAdder]) -> None:
+    numbers = sorted(number for adder in adders for number in adder.numbers())
+    count = jobs.call("jobs.open", {})
+    report("each job was added once", numbers == list(range(1, count + 1)), f"{len(numbers)} replies, {count} jobs")
 
 
 def kill_nodes(clusters: list[Cluster], callers: list[Caller], kills: int) -> None:
@@ -121,15 +141,18 @@ def main(work: Path, kills: int) -> None:
     counter, store = Cluster("counter", work / "counter", "--command"), start_store(work / "store")
     page.write_files(counter)
     replies = page.run_commands(counter)
-    report("the commands of the page", replies == ["1", "1 true", "1 true", "1 true", "1 true", "1"], replies)
+    report("the commands of the page", replies == ["1", "1 true", "1", "1 true", "1 true", "1"], replies)
 
-    callers = start_callers(counter)
+    jobs = Cluster("jobs", work / "jobs", "--command")
+    adders = start_job_adders(jobs)
+    callers = [*start_callers(counter), *adders]
     callers += [StoreWriter(f"grpcio-{it}-no-keys", store, f"python without_keys.py {it}") for it in ("txn", "put")]
-    kill_nodes([counter, store], callers, kills)
+    kill_nodes([counter, store, jobs], callers, kills)
     for caller in callers:
         caller.stopping.set()
     for caller in callers:
         check_caller(caller, kills)
+    check_jobs(jobs, adders)
 
     time.sleep(max(0, opened + QUIET_SECONDS_MIN - time.monotonic()))
     for proxy, stream in streams.items():

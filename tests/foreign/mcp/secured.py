@@ -44,8 +44,9 @@ done""",
 }
 # Follows the commands of the page: a client on Node.js uses their configuration and environment, as an assistant would.
 ASSISTANT = """
-node -p 'JSON.stringify({...require("./.mcp.json").mcpServers.jobs,
-    revision: "2025-11-25", calls: [{name: "jobs_open"}]})' | node call.mjs sdk > assistant.json
+if grep "$TOKEN" .mcp.json; then exit 1; fi
+node -p 'JSON.stringify({...require("./.mcp.json").mcpServers.jobs, revision: "2025-11-25",
+    calls: [{name: "jobs_open"}]}).replace("${TOKEN}", process.env.TOKEN)' | node call.mjs sdk > assistant.json
 kill $! && wait $!
 """
 

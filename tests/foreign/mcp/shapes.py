@@ -14,6 +14,8 @@ CLIENTS = {
     "mcp": ("python -W default call.py", REVISIONS),
     "@modelcontextprotocol/sdk": ("node call.mjs sdk", REVISIONS[1:]),
     "@modelcontextprotocol/client": ("node call.mjs client", REVISIONS),
+    "mcp 1.9": ("mcp-python-1.9/bin/python call_1_9.py", ["2025-03-26"]),
+    "@modelcontextprotocol/sdk 1.12": ("node call.mjs sdk-1.12", ["2025-03-26"]),
     "rmcp": ("./rmcp-call", REVISIONS),
 }
 MESSAGES = Path(__file__).resolve().parents[1] / "shapes.json"

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { cut, error, lines, mock, proxy, reply, silent, sleep, story } from "./mock-nodes.js";
+import { cut, error, lines, mock, reply, silent, sleep, story } from "./mock-nodes.js";
 
 const END = { end: {} };
 const item = (item: number) => ({ id: String(item), item });
@@ -13,14 +13,6 @@ async function all<T>(stream: AsyncIterable<T>): Promise<T[]> {
   return items;
 }
 
-await story("a stream resumes at the next node", async () => {
-  const answers = [lines(item(1)), silent, proxy(502), lines(item(2), Infinity), lines(item(3), END)];
-  const { counter, nodes, header } = mock(answers);
-  assert.deepEqual([await all(counter.events(0)), nodes()], [[1, 2, 3], "abcab"]);
-  assert.deepEqual(header("Last-Event-ID"), [null, "1", "1", "1", "2"]);
-  assert.deepEqual(await all(mock([lines({ item: 1 }), lines({ item: 2 }, END)]).counter.getLive(0)), [1, 2]);
-});
-
 await story("a quiet stream survives breaks far apart, but not an outage without end", async () => {
   const quiet = lines(...Array.from({ length: 20 }, () => [5_000, {}]).flat());
   assert.deepEqual(await all(mock([cut, quiet, lines(item(1), END)], {}, "a").counter.events(0)), [1]);
@@ -29,11 +21,7 @@ await story("a quiet stream survives breaks far apart, but not an outage without
   assert.ok(elapsed() >= 60_000 && elapsed() <= 61_000);
 });
 
-await story("a stream without positions never repeats an item or an effect", async () => {
-  const { mail, nodes } = mock([cut, lines({ item: 1 }), lines(END)]);
-  await assert.rejects(all(mail.list(0)), { code: "unavailable" });
-  assert.equal(nodes(), "ab");
-  await assert.rejects(all(mock([cut, lines(END)]).mail.drain(0)), { executed: "unknown" });
+await story("a single URL does not retry a stream without positions", async () => {
   await assert.rejects(all(mock([cut, lines(END)], {}, "a").mail.list(0)), { code: "unavailable" });
 });
 

@@ -402,6 +402,7 @@ async fn types_with_the_same_name_have_documents_of_their_own() {
         "/contract.json",
         "/fingerprint",
         "/docs",
+        "/client.py",
         "/client.ts",
         "/proto",
         "/proto/buf.yaml",

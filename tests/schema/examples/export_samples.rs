@@ -7,12 +7,13 @@ mod common;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use traitwire_schema::ContractLock;
+use traitwire_schema::{Catalogue, ContractLock};
 
 use self::common::awkward::awkward;
 use self::common::feed::feed;
 use self::common::hard::hard;
 use self::common::many::many;
+use self::common::pythonic::pythonic;
 use self::common::replicated::{commands, replicated};
 use self::common::small::kv;
 use self::common::versions::{self, Version};
@@ -32,14 +33,18 @@ fn write_documents(folder: &Path) -> io::Result<()> {
         let files = [
             (format!("{name}.json"), format!("{:#}", catalogue.openapi())),
             (format!("{name}-3.0.json"), format!("{:#}", catalogue.openapi_3_0())),
-            (format!("{name}.ts"), catalogue.typescript()),
         ];
         write(folder, files)?;
+        write_clients(folder, name, &catalogue)?;
     }
-    write(
-        folder,
-        [("feed.ts".to_owned(), feed().typescript()), ("replicated.ts".to_owned(), replicated().typescript())],
-    )
+    for (name, catalogue) in [("feed", feed()), ("replicated", replicated()), ("pythonic", pythonic())] {
+        write_clients(folder, name, &catalogue)?;
+    }
+    Ok(())
+}
+
+fn write_clients(folder: &Path, name: &str, catalogue: &Catalogue) -> io::Result<()> {
+    write(folder, [(format!("{name}.ts"), catalogue.typescript()), (format!("{name}.py"), catalogue.python())])
 }
 
 fn write_proto(folder: &Path) -> io::Result<()> {

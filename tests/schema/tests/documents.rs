@@ -178,6 +178,7 @@ fn files_are_the_same_each_time_and_are_the_documents() {
     let paths: Vec<&str> = files.iter().map(|(path, _)| path.as_str()).collect();
     expect![[r#"
         [
+            "client.py",
             "client.ts",
             "docs.html",
             "index.json",

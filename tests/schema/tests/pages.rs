@@ -28,6 +28,15 @@ fn the_documents_of_hard_types() {
     golden(&text_of(&hard().html()), &expect_file!["golden/hard.txt"]);
 }
 
+/// `.ci/python` checks the types of the clients, and runs them.
+#[test]
+fn the_python_of_awkward_names_and_doc_comments() {
+    let python = crate::common::pythonic::pythonic().python();
+    let (_, generated) = python.split_once("# The messages and the services.").unwrap();
+    let (blocking, _) = generated.split_once("class AsyncCloseService").unwrap();
+    golden(blocking.trim_start(), &expect_file!["golden/pythonic.txt"]);
+}
+
 /// TypeScript without what is the same for all services.
 fn types_of(typescript: &str) -> String {
     let (types, _) = typescript.split_once("// Sending calls to the nodes.").unwrap();
@@ -118,7 +127,8 @@ fn the_page_needs_nothing_else_and_its_links_lead_somewhere() {
     assert_eq!(attributes("src"), Vec::<String>::new());
     let ids = attributes("id");
     for link in attributes("href") {
-        let is_document = ["openapi.json", "openrpc.json", "client.ts", "schema.md"].contains(&link.as_str());
+        let is_document =
+            ["openapi.json", "openrpc.json", "client.ts", "client.py", "schema.md"].contains(&link.as_str());
         let leads = link.strip_prefix('#').is_some_and(|id| ids.iter().any(|known| known == id));
         assert!(leads || is_document || link.starts_with("data:"), "{link} leads nowhere");
     }

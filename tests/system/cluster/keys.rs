@@ -41,6 +41,9 @@ async fn a_key_holds_at_every_node_in_every_protocol_and_on_a_wiped_node() {
     for id in machines.ids() {
         assert_eq!(add(&machines, id, &key, 5).await, (json!(5), true));
         assert_eq!(add(&machines, id, &key, 6).await.0["code"], "invalid_argument");
+        let traced = json!({ "name": "paid", "by": 5, "trace": id, "idempotency_key": "order-17" });
+        assert_eq!(post(machines.url(id) + "/counter.add", &[], traced).await, (json!(5), true));
+        assert_eq!(add(&machines, id, &[("x-idempotency-key", "order-17")], 5).await, (json!(5), true));
         let connect = machines.url(id) + "/counter.v1.Counter/Add";
         assert!(post(connect, &key, json!({ "by": "5", "name": "paid" })).await.1);
         let call = json!({ "jsonrpc": "2.0", "id": 1, "method": "counter.add", "params": ["paid", 5] });
@@ -141,4 +144,22 @@ async fn keys_beyond_their_share_are_refused_and_known_ones_are_answered() {
     assert_eq!(call("txn", &[("idempotency-key", "a")], &read).await, (first, true));
     let deleted = call("delete", &[("idempotency-key", "d")], &json!({ "key": "large", "version": 1 })).await.0;
     assert!(deleted.get("code").is_none(), "a command that frees space has more room: {deleted}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tool_keeps_its_own_key_behind_a_proxy_and_marks_a_replayed_error() {
+    let mut machines = Machines::with_program(1, Program::Store(example("jobs"))).await;
+    machines.start_all(&["--idle-timeout=90s"]).await;
+    machines.settled().await;
+    for (name, key, header, expected) in [
+        ("idempotency_key", "finish", "proxy-1", "had no effect"),
+        ("_idempotency_key", "finish", "proxy-2", "the error of an earlier call"),
+        ("idempotency_key", "", "finish", "the error of an earlier call"),
+    ] {
+        let arguments = json!({ "number": "1", "attempt": 1, "result": "", name: key, "toolCallId": header });
+        let params = json!({ "name": "jobs_finish", "arguments": arguments });
+        let call = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params });
+        let reply = post(machines.url(1) + "/mcp", &[("idempotency-key", header)], call).await.0.to_string();
+        assert!(reply.contains("NotOpen") && reply.contains(expected), "{reply}");
+    }
 }

@@ -23,7 +23,8 @@ const PAGES: [&str; 10] = [
 /// The pages whose programs and commands make a crate of their own.
 const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
 /// Pages with commands that other tests run, or that run the tests.
-const ELSEWHERE: [&str; 15] = [
+const ELSEWHERE: [&str; 16] = [
+    "python.md",
     "one-group.md",
     "testing.md",
     "macro.md",

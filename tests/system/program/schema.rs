@@ -79,6 +79,7 @@ async fn documents_come_with_their_types_and_the_page_with_its_policy() {
     let catalogue = Catalogue::new(&SingleKvServer::new().services()).unwrap().with_opt_in_tools(false);
     for (path, content_type, text) in [
         ("openapi.json", "application/json", catalogue.openapi().to_string()),
+        ("client.py", "text/plain; charset=utf-8", catalogue.python()),
         ("client.ts", "text/typescript; charset=utf-8", catalogue.typescript()),
         ("schema.md", "text/markdown; charset=utf-8", catalogue.markdown()),
         ("docs", "text/html; charset=utf-8", catalogue.html()),

@@ -111,6 +111,7 @@ impl Documents {
             "_schema/tools.json" => json(&catalogue.tool_list()?),
             "_schema/fingerprint" => json(&json!({ "fingerprint": catalogue.fingerprint() })),
             "_schema/docs" => page(catalogue.html()),
+            "_schema/client.py" => plain(PLAIN_TEXT, catalogue.python()),
             "_schema/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),
             "_schema/schema.md" => plain("text/markdown; charset=utf-8", catalogue.markdown()),
             // A directory lists the files below it.

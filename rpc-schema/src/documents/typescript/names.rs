@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalogue::pascal;
+use crate::documents::names::Names;
 
 /// Words of the language that cannot name a type.
 const KEYWORDS: &str = "\
@@ -26,30 +27,14 @@ __defineGetter__ __defineSetter__ __lookupGetter__ __lookupSetter__ __proto__ ar
 finally hasOwnProperty isPrototypeOf propertyIsEnumerable prototype then toJSON toLocaleString toString \
 transport valueOf";
 
-/// Assigns names, each only once.
-pub(super) struct Names {
-    used: BTreeSet<String>,
+/// For types and classes.
+pub(super) fn for_types() -> Names {
+    Names::without(&[KEYWORDS, GLOBALS])
 }
 
-impl Names {
-    /// For types and classes.
-    pub(super) fn for_types() -> Self {
-        Self { used: KEYWORDS.split(' ').chain(GLOBALS.split(' ')).map(str::to_owned).collect() }
-    }
-
-    /// For the members of one class.
-    pub(super) fn for_members() -> Self {
-        Self { used: OBJECT_MEMBERS.split(' ').map(str::to_owned).collect() }
-    }
-
-    /// `wish`, with a `_` appended until it is unused.
-    pub(super) fn claim(&mut self, wish: &str) -> String {
-        let mut name = identifier(wish);
-        while !self.used.insert(name.clone()) {
-            name.push('_');
-        }
-        name
-    }
+/// For the members of one class.
+pub(super) fn for_members() -> Names {
+    Names::without(&[OBJECT_MEMBERS])
 }
 
 /// Maps the name of each type document to a TypeScript name that it claims in `names`: `get.reply` to `GetReply`.
@@ -66,13 +51,6 @@ pub(super) fn document_names<'a>(documents: &BTreeSet<&'a str>, names: &mut Name
     types
 }
 
-/// `wish` as an identifier: invalid letters become `_`.
-fn identifier(wish: &str) -> String {
-    let fit = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
-    let begin = if wish.starts_with(|letter: char| letter.is_ascii_digit()) { "_" } else { "" };
-    format!("{begin}{}", wish.chars().map(fit).collect::<String>())
-}
-
 /// `append_entries` as `appendEntries`.
 pub(super) fn camel(name: &str) -> String {
     let mut camel = pascal(name);
@@ -86,12 +64,12 @@ pub(super) fn camel(name: &str) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{Names, camel, document_names};
+    use super::{camel, document_names, for_members, for_types};
 
     #[test]
     fn no_two_documents_share_a_name_and_none_takes_a_word_of_the_language() {
         let documents = BTreeSet::from(["A", "A.written", "AWritten", "Error", "a-b", "a_b", "2d", "kv.get_all.reply"]);
-        let names = document_names(&documents, &mut Names::for_types());
+        let names = document_names(&documents, &mut for_types());
         let names: Vec<(&str, &str)> = names.iter().map(|(document, name)| (*document, name.as_str())).collect();
         let expected = [
             ("2d", "_2d"),
@@ -114,7 +92,7 @@ mod tests {
     /// What each object has by itself, and what turns it into something else.
     #[test]
     fn members_take_no_name_that_means_something() {
-        let mut names = Names::for_members();
+        let mut names = for_members();
         let given = ["to_string", "then", "valueOf", "constructor", "transport", "get", "get", "delete", "new"]
             .map(|wish| names.claim(&camel(wish)));
         let expected = ["toString_", "then_", "valueOf_", "constructor_", "transport_", "get", "get_", "delete", "new"];

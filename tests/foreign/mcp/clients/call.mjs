@@ -18,6 +18,19 @@ const packages = {
     }
     return [new Client(info), Transport];
   },
+  async "sdk-1.12"() {
+    const { Client } = await import("sdk-1.12/client/index.js");
+    const { StreamableHTTPClientTransport } = await import("sdk-1.12/client/streamableHttp.js");
+    // The client does not keep the revision that the server has answered.
+    class Handshaking extends Client {
+      async request(...parts) {
+        const result = await super.request(...parts);
+        transport.protocolVersion ??= result.protocolVersion;
+        return result;
+      }
+    }
+    return [new Handshaking(info), StreamableHTTPClientTransport];
+  },
   async client() {
     const { Client, StreamableHTTPClientTransport } = await import("@modelcontextprotocol/client");
     const options =

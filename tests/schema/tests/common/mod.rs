@@ -5,6 +5,7 @@ pub(crate) mod awkward;
 pub(crate) mod feed;
 pub(crate) mod hard;
 pub(crate) mod many;
+pub(crate) mod pythonic;
 pub(crate) mod replicated;
 pub(crate) mod small;
 pub(crate) mod versions;

@@ -1,4 +1,4 @@
-//! Only admins learn who holds idempotency keys, and only they can drop them.
+//! Idempotency keys belong to the name of a caller. Only admins learn who holds them, and only they can drop them.
 
 use serde_json::{Value, json};
 use traitwire::{CallOptions, Code};
@@ -45,4 +45,36 @@ async fn an_admin_sees_the_holders_of_keys_and_drops_those_of_one() {
     assert!(code == Some(0) && warning.contains("keys dropped: 2,") && warning.contains("will run again"), "{warning}");
     assert_ne!(grant("ada", "a").await, of_ada);
     assert_eq!(grant("bob", "a").await, of_bob);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_keeps_its_keys_through_the_rotation_of_its_token() {
+    let secured = Secured::start().await;
+    let try_grant = async |token: &str| {
+        let rpc = secured.rpc_with_token(1, token).with(CallOptions::new().idempotency_key("order-17"));
+        rpc.try_call::<_, Value>("lease.grant", &json!({ "ttl_ms": 600_000 })).await
+    };
+    let grant = async |token: &str| until(PATIENCE, "a lease", async || try_grant(token).await.ok()).await;
+    let file = secured.credentials.file("tokens.json");
+    let format = || serde_json::from_slice::<Value>(&std::fs::read(&file).unwrap()).unwrap()["format"].as_u64();
+    let refusal = async |arguments: &[&str]| {
+        let (code, said) =
+            secured.run("", &[&["token"], arguments, &["--file", file.to_str().unwrap()]].concat()).await;
+        assert_eq!(code, Some(1), "{said}");
+        said
+    };
+    let old = secured.add_token("shop", &["--command"]).await;
+    let lease = grant(&old).await;
+    for end in ["--new", "--old"] {
+        let new = secured.credentials.token(&["rotate", "shop"]).await;
+        assert_eq!((&grant(&new).await, &grant(&old).await, format()), (&lease, &lease, Some(3)));
+        assert!(refusal(&["rotate", "shop"]).await.contains("has two tokens"));
+
+        secured.credentials.token(&["remove", "shop", end]).await;
+        assert!(refusal(&["remove", "shop", end]).await.contains("only one token"));
+        let [removed, kept] = if end == "--new" { [&new, &old] } else { [&old, &new] };
+        let is_refused = async || try_grant(removed).await.err().filter(|error| error.code() == Code::Unauthenticated);
+        until(PATIENCE, "a refusal", is_refused).await;
+        assert_eq!((&grant(kept).await, format()), (&lease, Some(2)));
+    }
 }

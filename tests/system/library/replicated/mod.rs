@@ -2,6 +2,7 @@
 mod batches;
 mod changes;
 mod consistency;
+mod contract;
 mod effects;
 mod forms;
 mod inspect;
@@ -14,6 +15,7 @@ mod queue;
 mod releases;
 mod restart;
 mod safety;
+mod same_command;
 mod tables;
 mod upgrade;
 mod versions;

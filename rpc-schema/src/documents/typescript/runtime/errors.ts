@@ -24,6 +24,9 @@ export type Executed = "no" | "unknown";
 
 /** A call that failed. */
 export class RpcError<E = unknown> extends Error {
+  /** Set if this is the stored error of an earlier call or attempt with the same idempotency key. */
+  replayed?: true;
+
   constructor(
     /** The method that was called, by its name on the wire. */
     readonly method: string,

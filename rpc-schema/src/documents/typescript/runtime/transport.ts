@@ -89,7 +89,10 @@ export class Transport {
           throw errorOf(method, response.status, text, call.unanswered);
         } catch (cause) {
           // This is the reply of the command itself, which settles all attempts.
-          if (cause instanceof RpcError && response?.headers?.get("Idempotent-Replayed") === "true") throw cause;
+          if (cause instanceof RpcError && response?.headers?.get("Idempotent-Replayed") === "true") {
+            cause.replayed = true;
+            throw cause;
+          }
           const failure = this.failureOf(call, cause, attempt.isOver ? "deadline_exceeded" : "unavailable");
           if (failure.code === "deadline_exceeded") call.timeouts += 1;
           if (isTransient(failure) && !options.signal?.aborted) this.leave(node);

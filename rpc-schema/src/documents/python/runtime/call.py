@@ -1,0 +1,296 @@
+# One call across its attempts: its key, its deadline, and whether it may be sent again. Nothing here waits, so the
+# blocking client and the async one decide alike.
+
+# The default of `attempt_timeout` for a method without a timeout.
+_ATTEMPT_TIME = 5.0
+# The pause before a retry is random, from half its bound to the bound, which doubles from one value to the other.
+_BACKOFF_MIN = 0.025
+_BACKOFF_MAX = 1.0
+# Part of the lifetime of an automatic key, for copies that a proxy or a stalled node delivers late.
+_KEY_MARGIN = 240.0
+# How long a stream tries to resume after its connection has broken.
+_RESUME_TIME = 60.0
+# A connection counts as broken when this many heartbeats are missing.
+_MISSED_HEARTBEATS_MAX = 3
+# The shortest and the longest wait. A socket does not wait at all for 0, and some systems take at most 24 days.
+_WAIT_MIN = 0.001
+_WAIT_MAX = 2_000_000.0
+
+
+class _Deadline:
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+        self._date = time.time()
+        self._ticks = time.monotonic()
+
+    def elapsed(self) -> float:
+        # One clock can be set back and the other stops in sleep, so the faster one counts.
+        return max(time.time() - self._date, time.monotonic() - self._ticks)
+
+    def left(self) -> float:
+        return self.seconds - self.elapsed()
+
+    def expire_in(self, seconds: float) -> None:
+        self.seconds = self.elapsed() + seconds
+
+
+class _Timeouts(Mapping[str, float]):
+    """httpx has a timeout for each step of a request. This gives each the time that is left when it begins."""
+
+    _STEPS = ("pool", "connect", "write", "read")
+
+    def __init__(self, deadline: _Deadline) -> None:
+        self._deadline = deadline
+
+    def __getitem__(self, step: str) -> float:
+        return min(max(self._deadline.left(), _WAIT_MIN), _WAIT_MAX)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._STEPS)
+
+    def __len__(self) -> int:
+        return len(self._STEPS)
+
+
+class _Call(Generic[_Reply]):
+    """What a call with one reply and a stream have in common."""
+
+    def __init__(self, cluster: _Cluster, method: _Method[_Reply], options: _Options, default_time: float) -> None:
+        self.cluster = cluster
+        self.method = method
+        self.deadline = _Deadline(default_time if options.timeout is None else options.timeout)
+        self.headers = {"content-type": "application/jsonl" if method.takes_items else "application/json"}
+        for headers in (cluster.headers or {}, options.headers or {}):
+            self.headers.update({name.lower(): value for name, value in headers.items()})
+        if options.idempotency_key is not None:
+            self.headers["idempotency-key"] = options.idempotency_key
+        self.body = _Buffer(method, "no")
+        self.executed: Executed = "no"
+        self.last_failure = ""
+        self.backoff = _BACKOFF_MIN
+        self.patience = self.first_patience()
+        self.untrusted_nodes: set[int] = set()
+        # The current attempt.
+        self.node = cluster.node
+        self.attempt = _Deadline(0)
+        self.received = _Buffer(method, method.unanswered)
+
+    def add_message(self, message: object) -> None:
+        """Adds the arguments, or one item of the caller's stream."""
+        self.check()
+        self.body.add(_encode(message) + (b"\n" if self.method.takes_items else b""))
+
+    def check(self) -> None:
+        """Raises an error if the call is past its deadline."""
+        if not self.deadline.left() > 0:
+            cause = f"; the last failure: {self.last_failure}" if self.last_failure else ""
+            message = f"no answer within {self.deadline.seconds:g} s{cause}"
+            raise RpcError(self.method.name, "deadline_exceeded", message, self.executed) from None
+
+    def begin_attempt(self, seconds: float, server_seconds: float) -> dict[str, Any]:
+        """Returns the arguments for httpx. The client waits `seconds` for the response."""
+        self.check()
+        self.node = self.cluster.node
+        self.attempt = _Deadline(min(seconds, self.deadline.left()))
+        self.received.data.clear()
+        return {
+            "method": "POST",
+            "url": f"{self.cluster.urls[self.node]}/{self.method.name}",
+            "headers": self.attempt_headers(min(server_seconds, self.deadline.left())),
+            "content": bytes(self.body.data),
+            "extensions": {"timeout": _Timeouts(self.attempt)},
+        }
+
+    def attempt_headers(self, server_seconds: float) -> dict[bytes, bytes]:
+        headers = dict(self.headers)
+        token = self.cluster.token() if callable(self.cluster.token) else self.cluster.token
+        if token is not None:
+            headers.setdefault("authorization", f"Bearer {token.strip()}")
+        if server_seconds < _WAIT_MAX:
+            headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))
+        if self.last_failure:
+            # A TCP load balancer picks another node only for a new connection.
+            headers["connection"] = "close"
+        for name, value in headers.items():
+            # httpx reports such a header like a broken connection, which would be retried.
+            is_name = re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII)
+            if not is_name or re.search(r"[\x00-\x1f\x7f]|^ | $", value):
+                message = f"the header {name!r} has an invalid character, or a space at an end"
+                raise RpcError(self.method.name, "invalid_argument", message, self.executed)
+        # A proxy drops an empty header, and each retry would then run.
+        if headers.get("idempotency-key") == "":
+            raise RpcError(self.method.name, "invalid_argument", "the idempotency key is empty", self.executed)
+        # As UTF-8, a key is the same as in other languages.
+        return {name.encode(): value.encode() for name, value in headers.items()}
+
+    def receive(self, chunk: bytes) -> None:
+        """Takes a part of a response that is not a stream."""
+        if self.received.data and self.attempt.left() <= 0:
+            raise httpx.ReadTimeout("the reply arrives too slowly")
+        self.received.add(chunk)
+
+    def error(self, response: httpx.Response) -> RpcError:
+        try:
+            body = _decode(self.received.data)
+        except httpx.DecodingError:
+            body = None
+        error = _error_in(self.method, body, response.status_code)
+        error.replayed = response.headers.get("idempotent-replayed") == "true"
+        return error
+
+    def first_patience(self) -> float:
+        """How long to wait for a silent node, if the call can go to another one afterwards."""
+        return self.cluster.attempt_timeout or self.method.timeout or _ATTEMPT_TIME
+
+    def repeatable_time(self) -> float:
+        """For how long after the start of an attempt another one cannot have a second effect."""
+        if self.method.read_only or self.method.idempotent:
+            return math.inf
+        if self.method.keep_keys is None or "idempotency-key" not in self.headers:
+            return 0
+        # The other half of the key's lifetime is for the way of the last attempt into the log.
+        return min(self.method.keep_keys, float(self.headers.get("idempotency-lifetime", math.inf))) / 2
+
+    def record(self, cause: RpcError | httpx.RequestError, code_of_silence: Code) -> RpcError:
+        """Notes the failure of an attempt, and returns it as the error of the whole call."""
+        is_silent = isinstance(cause, httpx.TimeoutException)
+        if isinstance(cause, RpcError):
+            error = cause
+        else:
+            node = httpx.URL(self.cluster.urls[self.node]).netloc.decode()
+            message = f"{node}: {str(cause) or type(cause).__name__}"
+            executed: Executed = "no" if _is_unsent(cause) else self.method.unanswered
+            error = RpcError(self.method.name, code_of_silence if is_silent else "unavailable", message, executed)
+        if is_silent or error.code == "deadline_exceeded":
+            self.patience *= 2
+        if _is_untrusted(cause):
+            self.untrusted_nodes.add(self.node)
+        if _is_transient(error):
+            self.cluster.leave(self.node)
+        if error.executed == "unknown":
+            self.executed = "unknown"
+        # An attempt that the deadline has cut short says less than the one before it.
+        if _is_transient(error):
+            self.check()
+        self.last_failure = error.message
+        error.executed = self.executed
+        return error
+
+    def allow_retry(self, error: RpcError) -> bool:
+        """Whether to try again. If that relies on the key, the call now ends before the key can expire."""
+        if len(self.untrusted_nodes) == len(self.cluster.urls):
+            return False
+        if error.executed == "no":
+            return _is_transient(error)
+        left = self.repeatable_time() - self.attempt.elapsed()
+        # A busy node must not leave an earlier attempt in doubt.
+        if left <= 0 or not (_is_transient(error) or error.code == "resource_exhausted"):
+            return False
+        if left < self.deadline.left():
+            self.deadline.expire_in(left)
+        return True
+
+    def next_pause(self) -> float:
+        pause = random.uniform(self.backoff / 2, self.backoff)
+        self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
+        return max(min(pause, self.deadline.left()), _WAIT_MIN)
+
+
+class _SingleCall(_Call[_Reply]):
+    """A call with one reply."""
+
+    def __init__(self, cluster: _Cluster, method: _Method[_Reply], options: _Options) -> None:
+        super().__init__(cluster, method, options, max(cluster.timeout, method.timeout or 0))
+        # A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
+        self.whole_time = (method.timeout if options.timeout is None else None) or math.inf
+        self.has_automatic_key = False
+        self.check()
+        if method.keep_keys is not None and "idempotency-key" not in self.headers:
+            self.has_automatic_key = True
+            lifetime = math.ceil(min(2 * self.deadline.seconds + _KEY_MARGIN, method.keep_keys))
+            self.headers["idempotency-key"] = secrets.token_hex(16)
+            self.headers.setdefault("idempotency-lifetime", str(lifetime))
+
+    def request(self) -> dict[str, Any]:
+        seconds = self.patience if self.patience < self.repeatable_time() else self.whole_time
+        return self.begin_attempt(seconds, seconds)
+
+    def reply(self, response: httpx.Response) -> _Reply:
+        if not response.is_success:
+            raise self.error(response)
+        reply: _Reply = _decode(self.received.data)
+        return reply
+
+    def pause_after(self, cause: RpcError | httpx.RequestError) -> float:
+        """Returns the pause before the next attempt, or raises the error of the call."""
+        # This is the reply of the command itself, which settles all attempts.
+        if isinstance(cause, RpcError) and cause.replayed:
+            raise cause
+        error = self.record(cause, "deadline_exceeded")
+        if self.has_automatic_key and error.executed == "no" and _lacks_keys(error):
+            self.has_automatic_key = False
+            del self.headers["idempotency-key"], self.headers["idempotency-lifetime"]
+        elif not self.allow_retry(error):
+            raise error from None
+        return self.next_pause()
+
+
+class _StreamCall(_Call[_Reply]):
+    """A call whose reply is a stream. If it resumes, it continues after its last item, at the next node."""
+
+    def __init__(self, cluster: _Cluster, method: _Method[_Reply], options: _Options) -> None:
+        super().__init__(cluster, method, options, math.inf)
+        self.headers["accept"] = "application/jsonl"
+        self.silence = _MISSED_HEARTBEATS_MAX * method.heartbeat
+        self.has_items = False
+        self.is_complete = False
+        # Begins at the first failure since the stream last worked.
+        self.outage: _Deadline | None = None
+
+    def request(self) -> dict[str, Any]:
+        seconds = self.patience if self.patience < self.repeatable_time() else math.inf
+        return self.begin_attempt(min(seconds, self.silence), math.inf)
+
+    def begin_body(self) -> None:
+        """Sets the time for each further read. The time that the caller takes between them is not silence."""
+        self.attempt.expire_in(min(self.silence, self.deadline.left()))
+
+    def items(self, response: httpx.Response, chunk: bytes) -> Iterator[_Reply]:
+        """The items that a part of the response completes."""
+        if not response.is_success:
+            self.receive(chunk)
+            return
+        for line in _lines(self.received, chunk):
+            if "end" in line and "error" in line["end"]:
+                raise _error_in(self.method, line["end"]["error"], response.status_code)
+            if "end" in line:
+                self.is_complete = True
+                return
+            if self.deadline.left() <= 0:
+                raise httpx.ReadTimeout("the time of the stream is over")
+            if "id" in line:
+                self.headers["last-event-id"] = line["id"]
+            # A quiet stream has recovered too, once its connection lasts.
+            if "item" in line or self.attempt.elapsed() >= self.method.heartbeat:
+                self.outage = None
+                self.backoff = _BACKOFF_MIN
+                self.patience = self.first_patience()
+            if "item" in line:
+                self.has_items = True
+                yield line["item"]
+
+    def early_end(self, response: httpx.Response) -> RpcError | httpx.RequestError:
+        if response.is_success:
+            return httpx.ReadError("the connection has ended before the stream")
+        return self.error(response)
+
+    def pause_after(self, cause: RpcError | httpx.RequestError) -> float:
+        """Returns the pause before the next attempt, or raises the error of the stream."""
+        if self.outage is None:
+            self.outage = _Deadline(max(self.cluster.timeout, _RESUME_TIME if self.method.resumes else 0))
+        error = self.record(cause, "unavailable")
+        # The server has the deadline of the whole stream, so no other attempt could meet it.
+        is_final = error.code == "deadline_exceeded" or (self.has_items and not self.method.resumes)
+        if is_final or self.outage.left() <= 0 or not self.allow_retry(error):
+            raise error from None
+        return self.next_pause()

@@ -1,0 +1,101 @@
+# Errors, and what they say about another attempt.
+
+Code: TypeAlias = Literal[
+    "canceled",
+    "unknown",
+    "invalid_argument",
+    "deadline_exceeded",
+    "not_found",
+    "already_exists",
+    "permission_denied",
+    "resource_exhausted",
+    "failed_precondition",
+    "aborted",
+    "out_of_range",
+    "unimplemented",
+    "internal",
+    "unavailable",
+    "data_loss",
+    "unauthenticated",
+]
+"""What went wrong, for a program."""
+
+Executed: TypeAlias = Literal["no", "unknown"]
+"""Whether a call that failed may have taken effect: `no` is a promise."""
+
+# For responses without an error of Traitwire, such as the pages of a proxy.
+_CODES_BY_STATUS: dict[int, Code] = {
+    400: "internal",
+    401: "unauthenticated",
+    403: "permission_denied",
+    404: "unimplemented",
+    429: "unavailable",
+    502: "unavailable",
+    503: "unavailable",
+    504: "unavailable",
+}
+
+
+class RpcError(Exception):
+    """A call that failed. A method with an error type of its own raises a subclass for those errors."""
+
+    def __init__(self, method: str, code: Code, message: str, executed: Executed) -> None:
+        super().__init__(method, code, message, executed)
+        self.method = method
+        """The method that was called, by its name on the wire."""
+        self.code: Code = code
+        self.message = message
+        self.executed: Executed = executed
+        """Whether any attempt of the call may have taken effect. A call that only reads never does."""
+        self.error: object = None
+        """The method's own error, if it has answered with one."""
+        self.details: list[Any] = []
+        """Further values, without the one about execution."""
+        self.status = 0
+        """The HTTP status of the response, or 0 if there was none."""
+        self.replayed = False
+        """Whether this is the stored error of an earlier call or attempt with the same idempotency key."""
+
+    def __str__(self) -> str:
+        text = f"{self.method}: {self.code}: {self.message}"
+        if self.replayed:
+            return f"{text} (the stored reply for this idempotency key)"
+        if self.executed == "unknown":
+            return f"{text} (the call may have taken effect)"
+        return text
+
+
+def _error_in(method: _Method[Any], body: object, status: int) -> RpcError:
+    """The error in the JSON of a response, or else the one that its status stands for."""
+    error = RpcError(method.name, _CODES_BY_STATUS.get(status, "unknown"), f"HTTP {status}", method.unanswered)
+    if isinstance(body, dict) and isinstance(body.get("code"), str):
+        details = list(body["details"]) if isinstance(body.get("details"), list) else []
+        executed = method.unanswered
+        if details and isinstance(details[0], dict) and details[0].get("executed") in ("no", "unknown"):
+            executed = details.pop(0)["executed"]
+        own = [detail["error"] for detail in details if isinstance(detail, dict) and "error" in detail]
+        kind = method.error if own else RpcError
+        error = kind(method.name, body["code"], str(body.get("message", "")), executed)
+        error.error = own[0] if own else None
+        error.details = details
+    error.status = status
+    return error
+
+
+def _is_transient(error: RpcError) -> bool:
+    """Whether another node, or a later attempt, may do better. A proxy can send a `code` of its own."""
+    return error.code in ("unavailable", "deadline_exceeded") or error.status in (502, 503, 504)
+
+
+def _lacks_keys(error: RpcError) -> bool:
+    """Whether a cluster has refused a command because it cannot keep idempotency keys."""
+    return error.code == "failed_precondition" and error.message.startswith("idempotency keys are not available")
+
+
+def _is_unsent(error: httpx.RequestError) -> bool:
+    return isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
+
+
+def _is_untrusted(error: Exception) -> bool:
+    """Whether the certificate of a node was refused. Only the text survives the layers of httpx."""
+    return isinstance(error, httpx.ConnectError) and "CERTIFICATE_VERIFY_FAILED" in str(error)

@@ -1,0 +1,79 @@
+# What a method, a call and a client say about sending. All times are in seconds.
+
+_Reply = TypeVar("_Reply")
+_Path: TypeAlias = str | os.PathLike[str]
+
+# Further calls wait for a free connection, within their time. Each open stream holds one.
+_POOL_LIMITS = httpx.Limits(max_connections=256, max_keepalive_connections=64)
+
+
+@dataclass(frozen=True)
+class _Method(Generic[_Reply]):
+    name: str
+    read_only: bool = False
+    idempotent: bool = False
+    timeout: float | None = None
+    # How long idempotency keys are kept. Only commands of replicated services have it.
+    keep_keys: float | None = None
+    error: type[RpcError] = RpcError
+    takes_items: bool = False
+    # For a stream: the longest silence, and whether another connection can continue it.
+    heartbeat: float = math.inf
+    resumes: bool = False
+
+    @property
+    def unanswered(self) -> Executed:
+        """The outcome of a request that has no answer."""
+        return "no" if self.read_only else "unknown"
+
+
+@dataclass(frozen=True)
+class _Options:
+    timeout: float | None
+    headers: Mapping[str, str] | None
+    idempotency_key: str | None = None
+
+
+@dataclass
+class _Cluster:
+    urls: list[str]
+    token: str | Callable[[], str] | None
+    headers: Mapping[str, str] | None
+    timeout: float
+    attempt_timeout: float | None
+    # All calls stay with this node until it fails.
+    node: int = 0
+
+    def leave(self, node: int) -> None:
+        """Moves on from `node`, unless a concurrent call has done so."""
+        if self.node == node:
+            self.node = (node + 1) % len(self.urls)
+
+
+def _checked_urls(urls: str | Sequence[str]) -> list[str]:
+    listed = urls.split(",") if isinstance(urls, str) else urls
+    checked = [url.strip().rstrip("/") for url in listed]
+    if not checked:
+        raise ValueError("the list of URLs is empty: name at least one node")
+    for url in checked:
+        if not url.lower().startswith(("http://", "https://")) or not httpx.URL(url).host:
+            raise ValueError(f"{url!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
+    return checked
+
+
+def _tls(ca: _Path | None, cert: _Path | None, key: _Path | None) -> ssl.SSLContext:
+    if key is not None and cert is None:
+        raise ValueError("`key` is the private key of a client certificate: pass `cert` too")
+    for path in (ca, cert, key):
+        # Unlike the errors of `ssl`, this one names the missing file.
+        if path is not None:
+            os.stat(path)
+    context = httpx.create_ssl_context() if ca is None else ssl.create_default_context(cafile=ca)
+    if cert is not None:
+        context.load_cert_chain(cert, key)
+    return context
+
+
+def _refuse_tls_files(*files: _Path | None) -> None:
+    if any(files):
+        raise ValueError("`ca`, `cert` and `key` do not apply to your own `http` client: set its `verify`")
