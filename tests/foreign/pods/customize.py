@@ -11,7 +11,7 @@ def check(operator: Operator) -> None:
     dedicated, openshift, policy, monitor = re.findall(r"(?s)```yaml\n(.*?)```", operator.page)
     (operator.home / "kustomization.yaml").write_text(dedicated + openshift)
     operator.follow("Customize")
-    check_no_user_is_named(operator)
+    check_patches_reach_all_pods(operator)
 
     spec = read(operator, "policy.yaml", policy)["spec"]
     operator.shell("kubectl apply --dry-run=server -f policy.yaml")
@@ -20,12 +20,13 @@ def check(operator: Operator) -> None:
     check_selects_nodes(operator, spec["selector"], spec["podMetricsEndpoints"])
 
 
-def check_no_user_is_named(operator: Operator) -> None:
+def check_patches_reach_all_pods(operator: Operator) -> None:
     name = operator.program
     for options in ["", "--restore newest", "--recover 1"]:
         operator.shell(f"{name} generate kubernetes --settings {name}.json {options} > manifests.yaml")
         patched = run("kubectl", "kustomize", operator.home)
         assert "runAsNonRoot: true" in patched and "10001" not in patched, patched
+        assert "pool: storage" in patched, patched
 
 
 def read(operator: Operator, file: str, text: str) -> Object:

@@ -96,7 +96,7 @@ impl Export {
         let Ok(existing) = path.canonicalize() else { return Ok(()) };
         let source = self.from.as_ref().and_then(|from| from.canonicalize().ok());
         let problem = if !existing.is_file() {
-            "is not a regular file: leave out --out"
+            "is not a regular file: name a file, or leave out --out"
         } else if source == Some(existing) {
             "is the backup itself: choose another name"
         } else if !self.force {

@@ -23,10 +23,17 @@ impl PlainFlags {
         for word in arguments {
             may_be_data |= word == "--";
             let flag = if may_be_data { None } else { flag_with_value(command, word) };
-            match flag {
-                Some((name, true)) => plain.arguments.push(format!("--{name}").into()),
-                Some((name, false)) => plain.disabled.push(name.to_owned()),
-                None => plain.arguments.push(word.clone()),
+            let Some((name, is_on)) = flag else {
+                plain.arguments.push(word.clone());
+                continue;
+            };
+            // The last value counts, so that `--insecure=false` can be appended to any command line.
+            let bare = OsString::from(format!("--{name}"));
+            plain.arguments.retain(|earlier| *earlier != bare);
+            if is_on {
+                plain.arguments.push(bare);
+            } else {
+                plain.disabled.push(name.to_owned());
             }
         }
         plain
@@ -61,6 +68,7 @@ mod tests {
         for (command, typed, expected) in [
             (&plain, "--force=true --name=true", "--force --name=true"),
             (&plain, "--force=No a", "a"),
+            (&plain, "--force a --force=false", "a"),
             (&plain, "--force=perhaps", "--force=perhaps"),
             (&plain, "-- --force=true", "-- --force=true"),
             (&with_data, "--force=true", "--force=true"),
