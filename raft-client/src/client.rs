@@ -12,6 +12,7 @@
 #[doc(hidden)]
 pub mod attempts;
 #[doc(hidden)]
+#[allow(missing_debug_implementations, reason = "only nodes use these, and never print them")]
 pub mod batch;
 mod discovery;
 mod endpoint;

@@ -17,8 +17,8 @@ use traitwire::log::Excerpt;
 use traitwire::{CallOptions, RpcClient};
 
 pub(super) use self::download::Interrupted;
+use self::download::Unsaved;
 pub use self::download::progress;
-use self::download::{Download, Unsaved};
 use self::sources::{Begun, Sources, failed};
 use super::arguments::Endpoints;
 use super::failure::Failure;

@@ -201,7 +201,7 @@ fn why_no_leader(survey: &Survey) -> String {
     }
 }
 
-fn cannot_reach(UnreachablePeer { id, url, reason }: &UnreachablePeer) -> String {
+fn cannot_reach(UnreachablePeer { id, url, reason, .. }: &UnreachablePeer) -> String {
     format!("  (cannot reach node {id} at {url}: {reason})")
 }
 
@@ -233,7 +233,7 @@ fn sizes(space: &SpaceReply) -> String {
 }
 
 /// The lines with the size of all idempotency keys, and of those of the largest holders.
-fn idempotency_keys(KeySpace { keys, bytes, limit_bytes }: KeySpace, holders: &[KeyHolder]) -> String {
+fn idempotency_keys(KeySpace { keys, bytes, limit_bytes, .. }: KeySpace, holders: &[KeyHolder]) -> String {
     let mut lines =
         vec![format!("idempotency keys: {keys} in {}, with a limit of {}", HumanBytes(bytes), HumanBytes(limit_bytes))];
     for KeyHolder { caller, keys, bytes, .. } in holders {
@@ -296,7 +296,7 @@ fn describe_version(current: &VersionInfo, survey: &Survey) -> String {
     format!("{name} {version} (nodes that know the next: {}{held_by})", ready.join(", "))
 }
 
-fn timers_line(TimerCount { method, pending, failed }: &TimerCount) -> String {
+fn timers_line(TimerCount { method, pending, failed, .. }: &TimerCount) -> String {
     format!("\ntimers of {method}: {pending} pending, {failed} failed")
 }
 

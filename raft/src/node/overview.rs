@@ -19,7 +19,10 @@ const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
 impl NodeService {
     /// Describes the member `id`, or by default this node. With `probe_ms`, that node also calls its peers, and lists
     /// those that do not answer within this time.
-    pub(super) async fn overview_of(&self, OverviewArgs { id, probe_ms }: OverviewArgs) -> RpcResult<OverviewReply> {
+    pub(super) async fn overview_of(
+        &self,
+        OverviewArgs { id, probe_ms, .. }: OverviewArgs,
+    ) -> RpcResult<OverviewReply> {
         if let Some(id) = id
             && id != self.rsm.raft().id()
         {

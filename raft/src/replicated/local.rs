@@ -17,8 +17,9 @@ use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
 use traitwire_raft_client::replicated::call::LoggedCall;
 
+use super::Emitted;
 use super::Replicated;
-use super::follow::{Emits, Emitted, LiveQueries, QueryAnswer, StreamSource, follow};
+use super::follow::{Emits, LiveQueries, QueryAnswer, StreamSource, follow};
 use super::methods::Methods;
 use super::undo::{DynState, TypedState, Undo};
 use crate::rsm::ApplyContext;
