@@ -14,9 +14,10 @@ use crate::{Catalogue, ServiceDescriptor};
 const IMPORTS: &str = include_str!("python/runtime/imports.py");
 
 /// The part that is the same for all services. The files share one scope. `call.py` decides what may be retried.
-const RUNTIME: [&str; 5] = [
+const RUNTIME: [&str; 6] = [
     include_str!("python/runtime/errors.py"),
     include_str!("python/runtime/settings.py"),
+    include_str!("python/runtime/connections.py"),
     include_str!("python/runtime/bodies.py"),
     include_str!("python/runtime/call.py"),
     include_str!("python/runtime/transport.py"),

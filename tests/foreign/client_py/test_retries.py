@@ -111,7 +111,7 @@ def nodes(request, monkeypatch):
     nodes = Nodes(request.param == "async")
     clock = SimpleNamespace(time=lambda: 0, monotonic=lambda: nodes.now, sleep=nodes.sleep)
     monkeypatch.setattr(replicated, "time", clock)
-    monkeypatch.setattr(replicated, "asyncio", SimpleNamespace(sleep=nodes.sleep_async))
+    monkeypatch.setattr(asyncio, "sleep", nodes.sleep_async)
     return nodes
 
 
@@ -170,3 +170,13 @@ def test_mistakes_are_named_before_anything_is_sent(nodes):
         with pytest.raises(replicated.RpcError, match="invalid_argument"):
             nodes.call("counter.add", idempotency_key=key)
     assert not nodes.sent
+
+
+def test_a_call_waits_for_its_turn_only_within_its_time():
+    def call_again(request):
+        with pytest.raises(replicated.RpcError, match="concurrency") as raised:
+            client.mail.send(1, timeout=0.5)
+        return httpx.Response(200, json=raised.value.executed)
+
+    client = replicated.Client("http://a", concurrency=1, http=httpx.Client(transport=httpx.MockTransport(call_again)))
+    assert [client.mail.send(1), client.mail.send(1)] == ["no", "no"]

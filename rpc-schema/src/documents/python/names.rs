@@ -10,8 +10,9 @@ import in is lambda nonlocal not or pass raise return try while with yield";
 /// The names with a capital letter that the runtime defines or uses. A new one here would rename a type that programs
 /// use.
 const GLOBALS: &str = "\
-Any AsyncClient AsyncGenerator AsyncIterable Callable Client Code Exception Executed Generator Generic Iterable \
-Iterator Literal Mapping NotRequired OMITTED Omitted RpcError Self Sequence TypeAlias TypeVar TypedDict ValueError";
+Any AsyncClient AsyncGenerator AsyncIterable Callable Client Code Exception Executed Generator Generic IndexError \
+Iterable Iterator Literal Mapping NotRequired OMITTED Omitted RpcError Self Sequence TypeAlias TypeVar TypedDict \
+ValueError";
 
 /// For the module.
 pub(super) fn for_types() -> Names {

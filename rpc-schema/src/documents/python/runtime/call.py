@@ -30,6 +30,9 @@ class _Deadline:
     def left(self) -> float:
         return self.seconds - self.elapsed()
 
+    def wait_time(self) -> float:
+        return min(max(self.left(), _WAIT_MIN), _WAIT_MAX)
+
     def expire_in(self, seconds: float) -> None:
         self.seconds = self.elapsed() + seconds
 
@@ -43,7 +46,7 @@ class _Timeouts(Mapping[str, float]):
         self._deadline = deadline
 
     def __getitem__(self, step: str) -> float:
-        return min(max(self._deadline.left(), _WAIT_MIN), _WAIT_MAX)
+        return self._deadline.wait_time()
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._STEPS)
@@ -214,6 +217,10 @@ class _SingleCall(_Call[_Reply]):
     def request(self) -> dict[str, Any]:
         seconds = self.patience if self.patience < self.repeatable_time() else self.whole_time
         return self.begin_attempt(seconds, seconds)
+
+    def no_turn(self) -> RpcError:
+        message = f"other calls have used all of this client's `concurrency` for {self.deadline.seconds:g} s"
+        return RpcError(self.method.name, "deadline_exceeded", message, "no")
 
     def reply(self, response: httpx.Response) -> _Reply:
         if not response.is_success:

@@ -1,7 +1,8 @@
 # The clients.
 
-# The default of `timeout`.
+# The defaults of `timeout` and `concurrency`.
 _CALL_TIME = 30.0
+_CONCURRENCY = 64
 
 
 class Client(_Services):
@@ -21,6 +22,7 @@ class Client(_Services):
         timeout: For how many seconds a call is retried. A method's longer timeout extends it.
         attempt_timeout: How long a call that is safe to repeat waits for one node: the method's timeout, or 5 s. It
             doubles each time it runs out, so that a slow call can finish.
+        concurrency: How many calls run at once, not counting streams. Others wait for their turn, within their time.
         http: Your own client of httpx, for other settings. It is closed with this one.
     """
 
@@ -35,18 +37,16 @@ class Client(_Services):
         headers: Mapping[str, str] | None = None,
         timeout: float = _CALL_TIME,
         attempt_timeout: float | None = None,
+        concurrency: int = _CONCURRENCY,
         http: httpx.Client | None = None,
     ) -> None:
         cluster = _Cluster(_checked_urls(urls), token, headers, timeout, attempt_timeout)
-        if http is None:
-            http = httpx.Client(verify=_tls(ca, cert, key), limits=_POOL_LIMITS)
-        else:
-            _refuse_tls_files(ca, cert, key)
-        self._http = http
-        super().__init__(_Transport(cluster, http))
+        pool = _Pool(httpx.Client, http, _TlsFiles(ca, cert, key))
+        super().__init__(_Transport(cluster, pool, threading.Semaphore(concurrency)))
 
     def close(self) -> None:
-        self._http.close()
+        for http in self._transport.pool.shut():
+            http.close()
 
     def __enter__(self) -> Self:
         return self
@@ -69,18 +69,16 @@ class AsyncClient(_AsyncServices):
         headers: Mapping[str, str] | None = None,
         timeout: float = _CALL_TIME,
         attempt_timeout: float | None = None,
+        concurrency: int = _CONCURRENCY,
         http: httpx.AsyncClient | None = None,
     ) -> None:
         cluster = _Cluster(_checked_urls(urls), token, headers, timeout, attempt_timeout)
-        if http is None:
-            http = httpx.AsyncClient(verify=_tls(ca, cert, key), limits=_POOL_LIMITS)
-        else:
-            _refuse_tls_files(ca, cert, key)
-        self._http = http
-        super().__init__(_AsyncTransport(cluster, http))
+        pool = _Pool(httpx.AsyncClient, http, _TlsFiles(ca, cert, key))
+        super().__init__(_AsyncTransport(cluster, pool, asyncio.Semaphore(concurrency)))
 
     async def aclose(self) -> None:
-        await self._http.aclose()
+        for http in self._transport.pool.shut():
+            await http.aclose()
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,3 +1,5 @@
+# This file keeps the syntax of Python 3.10, whichever version a project targets.
+# ruff: noqa: UP035, UP036, UP040, UP043, UP046, RUF100
 from __future__ import annotations
 
 import asyncio
@@ -10,6 +12,7 @@ import re
 import secrets
 import ssl
 import sys
+import threading
 import time
 from collections.abc import (
     AsyncGenerator,
@@ -21,6 +24,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeAlias, TypeVar, final
 

@@ -3,9 +3,6 @@
 _Reply = TypeVar("_Reply")
 _Path: TypeAlias = str | os.PathLike[str]
 
-# Further calls wait for a free connection, within their time. Each open stream holds one.
-_POOL_LIMITS = httpx.Limits(max_connections=256, max_keepalive_connections=64)
-
 
 @dataclass(frozen=True)
 class _Method(Generic[_Reply]):
@@ -59,21 +56,3 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
         if not url.lower().startswith(("http://", "https://")) or not httpx.URL(url).host:
             raise ValueError(f"{url!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked
-
-
-def _tls(ca: _Path | None, cert: _Path | None, key: _Path | None) -> ssl.SSLContext:
-    if key is not None and cert is None:
-        raise ValueError("`key` is the private key of a client certificate: pass `cert` too")
-    for path in (ca, cert, key):
-        # Unlike the errors of `ssl`, this one names the missing file.
-        if path is not None:
-            os.stat(path)
-    context = httpx.create_ssl_context() if ca is None else ssl.create_default_context(cafile=ca)
-    if cert is not None:
-        context.load_cert_chain(cert, key)
-    return context
-
-
-def _refuse_tls_files(*files: _Path | None) -> None:
-    if any(files):
-        raise ValueError("`ca`, `cert` and `key` do not apply to your own `http` client: set its `verify`")
