@@ -148,6 +148,9 @@ impl TypedValueParser for EndpointParser {
         arg: Option<&clap::Arg>,
         value: &OsStr,
     ) -> Result<String, clap::Error> {
+        if value.as_encoded_bytes().starts_with(b"https") {
+            seed_tls();
+        }
         // clap lets the function `endpoint` act as a parser, with the usual error.
         let Some(text) = value.to_str().filter(|text| may_contain_password(text)) else {
             return endpoint.parse_ref(command, arg, value);
@@ -157,6 +160,13 @@ impl TypedValueParser for EndpointParser {
             clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
         })
     }
+}
+
+/// Draws the first random bytes, before a command starts its clock. That takes over 0.1 s of CPU time, and on a busy
+/// machine seconds, which must not count against the nodes.
+fn seed_tls() {
+    // If this fails, so does the handshake.
+    let _ = aws_lc_rs::rand::fill(&mut [0]);
 }
 
 /// Whether a URL must not be shown. A comma in a password splits `scheme://user:a,b@host` before its `@`, so every URL

@@ -50,11 +50,6 @@ impl Status {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         // Some commands also accept the URLs of other kinds of servers. This one needs nodes.
         self.endpoints.refuse_foreign()?;
-        if self.endpoints.urls().any(|url| url.starts_with("https")) {
-            // The first random bytes take over 0.1 s of CPU time, which must not count against the nodes. If this
-            // fails, so does the handshake.
-            let _ = aws_lc_rs::rand::fill(&mut [0]);
-        }
         let survey = self.survey().await;
         if self.json {
             print_json(&survey)?;
