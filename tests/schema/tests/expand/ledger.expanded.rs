@@ -235,6 +235,20 @@ impl<
             }
         }
     }
+    fn received(
+        method: &str,
+        arguments: &str,
+    ) -> ::core::option::Option<::std::string::String> {
+        match method {
+            "ledger.deposit" => {
+                ::traitwire::codegen::received::<
+                    __LedgerMethods,
+                    0,
+                >(LedgerStub::DEPOSIT, arguments)
+            }
+            _ => ::core::option::Option::None,
+        }
+    }
 }
 
 /// A node of the replicated service [`Ledger`], opened with `LedgerReplica::open(config, state)`.

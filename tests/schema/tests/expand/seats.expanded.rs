@@ -32,9 +32,10 @@ impl ::traitwire::codegen::InPlace<1> for __SeatsMethods {
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 impl __SeatsMethods {
     fn extensions() -> ::traitwire::codegen::ServiceExtensions {
-        <::traitwire::codegen::ServiceExtensions as ::core::default::Default>::default()
-            .with_versions(2u32, 3u32)
-            .with_state(::traitwire::codegen::state_schema::<Hall<Seat, u8>>)
+        let extensions = <::traitwire::codegen::ServiceExtensions as ::core::default::Default>::default();
+        let extensions = extensions
+            .with_state(::traitwire::codegen::state_schema::<Hall<Seat, u8>>);
+        extensions.with_versions(2u32, 3u32)
     }
 }
 
@@ -147,6 +148,20 @@ for SeatsCalls<S> {
                     ::traitwire::codegen::unknown_method(&[&SEATS_SERVICE], method),
                 )
             }
+        }
+    }
+    fn received(
+        method: &str,
+        arguments: &str,
+    ) -> ::core::option::Option<::std::string::String> {
+        match method {
+            "seats.book" => {
+                ::traitwire::codegen::received::<
+                    __SeatsMethods,
+                    1,
+                >(SeatsStub::BOOK, arguments)
+            }
+            _ => ::core::option::Option::None,
         }
     }
     fn parameter(method: &str) -> ::core::option::Option<&'static str> {
