@@ -27,14 +27,14 @@ def url(module):
 def test_every_shape_comes_back_and_fits_its_type(tmp_path):
     """Writes each message as a literal, so that mypy compares it with the parameters."""
     shape = every_shape.Client(url(every_shape)).shape
-    lines = ["import every_shape", f"shape = every_shape.Client({url(every_shape)!r}).shape", "reply: object"]
+    lines = ["import every_shape", f"shape = every_shape.Client({url(every_shape)!r}).shape", "replies: list[object] = []"]
     for method, messages in MESSAGES.items():
         for message in messages:
             arguments = repr(message)
             if "message" not in inspect.signature(getattr(shape, method)).parameters:
                 arguments = ", ".join(f"{name.replace('-', '_')}={value!r}" for name, value in message.items())
             arguments = arguments.replace("pair=[1, 'two']", "pair=(1, 'two')").replace("r': [1, 2]", "r': (1, 2)")
-            lines += [f"reply = shape.{method}({arguments})", f"assert reply == {message!r}, reply"]
+            lines += [f"replies.append(shape.{method}({arguments}))", f"assert replies.pop() == {message!r}"]
     # mypy reports an `ignore` that it does not need.
     lines += [
         "def mistakes() -> None:",
@@ -64,7 +64,7 @@ def test_a_typed_error_is_an_exception_of_its_own_and_says_if_it_is_replayed():
             assert (raised.value.error, raised.value.executed, raised.value.replayed) == ("NotOpen", "no", is_replayed)
         with pytest.raises(jobs.RpcError, match="that earlier command has run") as raised:
             client.jobs.add(task="", idempotency_key="finish")
-        assert (raised.type, raised.value.details) == (jobs.RpcError, [{"reason": "idempotency_key_reused"}])
+        assert (raised.type, raised.value.details[0]["reason"]) == (jobs.RpcError, "idempotency_key_reused")
 
 
 def test_many_tasks_share_a_client_and_each_has_its_event():

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 
-import { cut, error, mock, proxy, reply, silent, sleep, story } from "./mock-nodes.js";
+import { cut, error, mock, proxy, reply, silent, story } from "./mock-nodes.js";
 
 const KEY = "Idempotency-Key";
 

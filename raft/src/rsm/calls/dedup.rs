@@ -24,7 +24,12 @@ impl DynRsm {
 
     /// How new keys are compared. A retry may reach any member, so all must know that way.
     pub(crate) fn key_comparison(&self) -> Compared {
-        if self.status.rsm_version().compares_received_arguments() { Compared::AsReceived } else { Compared::AsSent }
+        let version = self.status.rsm_version();
+        // A node that knows of no keys yet, as in a new cluster, has yet to learn the version. It expects the newest.
+        if version.keeps_idempotency_keys() && !version.compares_received_arguments() {
+            return Compared::AsSent;
+        }
+        Compared::AsReceived
     }
 
     /// How much all idempotency keys may take.
