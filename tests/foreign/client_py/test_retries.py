@@ -166,6 +166,12 @@ def test_mistakes_are_named_before_anything_is_sent(nodes):
             replicated.Client(urls)
     with pytest.raises(FileNotFoundError, match="missing.pem"):
         replicated.Client("https://a", ca="missing.pem")
+    with pytest.raises(ValueError, match="with https://"):
+        replicated.Client("http://a", ca=__file__)
+    with pytest.raises(ValueError, match="its private key"):
+        replicated.Client("https://a", cert=__file__)
+    with pytest.raises(TypeError, match="`idempotency_key` must be a str"):
+        nodes.call("counter.add", idempotency_key=17)
     for key in ["", " a"]:
         with pytest.raises(replicated.RpcError, match="invalid_argument"):
             nodes.call("counter.add", idempotency_key=key)

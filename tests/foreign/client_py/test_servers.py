@@ -15,6 +15,7 @@ import every_shape
 import interop
 import jobs
 import pytest
+
 import store
 
 MESSAGES = json.loads((Path(__file__).parents[1] / "shapes.json").read_text())

@@ -9,7 +9,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from .control_plane import PATIENCE_SECONDS, POLL_SECONDS, ControlPlane, run, succeeds, wait_for
+from .control_plane import (
+    PATIENCE_SECONDS,
+    POLL_SECONDS,
+    ControlPlane,
+    run,
+    succeeds,
+    wait_for,
+)
 from .machines import Machines
 from .pod import Pod, build_image
 

@@ -11,8 +11,8 @@ import in is lambda nonlocal not or pass raise return try while with yield";
 /// use.
 const GLOBALS: &str = "\
 Any AsyncClient AsyncGenerator AsyncIterable Callable Client Code Exception Executed Generator Generic IndexError \
-Iterable Iterator Literal Mapping NotRequired OMITTED Omitted RpcError Self Sequence TypeAlias TypeVar TypedDict \
-ValueError";
+Iterable Iterator Literal Mapping NotRequired OMITTED Omitted RpcError Self Sequence TypeAlias TypeError TypeVar \
+TypedDict ValueError";
 
 /// For the module.
 pub(super) fn for_types() -> Names {

@@ -66,7 +66,7 @@ class _Call(Generic[_Reply]):
         for headers in (cluster.headers or {}, options.headers or {}):
             self.headers.update({name.lower(): value for name, value in headers.items()})
         if options.idempotency_key is not None:
-            self.headers["idempotency-key"] = options.idempotency_key
+            self.headers["idempotency-key"] = _text("idempotency_key", options.idempotency_key)
         self.body = _Buffer(method, "no")
         self.executed: Executed = "no"
         self.last_failure = ""
@@ -108,7 +108,7 @@ class _Call(Generic[_Reply]):
         headers = dict(self.headers)
         token = self.cluster.token() if callable(self.cluster.token) else self.cluster.token
         if token is not None:
-            headers.setdefault("authorization", f"Bearer {token.strip()}")
+            headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
         if server_seconds < _WAIT_MAX:
             headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))
         if self.last_failure:
@@ -168,6 +168,7 @@ class _Call(Generic[_Reply]):
             self.patience *= 2
         if _is_untrusted(cause):
             self.untrusted_nodes.add(self.node)
+            error.message += "; check the option `ca`, and that the certificate names this host"
         if _is_transient(error):
             self.cluster.leave(self.node)
         if error.executed == "unknown":

@@ -41,7 +41,7 @@ class Client(_Services):
         http: httpx.Client | None = None,
     ) -> None:
         cluster = _Cluster(_checked_urls(urls), token, headers, timeout, attempt_timeout)
-        pool = _Pool(httpx.Client, http, _TlsFiles(ca, cert, key))
+        pool = _Pool(httpx.Client, http, _TlsFiles(ca, cert, key), cluster.urls)
         super().__init__(_Transport(cluster, pool, threading.Semaphore(concurrency)))
 
     def close(self) -> None:
@@ -73,7 +73,7 @@ class AsyncClient(_AsyncServices):
         http: httpx.AsyncClient | None = None,
     ) -> None:
         cluster = _Cluster(_checked_urls(urls), token, headers, timeout, attempt_timeout)
-        pool = _Pool(httpx.AsyncClient, http, _TlsFiles(ca, cert, key))
+        pool = _Pool(httpx.AsyncClient, http, _TlsFiles(ca, cert, key), cluster.urls)
         super().__init__(_AsyncTransport(cluster, pool, asyncio.Semaphore(concurrency)))
 
     async def aclose(self) -> None:

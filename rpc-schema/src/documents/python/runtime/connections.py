@@ -12,7 +12,9 @@ class _TlsFiles:
     def paths(self) -> list[_Path]:
         return [path for path in (self.ca, self.cert, self.key) if path is not None]
 
-    def load(self) -> ssl.SSLContext:
+    def load(self, urls: list[str]) -> ssl.SSLContext:
+        if self.paths() and not any(url.lower().startswith("https://") for url in urls):
+            raise ValueError("`ca`, `cert` and `key` are for TLS: write the URLs with https://")
         if self.key is not None and self.cert is None:
             raise ValueError("`key` is the private key of a client certificate: pass `cert` too")
         for path in self.paths():
@@ -20,7 +22,10 @@ class _TlsFiles:
             os.stat(path)
         context = httpx.create_ssl_context() if self.ca is None else ssl.create_default_context(cafile=self.ca)
         if self.cert is not None:
-            context.load_cert_chain(self.cert, self.key)
+            try:
+                context.load_cert_chain(self.cert, self.key)
+            except ssl.SSLError as error:
+                raise ValueError("`cert` must be a certificate in PEM, and `key` its private key") from error
         return context
 
 
@@ -30,12 +35,12 @@ class _Pool(Generic[_Http]):
     A shared one checks all its connections for each waiting request, so that it gets slower the more calls it has.
     """
 
-    def __init__(self, kind: type[_Http], own: _Http | None, files: _TlsFiles) -> None:
+    def __init__(self, kind: type[_Http], own: _Http | None, files: _TlsFiles, urls: list[str]) -> None:
         if own is not None and files.paths():
             raise ValueError("`ca`, `cert` and `key` do not apply to your own `http` client: set its `verify`")
         self._kind: type[_Http] = kind
         self._own: _Http | None = own
-        self._tls = files.load() if own is None else True
+        self._tls = files.load(urls) if own is None else True
         self._all: list[_Http] = [] if own is None else [own]
         self._idle: list[_Http] = []
         self._is_closed = False

@@ -56,3 +56,9 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
         if not url.lower().startswith(("http://", "https://")) or not httpx.URL(url).host:
             raise ValueError(f"{url!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked
+
+
+def _text(option: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise TypeError(f"`{option}` must be a str, not {type(value).__name__}")
+    return value
