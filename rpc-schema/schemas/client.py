@@ -205,6 +205,12 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
     return checked
 
 
+def _text(option: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise TypeError(f"`{option}` must be a str, not {type(value).__name__}")
+    return value
+
+
 # Connections, and their certificates.
 
 _Http = TypeVar("_Http", httpx.Client, httpx.AsyncClient)
@@ -219,7 +225,9 @@ class _TlsFiles:
     def paths(self) -> list[_Path]:
         return [path for path in (self.ca, self.cert, self.key) if path is not None]
 
-    def load(self) -> ssl.SSLContext:
+    def load(self, urls: list[str]) -> ssl.SSLContext:
+        if self.paths() and not any(url.lower().startswith("https://") for url in urls):
+            raise ValueError("`ca`, `cert` and `key` are for TLS: write the URLs with https://")
         if self.key is not None and self.cert is None:
             raise ValueError("`key` is the private key of a client certificate: pass `cert` too")
         for path in self.paths():
@@ -227,7 +235,10 @@ class _TlsFiles:
             os.stat(path)
         context = httpx.create_ssl_context() if self.ca is None else ssl.create_default_context(cafile=self.ca)
         if self.cert is not None:
-            context.load_cert_chain(self.cert, self.key)
+            try:
+                context.load_cert_chain(self.cert, self.key)
+            except ssl.SSLError as error:
+                raise ValueError("`cert` must be a certificate in PEM, and `key` its private key") from error
         return context
 
 
@@ -237,12 +248,12 @@ class _Pool(Generic[_Http]):
     A shared one checks all its connections for each waiting request, so that it gets slower the more calls it has.
     """
 
-    def __init__(self, kind: type[_Http], own: _Http | None, files: _TlsFiles) -> None:
+    def __init__(self, kind: type[_Http], own: _Http | None, files: _TlsFiles, urls: list[str]) -> None:
         if own is not None and files.paths():
             raise ValueError("`ca`, `cert` and `key` do not apply to your own `http` client: set its `verify`")
         self._kind: type[_Http] = kind
         self._own: _Http | None = own
-        self._tls = files.load() if own is None else True
+        self._tls = files.load(urls) if own is None else True
         self._all: list[_Http] = [] if own is None else [own]
         self._idle: list[_Http] = []
         self._is_closed = False
@@ -407,7 +418,7 @@ class _Call(Generic[_Reply]):
         for headers in (cluster.headers or {}, options.headers or {}):
             self.headers.update({name.lower(): value for name, value in headers.items()})
         if options.idempotency_key is not None:
-            self.headers["idempotency-key"] = options.idempotency_key
+            self.headers["idempotency-key"] = _text("idempotency_key", options.idempotency_key)
         self.body = _Buffer(method, "no")
         self.executed: Executed = "no"
         self.last_failure = ""
@@ -449,7 +460,7 @@ class _Call(Generic[_Reply]):
         headers = dict(self.headers)
         token = self.cluster.token() if callable(self.cluster.token) else self.cluster.token
         if token is not None:
-            headers.setdefault("authorization", f"Bearer {token.strip()}")
+            headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
         if server_seconds < _WAIT_MAX:
             headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))
         if self.last_failure:
@@ -509,6 +520,7 @@ class _Call(Generic[_Reply]):
             self.patience *= 2
         if _is_untrusted(cause):
             self.untrusted_nodes.add(self.node)
+            error.message += "; check the option `ca`, and that the certificate names this host"
         if _is_transient(error):
             self.cluster.leave(self.node)
         if error.executed == "unknown":
@@ -4682,7 +4694,7 @@ class Client(_Services):
         http: httpx.Client | None = None,
     ) -> None:
         cluster = _Cluster(_checked_urls(urls), token, headers, timeout, attempt_timeout)
-        pool = _Pool(httpx.Client, http, _TlsFiles(ca, cert, key))
+        pool = _Pool(httpx.Client, http, _TlsFiles(ca, cert, key), cluster.urls)
         super().__init__(_Transport(cluster, pool, threading.Semaphore(concurrency)))
 
     def close(self) -> None:
@@ -4714,7 +4726,7 @@ class AsyncClient(_AsyncServices):
         http: httpx.AsyncClient | None = None,
     ) -> None:
         cluster = _Cluster(_checked_urls(urls), token, headers, timeout, attempt_timeout)
-        pool = _Pool(httpx.AsyncClient, http, _TlsFiles(ca, cert, key))
+        pool = _Pool(httpx.AsyncClient, http, _TlsFiles(ca, cert, key), cluster.urls)
         super().__init__(_AsyncTransport(cluster, pool, asyncio.Semaphore(concurrency)))
 
     async def aclose(self) -> None:
