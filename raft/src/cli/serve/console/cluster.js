@@ -196,7 +196,7 @@ async function followCluster() {
     } catch (error) {
       // A server without replication has no members.
       isAlone = error.code === "unimplemented";
-      isOriginRefused = isRefusal(error) && error.message.includes("other origins");
+      isOriginRefused = isRefusal(error) && /pages of (the origin|other origins)/.test(error.message);
       needsToken = isRefusal(error) && !isOriginRefused;
       if (needsToken) $("#token").hidden = false;
     }
