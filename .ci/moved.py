@@ -1,7 +1,7 @@
 """Splits the rustdoc JSON of a released crate, some of whose items are now in a new one: `moved.py RELEASED NEW`.
 
 cargo-semver-checks takes an item that is exported from another crate for a removed one. So this moves the items whose
-paths the new crate has into a baseline for that crate, beside RELEASED. Each item is then still compared once.
+paths the new crate has into a baseline for that crate, beside RELEASED, where they are compared.
 """
 
 import gc
@@ -12,6 +12,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 Crate = dict[str, Any]
+
+# The new crate has these in a hidden module. `.ci/semver` checks only that their released paths still exist.
+MOVED_TO_OTHER_PATHS = {"::rsm::InvalidInput", "::rsm::time_for"}
 
 
 class Export(NamedTuple):
@@ -28,7 +31,7 @@ def exports(crate: Crate, module: int, path: str = "") -> Iterator[Export]:
     siblings = crate["index"][str(module)]["inner"]["module"]["items"]
     for member in list(siblings):
         item = crate["index"][str(member)]
-        if item["visibility"] != "public":
+        if item["visibility"] != "public" or "doc(hidden)" in str(item["attrs"]):
             continue
         used = item["inner"].get("use", item)
         if "module" in item["inner"]:
@@ -60,7 +63,7 @@ def main(released: Path, new: Path) -> None:
         else:
             export.siblings.remove(export.id)
     for export in exports(staying, staying["root"]):
-        if export.target in moved:
+        if export.target in moved or export.path in MOVED_TO_OTHER_PATHS:
             export.siblings.remove(export.id)
     for crate, file in [(staying, released), (moving, released.with_name(new.name))]:
         remove_empty_modules(crate, crate["root"])
