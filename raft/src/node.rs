@@ -16,6 +16,7 @@
 
 mod backup_service;
 mod backups;
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only `serve --keep-quorum` waits"))]
 mod departure;
 mod freshness;
 mod leader;

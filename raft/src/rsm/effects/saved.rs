@@ -61,6 +61,7 @@ pub(in crate::rsm) struct SavedEvents {
 }
 
 /// A timer as a snapshot holds it.
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only `state export` reads all fields"))]
 pub(in crate::rsm) struct SavedTimer {
     pub(in crate::rsm) queue: Queue,
     pub(in crate::rsm) due_ms: u64,
