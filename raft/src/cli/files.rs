@@ -19,9 +19,7 @@ pub(super) fn replace(path: &Path, mode: u32, text: &str) -> Result<(), Failure>
     let written = || -> io::Result<()> {
         let mut file = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(directory)?;
         file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
+        publish(file, path, IfExists::Replace)
     };
     written().map_err(|error| cannot_write(path, &error))
 }

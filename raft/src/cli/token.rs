@@ -193,7 +193,7 @@ impl Rotate {
         let successor = Entry { sha256: to_hex(&hash(&token)), old: false, ..current.clone() };
         tokens.tokens.push(successor);
         tokens.write(&file.path)?;
-        if json { print_line(json!({ "name": name, "token": token })) } else { print_line(token) }
+        NewToken { name, token, json }.print()
     }
 }
 
@@ -243,6 +243,20 @@ impl Add {
         let sha256 = to_hex(&hash(&token));
         tokens.tokens.push(Entry { name: name.clone(), sha256, old: false, admin, read, write, allow });
         tokens.write(&file.path)?;
+        NewToken { name, token, json }.print()
+    }
+}
+
+/// A token that was just created. It is shown only once, because the file keeps its hash.
+struct NewToken {
+    name: String,
+    token: String,
+    json: bool,
+}
+
+impl NewToken {
+    fn print(self) -> Result<(), Failure> {
+        let Self { name, token, json } = self;
         if json { print_line(json!({ "name": name, "token": token })) } else { print_line(token) }
     }
 }

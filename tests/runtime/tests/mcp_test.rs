@@ -198,6 +198,20 @@ async fn requests_get_the_errors_of_the_protocol() {
 }
 
 #[tokio::test]
+async fn a_malformed_timeout_fails_each_request_under_its_id_and_no_notification() {
+    let client = Client::start(false).await;
+    let headers = [("connect-timeout-ms", "soon")];
+    let ping = request("ping", "{}");
+    let (_, single) = client.post(&headers, &ping).await;
+    assert_eq!(single["id"], 7);
+    assert!(single["error"]["message"].as_str().unwrap().contains("connect-timeout-ms"), "{single}");
+    let (_, batch) = client.post(&headers, &format!("[{ping}]")).await;
+    assert_eq!(batch, json!([single]));
+    let (status, _) = client.post(&headers, r#"{"jsonrpc":"2.0","method":"notifications/initialized"}"#).await;
+    assert_eq!(status, 202);
+}
+
+#[tokio::test]
 async fn a_client_of_the_oldest_revision_connects_and_sends_a_batch() {
     let client = Client::start(false).await;
     let (_, reply) = client.post(&[], &request("initialize", r#"{"protocolVersion":"2025-03-26"}"#)).await;

@@ -56,10 +56,7 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
         Ok(body) => body,
         Err(rejection) => return refuse(rejection),
     };
-    let call = match unnamed_call(source, head) {
-        Ok(call) => call,
-        Err(failure) => return failure.into_response(None),
-    };
+    let call = unnamed_call(source, head);
     if body.trim_ascii_start().starts_with(b"[") && request::allows_batches(&call.headers) {
         return batch::answer(state, &call, &body).await.unwrap_or_else(|failure| failure.into_response(None));
     }
@@ -71,19 +68,20 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
 
 /// A call that has no method yet. It carries the caller's headers and extensions, by which the layers judge each tool
 /// that is called or listed.
-fn unnamed_call(source: RequestSource<'_>, head: Parts) -> Result<Call, Failure> {
-    Ok(Call {
+fn unnamed_call(source: RequestSource<'_>, head: Parts) -> Call {
+    Call {
         method: "".into(),
         descriptor: None,
         arguments: Bytes::from_static(b"{}"),
-        deadline: content::deadline(&head.headers)?,
+        // All requests of a batch share it. `serve` refuses a malformed timeout, once the request's id is known.
+        deadline: content::deadline(&head.headers).unwrap_or(None),
         headers: Arc::new(head.headers),
         extensions: source.extensions(head.extensions),
         reply_headers: None,
         shares_headers: false,
         stream: None,
         input: None,
-    })
+    }
 }
 
 async fn respond(state: &ServerState, call: Call, request: &Request<'_>, body: &Bytes) -> Response<Body> {
@@ -118,6 +116,7 @@ async fn serve(
     // This fails if the revision is not supported, or if the headers disagree with the body.
     let is_stateless = request.check_revision(&call.headers)?;
     let Some(id) = request.id else { return Ok(accepted()) };
+    content::deadline(&call.headers)?;
     let reply = Reply { id, server: is_stateless.then_some(&*state.documents().tool_server) };
     if request.method == "tools/call" {
         return call_tool(state, call, &request.params, body, reply).await;
