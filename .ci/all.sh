@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
 
-FULL=(licences workflows simulator seeds slow errors upgrade soak attack user light ruff documentation crates semver
-    targets foreign python callers mcp names balancers package kubernetes bench)
+FULL=(demo licences workflows simulator seeds slow errors upgrade soak attack user light ruff documentation crates
+    semver targets foreign python callers mcp names balancers package kubernetes bench)
 
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
@@ -25,6 +25,15 @@ install_from_conda() {
     [ ! -x "$prefix/bin/$program" ] || return 0
     hash micromamba 2>/dev/null || return 1
     timeout 600 micromamba create --yes --quiet --prefix "$prefix" -c conda-forge "$program=$version"
+}
+
+# The README's first command. Only our own crates may be compiled for it, since the tests have built its dependencies.
+step_demo() {
+    cargo test --no-run
+    cargo run -- demo 2>&1 | tee "$target/demo.log"
+    if grep Compiling "$target/demo.log" | grep -v 'Compiling traitwire'; then
+        fail "the demo and the tests do not share these crates: add the features that differ to tests/features/Cargo.toml"
+    fi
 }
 
 # Known vulnerabilities are left to docs/releasing.md: a new advisory would fail a commit that passed the day before.

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 /// A program of the same build as the running test.
 pub(crate) fn built(name: &str) -> PathBuf {
     let program = folder().join(name);
-    assert!(program.exists(), "{} does not exist: run `cargo build`", program.display());
+    assert!(program.exists(), "{} does not exist: run `cargo test --no-run`", program.display());
     program
 }
 
@@ -22,7 +22,7 @@ pub fn example(name: &str) -> PathBuf {
     let folder = folder();
     let program = folder.join("examples").join(name);
     if !is_current(&program) {
-        let profile = folder.file_name().filter(|name| *name != "debug").unwrap_or("dev".as_ref());
+        let profile = folder.file_name().filter(|name| *name != "debug").unwrap_or("test".as_ref());
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--quiet", "--example", name, "--profile"]).arg(profile);
         cargo.arg("--target-dir").arg(folder.parent().expect("a profile is in a target folder"));
