@@ -16,6 +16,7 @@
 
 mod backend;
 mod base;
+mod changes;
 mod damage;
 mod decoding;
 mod disk;

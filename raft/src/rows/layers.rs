@@ -5,9 +5,10 @@ use std::io;
 use std::sync::Arc;
 
 use super::base::{BaseView, TableChanges};
+use super::changes::Changes;
 use super::header::TableId;
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Change, Changes, Layer, change_bytes, iter_layer};
+use super::merge::{Change, Layer, change_bytes};
 use super::meter::CHANGE_OVERHEAD_BYTES;
 use super::spill::SpilledLayer;
 use super::stream::TableChange;
@@ -78,7 +79,7 @@ impl FrozenLayers {
     ) -> Vec<Layer> {
         let mut layers = Vec::new();
         for changes in self.newest_first(table) {
-            layers.push(iter_layer(changes.clone(), range.clone(), direction));
+            layers.push(changes.clone().layer(range.clone(), direction));
         }
         for spilled in self.spilled.iter().rev() {
             layers.push(spilled.iter(table, range, direction));

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use traitwire::sync::Mutex;
 
 use super::base::{Base, BaseView, TableChanges};
+use super::changes::Changes;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Changes, Layer, iter_layer};
+use super::merge::Layer;
 use super::stream::{read_rows, require, write_rows};
 use crate::services::raft::Index;
 use crate::storage::Disk;
@@ -61,7 +62,10 @@ impl MemoryBase {
         let Some((disk, name)) = &self.file else { return Ok(()) };
         let line = serde_json::to_string(&(view.index, header))? + "\n";
         let mut content = line.into_bytes();
-        let rows = view.tables.iter().flat_map(|(id, rows)| Changes::clone(rows).into_iter().map(|row| Ok((*id, row))));
+        let rows = view.tables.iter().flat_map(|(id, rows)| {
+            let all = rows.clone().layer(KeyRange::all(), Direction::Forward);
+            all.changes.map(|row| Ok((*id, row?)))
+        });
         // `write_rows` returns a reader of the encoded rows, which are appended to the line.
         write_rows(rows).read_to_end(&mut content)?;
         let checksum = crc32fast::hash(&content).to_le_bytes();
@@ -93,7 +97,7 @@ impl Base for MemoryBase {
             if value.is_some() {
                 rows.insert(key, value);
             } else {
-                rows.remove(&key);
+                rows.remove(key);
             }
         }
         self.save(&view, header)?;
@@ -116,7 +120,7 @@ impl BaseView for MemoryView {
 
     fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> Layer {
         match self.tables.get(&table) {
-            Some(rows) => iter_layer(rows.clone(), range.clone(), direction),
+            Some(rows) => rows.clone().layer(range.clone(), direction),
             None => Layer::whole(Box::new(std::iter::empty())),
         }
     }

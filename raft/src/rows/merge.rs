@@ -1,11 +1,9 @@
 //! Reads several sorted layers as one.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
 use std::io;
-use std::sync::Arc;
 
-use super::key_range::{Bytes, Direction, KeyRange};
+use super::key_range::{Bytes, Direction};
 
 /// A key with its new value. `None` is a tombstone: the row was removed.
 pub(super) type Change = (Bytes, Option<Bytes>);
@@ -15,9 +13,6 @@ pub(super) fn change_bytes((key, value): &Change) -> u64 {
     let value_bytes = value.as_ref().map_or(0, |value| value.len());
     (key.len() + value_bytes) as u64
 }
-
-/// One layer of one table, in memory.
-pub(super) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 
 /// The changes of one layer, in the order of a [`Direction`].
 pub(super) type LayerIter = Box<dyn Iterator<Item = io::Result<Change>> + Send>;
@@ -53,32 +48,6 @@ impl Layer {
     }
 }
 
-/// Most scans are short, so [`iter_layer`] copies 1 change first, and then 4, 16, 64 and 256 at a time.
-const BATCH_GROWTH: usize = 4;
-const BATCH_MAX: usize = 256;
-
-/// Reads a range of a layer in memory.
-///
-/// The iterator owns the map, so it cannot also keep a cursor that borrows from it. Instead, it copies a batch of
-/// changes, and searches the map again for the next batch. The batches start small and grow, since most scans are
-/// short.
-pub(super) fn iter_layer(changes: Arc<Changes>, mut range: KeyRange, direction: Direction) -> Layer {
-    let mut batch_size = 1;
-    let batches = std::iter::from_fn(move || {
-        // `BTreeMap::range` panics if a range ends before it starts.
-        if range.is_empty() {
-            return None;
-        }
-        let remaining = direction.iterate(changes.range::<Bytes, _>(&range.start..&range.end));
-        let batch: Vec<Change> = remaining.take(batch_size).map(|(key, value)| (key.clone(), value.clone())).collect();
-        let (last_key, _) = batch.last()?;
-        range.advance_past(last_key, direction);
-        batch_size = BATCH_MAX.min(BATCH_GROWTH * batch_size);
-        Some(batch)
-    });
-    Layer::whole(Box::new(batches.flatten().map(Ok)))
-}
-
 /// Yields each key once, with its newest change, which may be a tombstone. The layers must come newest first.
 pub(super) fn merge(mut layers: Vec<Layer>, direction: Direction) -> LayerIter {
     if layers.len() == 1 {
@@ -88,58 +57,91 @@ pub(super) fn merge(mut layers: Vec<Layer>, direction: Direction) -> LayerIter {
         }
         return Box::new(std::iter::from_fn(move || only.next_completed()));
     }
-    let layers = layers.into_iter().map(|rest| PeekedLayer { peeked: None, rest }).collect();
-    let mut merge = Merge { layers, direction };
+    let mut merge = Merge { unread: (0..layers.len()).collect(), heads: Vec::new(), layers, direction };
     Box::new(std::iter::from_fn(move || merge.next_change().transpose()))
 }
 
+/// Invariant: each layer that may have more changes is either in `heads` or in `unread`.
 struct Merge {
-    /// The layers that may have more changes, newest first.
-    layers: Vec<PeekedLayer>,
+    /// The newest first.
+    layers: Vec<Layer>,
+    /// The next change of some layers, sorted so that the one to yield is last.
+    heads: Vec<Head>,
+    /// The positions of the other layers. They are read only when the next change is wanted, which may be never.
+    unread: Vec<usize>,
     direction: Direction,
 }
 
-struct PeekedLayer {
-    /// The next change, if that has been read.
-    peeked: Option<Change>,
-    rest: Layer,
+struct Head {
+    key: Bytes,
+    value: Option<Bytes>,
+    /// The position of its layer.
+    layer: usize,
+}
+
+impl Head {
+    /// Whether a merge reaches this change before another. Among those of one key, the newest comes first.
+    fn precedes(&self, other: &Self, direction: Direction) -> bool {
+        let ascending = self.key[..].cmp(&other.key[..]);
+        let by_key = if direction == Direction::Forward { ascending } else { ascending.reverse() };
+        by_key.then(self.layer.cmp(&other.layer)) == Ordering::Less
+    }
 }
 
 impl Merge {
     /// The newest change of the next key. `None` once all layers have ended.
     fn next_change(&mut self) -> io::Result<Option<Change>> {
-        self.peek_all()?;
-        let Some((position, change)) = self.take_first() else { return Ok(None) };
-        let (key, value) = self.layers[position].rest.completed(change)?;
+        self.read_heads()?;
+        let Some(Head { key, value, layer }) = self.heads.pop() else { return Ok(None) };
+        self.unread.push(layer);
         // This change hides those of the same key in older layers.
-        for layer in &mut self.layers {
-            layer.peeked.take_if(|(older_key, _)| *older_key == key);
+        while let Some(hidden) = self.heads.pop_if(|older| older.key == key) {
+            self.unread.push(hidden.layer);
         }
-        Ok(Some((key, value)))
+        self.layers[layer].completed((key, value)).map(Some)
     }
 
-    /// Reads the next change of each layer that has none at hand, and drops the layers that have ended.
-    fn peek_all(&mut self) -> io::Result<()> {
-        for layer in &mut self.layers {
-            if layer.peeked.is_none() {
-                layer.peeked = layer.rest.changes.next().transpose()?;
+    /// Reads the next change of each layer that has none in `heads`.
+    fn read_heads(&mut self) -> io::Result<()> {
+        while let Some(&layer) = self.unread.last() {
+            if let Some((key, value)) = self.layers[layer].changes.next().transpose()? {
+                let head = Head { key, value, layer };
+                // Most rows are in one layer, whose next change then comes first again. So a search from that end
+                // mostly takes one comparison, however many layers there are.
+                let preceding = self.heads.iter().rev().take_while(|other| other.precedes(&head, self.direction));
+                let position = self.heads.len() - preceding.count();
+                self.heads.insert(position, head);
             }
+            self.unread.pop();
         }
-        self.layers.retain(|layer| layer.peeked.is_some());
         Ok(())
     }
+}
 
-    /// Takes the peeked change whose key comes first in the direction of the merge, with the position of its layer.
-    fn take_first(&mut self) -> Option<(usize, Change)> {
-        let keys = self.layers.iter().enumerate().filter_map(|(position, layer)| {
-            let (key, _) = layer.peeked.as_ref()?;
-            Some((position, key))
-        });
-        // Among equal keys, `min_by_key` returns the first, which is the newest. `max_by_key` would return the oldest.
-        let (position, _) = match self.direction {
-            Direction::Forward => keys.min_by_key(|(_, key)| *key)?,
-            Direction::Reverse => keys.min_by_key(|(_, key)| Reverse(*key))?,
-        };
-        Some((position, self.layers[position].peeked.take()?))
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_merge_yields_the_newest_change_of_each_key(
+            layers in vec(btree_map(0..20_u8, any::<Option<u8>>(), 0..12), 0..6),
+        ) {
+            let change = |(key, value): (u8, Option<u8>)| (Bytes::from([key]), value.map(|value| Bytes::from([value])));
+            let newest: BTreeMap<_, _> = layers.iter().rev().cloned().flatten().collect();
+            for direction in [Direction::Forward, Direction::Reverse] {
+                let layer = |changes: &BTreeMap<_, _>| {
+                    Layer::whole(Box::new(direction.iterate(changes.clone().into_iter()).map(change).map(Ok)))
+                };
+                let merged = merge(layers.iter().map(layer).collect(), direction).map(Result::unwrap);
+                let expected = direction.iterate(newest.clone().into_iter()).map(change);
+                prop_assert_eq!(merged.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+            }
+        }
     }
 }

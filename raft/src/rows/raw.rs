@@ -12,10 +12,11 @@ use traitwire::sync::Mutex;
 
 use self::probes::Probes;
 pub(crate) use self::scan::RawScan;
+use super::changes::Changes;
 use super::gaps::Gaps;
 use super::header::{SavedGap, TableId, TableInfo};
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Change, Changes, LayerIter, iter_layer, merge};
+use super::merge::{Change, LayerIter, merge};
 use super::meter::{self, CHANGE_OVERHEAD_BYTES};
 use super::store::RowStore;
 use super::totals::{RowHashes, Totals};
@@ -131,7 +132,7 @@ impl RawTable {
             inner.probes.note_removal(&key, needs_tombstone, &inner.gaps);
         }
         let current = Arc::make_mut(&mut inner.current);
-        let replaced = if new.is_some() || needs_tombstone { current.insert(key, new) } else { current.remove(&key) };
+        let replaced = if new.is_some() || needs_tombstone { current.insert(key, new) } else { current.remove(key) };
 
         // The node learns by how much the changes in memory have grown, and the rows have shrunk. Both make a
         // checkpoint due.
@@ -181,7 +182,7 @@ impl RawTable {
             return None;
         }
         // A table without current changes needs no layer.
-        if let Some((highest_key, _)) = inner.current.last_key_value() {
+        if let Some(highest_key) = inner.current.last_key() {
             stored.raise_max_key(highest_key);
             // The number of the running freeze, by which a flush later knows the layers that it has written.
             let freeze = lower.last_freeze;
@@ -234,7 +235,7 @@ impl Inner {
             None => Vec::new(),
         };
         // A merge takes its layers newest first, and the current changes are the newest.
-        layers.insert(0, iter_layer(self.current.clone(), range.clone(), direction));
+        layers.insert(0, self.current.clone().layer(range.clone(), direction));
         merge(layers, direction)
     }
 
