@@ -5,5 +5,6 @@ pub(crate) mod contacts;
 pub(crate) mod loading;
 pub(crate) mod membership;
 pub(crate) mod metrics;
+pub(crate) mod pipe;
 pub(crate) mod problems;
 pub(crate) mod profile;

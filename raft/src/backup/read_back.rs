@@ -1,33 +1,33 @@
 //! Checks that a state can be restored while it is read for a backup.
 
 use std::io::{self, Read};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 
+use crate::shared::pipe::{PIECE_BYTES_MAX, Piece, pipe};
 use crate::storage::{Check, not_read_back};
 
-/// How many pieces may wait for the check. Then the reader of the state waits.
+/// How many pieces may wait for the check, which is 512 KiB. Then the reader of the state waits.
 const PIECES_MAX: usize = 8;
-/// The size of a piece, so that at most 512 KiB wait.
-const PIECE_BYTES_MAX: usize = 64 << 10;
 
 /// A check that runs on a thread of its own, because it pulls its input from a reader.
 struct Checking {
-    pieces: SyncSender<Vec<u8>>,
+    pieces: SyncSender<Piece>,
     thread: JoinHandle<io::Result<()>>,
 }
 
 impl Checking {
     fn start(check: Check) -> io::Result<Self> {
-        let (pieces, received) = sync_channel(PIECES_MAX);
-        let run = move || check(&mut Received { received, piece: io::Cursor::default() });
+        let (pieces, mut received) = pipe(PIECES_MAX);
+        let run = move || check(&mut received);
         let thread = std::thread::Builder::new().name("backup-check".to_owned()).spawn(run)?;
         Ok(Self { pieces, thread })
     }
 
     /// Ends the input of the check, and waits for its result.
     fn finish(self) -> io::Result<()> {
-        drop(self.pieces);
+        // The check may have ended already.
+        let _ = self.pieces.send(Ok(Vec::new()));
         self.thread.join().unwrap_or_else(|_| Err(io::Error::other("its check has panicked")))
     }
 }
@@ -61,31 +61,13 @@ impl<R: Read> Read for ReadBack<R> {
         let count = self.state.by_ref().take(PIECE_BYTES_MAX as u64).read(buffer)?;
         if count > 0 {
             // The check may have ended already, because it need not read everything.
-            let _ = checking.pieces.send(buffer[..count].to_vec());
+            let _ = checking.pieces.send(Ok(buffer[..count].to_vec()));
             self.checking = Some(checking);
             return Ok(count);
         }
         checking.finish().map_err(not_read_back)?;
         self.is_accepted = true;
         Ok(0)
-    }
-}
-
-/// The pieces as the check reads them. The input ends when their sender is dropped.
-struct Received {
-    received: Receiver<Vec<u8>>,
-    piece: io::Cursor<Vec<u8>>,
-}
-
-impl Read for Received {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.piece.read(buffer)?;
-        if count > 0 || buffer.is_empty() {
-            return Ok(count);
-        }
-        // This blocks for the next piece. Once the sender is gone, the piece is empty, which reads as the end.
-        self.piece = io::Cursor::new(self.received.recv().unwrap_or_default());
-        self.piece.read(buffer)
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use traitwire::log::LogThrottle;
 use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult};
@@ -26,9 +26,8 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const KEPT_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 /// The size of a piece. It is small because the thread that serves all other calls encodes it.
 const PIECE_BYTES: usize = 256 << 10;
-/// The pause after each piece, as a multiple of the time that the piece took. It leaves most of the time to commands.
-const REST_PER_WORK: u32 = 3;
-/// The longest pause.
+/// After each piece, a backup rests for as long as reading it took, but at most this. So it takes at most half of a
+/// core and of the disk, and less when commands keep those busy.
 const REST_MAX: Duration = Duration::from_millis(100);
 /// The ids of backups, which JavaScript can represent exactly.
 const IDS: std::ops::Range<u64> = 1..1 << 53;
@@ -101,7 +100,7 @@ impl Backups {
         backup
     }
 
-    /// Reads a piece of a backup on a thread that may block, and pauses before it returns, to leave time for commands.
+    /// Reads a piece of a backup on a thread that may block, once the rest after the last piece is over.
     /// Postpones the expiry of the backup. If the state cannot be read, the backup ends.
     pub(super) async fn read(&self, raft: &RaftHandle, args: ReadBackupArgs) -> RpcResult<BackupPiece> {
         let ReadBackupArgs { backup, offset } = args;
@@ -114,19 +113,22 @@ impl Backups {
         })?;
         running.touch();
         let mut stream = running.stream.clone().lock_owned().await;
+        // The last piece is encoded and sent during the rest.
+        sleep_until(stream.rests_until).await;
         // `with_disk` only supplies the thread that may block.
         let read = raft.with_disk(move || {
             let began = Instant::now();
-            (stream.piece(offset), began.elapsed())
+            let piece = stream.piece(offset);
+            stream.rests_until = Instant::now() + began.elapsed().min(REST_MAX);
+            piece
         });
-        let (piece, took) = read.await.map_err(|error| RpcError::internal(error.to_string()))?;
+        let piece = read.await.map_err(|error| RpcError::internal(error.to_string()))?;
         let piece = piece.inspect_err(|error| {
             // The rest of the state cannot be read either. Other errors are the caller's, who can try again.
             if error.code() == Code::DataLoss {
                 self.running().remove(&backup);
             }
         })?;
-        sleep((took * REST_PER_WORK).min(REST_MAX)).await;
         running.touch();
         Ok(piece)
     }
@@ -171,11 +173,19 @@ struct Stream {
     last: Option<BackupPiece>,
     /// The checksum of all pieces so far.
     crc: crc32fast::Hasher,
+    /// When the next piece may be read.
+    rests_until: Instant,
 }
 
 impl Stream {
     fn new(state: Box<dyn Read + Send>) -> Self {
-        Self { state: Some(state), last_offset: 0, last: None, crc: crc32fast::Hasher::new() }
+        Self {
+            state: Some(state),
+            last_offset: 0,
+            last: None,
+            crc: crc32fast::Hasher::new(),
+            rests_until: Instant::now(),
+        }
     }
 
     /// The piece at an offset, which is either the next one or a repetition of the last one.
@@ -218,6 +228,8 @@ pub(super) fn log_throttled(write: impl FnOnce()) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use tokio::time::sleep;
 
     use super::*;
 

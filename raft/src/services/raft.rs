@@ -10,18 +10,17 @@ mod command;
 mod identify;
 mod membership;
 mod report;
+mod snapshot_bytes;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use traitwire::{RpcError, RpcResult};
 
 pub use command::Command;
 pub use identify::IdentifyReply;
 pub use membership::Membership;
 pub use report::{MarkDigests, MemoryLimits, NodeReport};
+pub use snapshot_bytes::SnapshotBytes;
 #[cfg(feature = "bugs")]
 pub(crate) use traitwire_raft_client::services::raft::draw_ids_from_seed;
 pub use traitwire_raft_client::services::raft::{ClusterId, Goal, Incarnation, Index, Member, NodeId, RunId, Term};
@@ -288,35 +287,4 @@ pub struct SnapshotMeta {
     pub last_term: Term,
     /// The members of the cluster after that entry.
     pub membership: Box<Membership>,
-}
-
-/// Bytes of a snapshot; base64 in JSON (RFC 4648, section 4).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotBytes(pub Bytes);
-
-impl Serialize for SnapshotBytes {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        BASE64.encode(&self.0).serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for SnapshotBytes {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        BASE64.decode(text).map(|bytes| Self(bytes.into())).map_err(serde::de::Error::custom)
-    }
-}
-
-impl JsonSchema for SnapshotBytes {
-    fn schema_name() -> std::borrow::Cow<'static, str> {
-        "SnapshotBytes".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        schemars::json_schema!({
-            "description": "Bytes of a snapshot in base64 (RFC 4648, section 4).",
-            "type": "string",
-            "contentEncoding": "base64",
-        })
-    }
 }

@@ -15,6 +15,7 @@ use crate::SnapshotReader;
 use crate::rows::{FrozenRows, RowStore};
 use crate::rsm::state::header::{Reader, SnapshotHeader};
 use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
+use crate::shared::pipe::read_ahead;
 use crate::storage::{Piece, SnapshotSender, Snapshots, StorageError};
 
 /// A transfer keeps old files of the base on the disk, so it begins again after this time.
@@ -22,6 +23,10 @@ const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A transfer is dropped after this time without a read, since its follower is probably gone.
 const IDLE_MAX: Duration = Duration::from_secs(120);
+
+/// A follower gets one piece at a time. The rows of the next one, which has at most this size by default, are merged
+/// while it receives and writes the last.
+const READ_AHEAD_BYTES: usize = 1 << 20;
 
 pub(in crate::rsm) struct Transfers {
     files: Arc<dyn Snapshots>,
@@ -102,7 +107,9 @@ impl Transfers {
         header.read_plain(&mut checkpoint, &mut |plain| plain.read_to_end(&mut plain_bytes))?;
         let rows = FrozenRows::from_checkpoint(&self.store, (meta.last_index, &tables_header), &mut checkpoint)?;
         let rows = rows.ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(header.into_snapshot(Box::new(io::Cursor::new(plain_bytes)), Some(rows.full_snapshot()))))
+        let (full_header, rows) = rows.full_snapshot();
+        let rows = Box::new(read_ahead(rows, READ_AHEAD_BYTES)?);
+        Ok(Box::new(header.into_snapshot(Box::new(io::Cursor::new(plain_bytes)), Some((full_header, rows)))))
     }
 }
 
