@@ -8,6 +8,11 @@ use futures_util::future::join_all;
 pub(crate) const CALLERS: usize = 256;
 pub(crate) const TASK_BYTES: usize = 100;
 
+/// How often each case of a comparison runs.
+pub(crate) fn rounds() -> usize {
+    std::env::var("ROUNDS").map_or(5, |rounds| rounds.parse().expect("ROUNDS is a number"))
+}
+
 /// Makes this many calls.
 pub(crate) async fn repeat(count: u64, call: impl AsyncFn()) {
     let begun = Cell::new(0);
@@ -41,5 +46,7 @@ pub(crate) async fn rate(time: Duration, call: impl AsyncFn()) -> f64 {
 /// Prints the median of some runs, with the lowest and the highest.
 pub(crate) fn print(what: &str, mut runs: Vec<f64>) {
     runs.sort_by(f64::total_cmp);
-    println!("| {what} | {:.0} ({:.0}–{:.0}) |", runs[runs.len() / 2], runs[0], runs[runs.len() - 1]);
+    let median = runs[runs.len() / 2];
+    let decimals = usize::from(median < 100.0);
+    println!("| {what} | {median:.decimals$} ({:.decimals$}–{:.decimals$}) |", runs[0], runs[runs.len() - 1]);
 }

@@ -1,15 +1,14 @@
 //! Three members of etcd, and plain puts to their leader over gRPC.
 
-use bytes::Bytes;
 use serde_json::Value;
-use traitwire::http::Request;
 
 use crate::callers::TASK_BYTES;
 use crate::common::process::{Process, free_ports, new_command};
 use crate::common::wait::{PATIENCE, until};
+use crate::connections::GrpcConnection;
 
 pub(crate) struct Etcd {
-    leader: h2::client::SendRequest<Bytes>,
+    leader: GrpcConnection,
     _members: Vec<Process>,
     _folder: tempfile::TempDir,
 }
@@ -34,26 +33,13 @@ impl Etcd {
             let status: Value = status.send().await.ok()?.json().await.ok()?;
             (*status.get("leader")? == status["header"]["member_id"]).then_some(place)
         });
-        let socket = tokio::net::TcpStream::connect(("127.0.0.1", first + place.await)).await.unwrap();
-        socket.set_nodelay(true).unwrap();
-        let (leader, connection) =
-            h2::client::Builder::new().initial_connection_window_size(5 << 20).handshake(socket).await.unwrap();
-        tokio::spawn(connection);
+        let leader = GrpcConnection::open(&url(place.await)).await;
         Some(Self { leader, _members, _folder: folder })
     }
 
     pub(crate) async fn put(&self, key: u64) {
-        const LENGTH: u8 = TASK_BYTES as u8;
-        // The frame of gRPC, and the fields 1 and 2 of a `PutRequest`.
-        let body = [&[0, 0, 0, 0, 12 + LENGTH, 0x0a, 8][..], &key.to_be_bytes(), &[0x12, LENGTH], &[b'v'; TASK_BYTES]];
-        let request = Request::post("http://etcd/etcdserverpb.KV/Put").header("content-type", "application/grpc");
-        let mut leader = self.leader.clone().ready().await.unwrap();
-        let (reply, mut stream) = leader.send_request(request.body(()).unwrap(), false).unwrap();
-        stream.send_data(body.concat().into(), true).unwrap();
-        let mut reply = reply.await.unwrap().into_body();
-        while let Some(data) = reply.data().await {
-            reply.flow_control().release_capacity(data.unwrap().len()).unwrap();
-        }
-        assert_eq!(reply.trailers().await.unwrap().expect("the put has succeeded")["grpc-status"], "0");
+        // The fields 1 and 2 of a `PutRequest`, each with its length.
+        let message = [&[0x0a, 8][..], &key.to_be_bytes(), &[0x12, TASK_BYTES as u8], &[b'v'; TASK_BYTES]];
+        self.leader.call("/etcdserverpb.KV/Put", &message.concat()).await;
     }
 }

@@ -1,16 +1,25 @@
-//! Tables on three nodes. Arguments select the parts: `updates`, `queue`, `large` and `removed`.
+//! Tables on three nodes. Arguments select some of the [`PARTS`].
 //! `benches/README.md` has the method.
 #![allow(clippy::unwrap_used)]
 
+mod beside_postgres;
 mod callers;
+mod cluster;
 #[path = "../../tests/common/mod.rs"]
 mod common;
+mod connections;
+mod cost;
 mod etcd;
 #[path = "../../tests/common/jobs.rs"]
 mod jobs;
+mod postgres;
+mod protocols;
 mod queue;
 mod removed;
+mod transfers;
 mod updates;
+
+const PARTS: [&str; 7] = ["postgres", "protocols", "updates", "transfers", "queue", "large", "removed"];
 
 fn main() -> std::process::ExitCode {
     let has = |word: &str| std::env::args().any(|argument| argument == word);
@@ -20,11 +29,20 @@ fn main() -> std::process::ExitCode {
     if has("serve") {
         return updates::serve(has(updates::IN_MAP));
     }
-    let runs = |part| has(part) || !["updates", "queue", "large", "removed"].into_iter().any(has);
+    let runs = |part| has(part) || !PARTS.into_iter().any(has);
     let rows = std::env::var("ROWS").map_or(10_000_000, |rows| rows.parse().expect("ROWS is a number"));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        if runs("postgres") {
+            beside_postgres::compare(rows).await;
+        }
+        if runs("protocols") {
+            protocols::compare().await;
+        }
         if runs("updates") {
             updates::compare(rows).await;
+        }
+        if runs("transfers") {
+            transfers::compare(rows).await;
         }
         if runs("queue") {
             queue::many_jobs(rows).await;

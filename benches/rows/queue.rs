@@ -7,8 +7,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use crate::callers::{CALLERS, TASK_BYTES, print, rate, rate_during, repeat};
-use crate::common::machines::{Machines, Program};
-use crate::common::process::{example, new_command};
+use crate::common::machines::{Machines, Program, binary};
+use crate::common::process::new_command;
 use crate::common::wait::until;
 use crate::jobs::{JobsStub, agree, connect, tables};
 
@@ -19,7 +19,7 @@ const LARGE_TASK_BYTES: usize = 4_300;
 const WAIT_MAX: Duration = Duration::from_secs(900);
 
 /// The callers during backups and transfers.
-const FEW_CALLERS: usize = 16;
+pub(crate) const FEW_CALLERS: usize = 16;
 
 async fn cluster(program: Program) -> (Machines, JobsStub) {
     let mut machines = Machines::with_program(3, program).await.with_default_election_timeout();
@@ -29,19 +29,19 @@ async fn cluster(program: Program) -> (Machines, JobsStub) {
     (machines, jobs)
 }
 
-async fn add(jobs: &JobsStub, bytes: usize) {
+pub(crate) async fn add(jobs: &JobsStub, bytes: usize) {
     jobs.add("v".repeat(bytes)).await.unwrap();
 }
 
 /// Adds a job and finishes the oldest.
-async fn turn_over(jobs: &JobsStub) {
+pub(crate) async fn turn_over(jobs: &JobsStub) {
     add(jobs, TASK_BYTES).await;
     let job = jobs.take(3_600).await.unwrap().unwrap();
     jobs.finish(job.number, job.attempt, String::new()).await.unwrap();
 }
 
-async fn back_up(machines: &Machines) {
-    let mut backup = new_command(example("jobs"));
+pub(crate) async fn back_up(machines: &Machines, binary: &Path) {
+    let mut backup = new_command(binary);
     backup.args(["backup", "--out", "-", "--endpoints", &machines.url(machines.leader().await)]);
     assert!(backup.stdout(Stdio::null()).stderr(Stdio::null()).status().await.unwrap().success());
 }
@@ -56,6 +56,16 @@ async fn is_back(machines: &Machines, id: u64, index: u64) {
         (machines.status(id).await?.applied_index >= index && machines.readiness(id).await.0 == 200).then_some(())
     })
     .await;
+}
+
+/// Wipes a follower, and waits until it has caught up.
+pub(crate) async fn wipe_a_follower(machines: &mut Machines) {
+    let wiped = machines.leader().await % 3 + 1;
+    machines.kill(wiped).await;
+    machines.wipe(wiped);
+    machines.start_together(&[wiped], |_| Vec::new()).await;
+    is_back(machines, wiped, 1).await;
+    is_back(machines, wiped, machines.status_of(machines.leader().await).await.applied_index).await;
 }
 
 /// Each kill comes at another distance from the last checkpoint.
@@ -112,11 +122,12 @@ pub(crate) async fn print_disk(machines: &Machines) {
 
 pub(crate) async fn many_jobs(rows: u64) {
     let (mut machines, jobs) = cluster(Program::Example("jobs")).await;
+    let program = binary("jobs");
     repeat(rows / 10, async || add(&jobs, TASK_BYTES).await).await;
     print_restarts(&mut machines, &jobs, rows / 10).await;
     let before = term(&machines).await;
     for _ in 0..BACKUPS {
-        rate_during(FEW_CALLERS, async || turn_over(&jobs).await, back_up(&machines)).await;
+        rate_during(FEW_CALLERS, async || turn_over(&jobs).await, back_up(&machines, &program)).await;
     }
     println!("| elections in {BACKUPS} backups of {} jobs | {} |", rows / 10, term(&machines).await - before);
 
@@ -129,7 +140,7 @@ pub(crate) async fn many_jobs(rows: u64) {
     let block = longest_block(&machines, rate(Duration::from_secs(20), async || turn_over(&jobs).await)).await;
     println!("| longest block of the leader's thread under {CALLERS} callers, ms | {} |", block.as_millis());
     let (began, backup) =
-        (Instant::now(), rate_during(FEW_CALLERS, async || turn_over(&jobs).await, back_up(&machines)));
+        (Instant::now(), rate_during(FEW_CALLERS, async || turn_over(&jobs).await, back_up(&machines, &program)));
     let block = longest_block(&machines, backup).await;
     println!("| the same during a backup, which takes {} s | {} |", began.elapsed().as_secs(), block.as_millis());
     println!("| elections in all that time | {} |", term(&machines).await - before);
@@ -138,18 +149,14 @@ pub(crate) async fn many_jobs(rows: u64) {
 }
 
 pub(crate) async fn beyond_memory(rows: u64) {
-    let (mut machines, jobs) = cluster(Program::Small(example("jobs"), MEMORY_BYTES)).await;
+    let (mut machines, jobs) = cluster(Program::Small(binary("jobs"), MEMORY_BYTES)).await;
     repeat(rows / 10, async || add(&jobs, LARGE_TASK_BYTES).await).await;
     print_disk(&machines).await;
-    let wiped = machines.leader().await % 3 + 1;
-    machines.kill(wiped).await;
-    machines.wipe(wiped);
-    machines.start_together(&[wiped], |_| Vec::new()).await;
-    let (began, catch_up) = (Instant::now(), async {
-        is_back(&machines, wiped, 1).await;
-        is_back(&machines, wiped, machines.status_of(machines.leader().await).await.applied_index).await;
+    let began = Instant::now();
+    let catch_up = async {
+        wipe_a_follower(&mut machines).await;
         agree(&machines).await;
-    });
+    };
     let rate = rate_during(FEW_CALLERS, async || turn_over(&jobs).await, catch_up).await;
     println!(
         "| a wiped node is back, under {:.0} commands a second, after, s | {} |",

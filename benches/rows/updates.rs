@@ -1,14 +1,17 @@
 //! Updates of random rows. `jobs` has no such command, so this program is also a node, with the same rows.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use traitwire_raft::table::Table;
 
-use crate::callers::{TASK_BYTES, print, rate};
-use crate::common::machines::{Machines, Program};
+use crate::callers::{TASK_BYTES, rate, rounds};
+use crate::cluster::{self, Build, resume, suspend};
+use crate::common::machines::Machines;
 use crate::common::process::new_command;
+use crate::cost::Runs;
 use crate::etcd::Etcd;
 use crate::jobs::Job;
 
@@ -17,15 +20,16 @@ pub(crate) const IN_MAP: &str = "--cluster=map";
 
 const MAP_ROWS: u64 = 100_000;
 const ROWS_PER_FILL: u64 = 2_000;
-const ROUNDS: usize = 3;
 
 /// Long enough for several checkpoints and a compaction.
 const RUN: Duration = Duration::from_secs(15);
 
 #[traitwire::service(prefix = "rows", replicated)]
-trait Rows {
+pub(crate) trait Rows {
     fn fill(&mut self);
+    fn add(&mut self, task: String) -> u64;
     fn retry(&mut self, number: u64) -> Option<u32>;
+    fn get(&self, number: u64) -> Option<Job>;
 }
 
 macro_rules! states {
@@ -34,6 +38,16 @@ macro_rules! states {
             fn fill(&mut self) {
                 let job = |number| (number, Job { number, task: "v".repeat(TASK_BYTES), attempt: 0, worker: None });
                 self.extend((self.len() as u64..).take(ROWS_PER_FILL as usize).map(job));
+            }
+
+            fn add(&mut self, task: String) -> u64 {
+                let number = self.len() as u64;
+                self.insert(number, Job { number, task, attempt: 0, worker: None });
+                number
+            }
+
+            fn get(&self, number: u64) -> Option<Job> {
+                <$type>::get(self, &number).map(|job| job.to_owned())
             }
 
             fn retry(&mut self, number: u64) -> Option<u32> {
@@ -51,9 +65,9 @@ pub(crate) fn serve(is_in_map: bool) -> ExitCode {
     if is_in_map { RowsReplica::main(BTreeMap::new) } else { RowsReplica::main(Table::new) }
 }
 
-async fn filled(rows: u64, options: &[&str]) -> (Machines, RowsStub) {
-    let mut machines = Machines::with_program(3, Program::Store(std::env::current_exe().unwrap())).await;
-    machines.start_all(options).await;
+/// A cluster of `binary`, which is a build of this benchmark, with this many rows.
+pub(crate) async fn filled(binary: PathBuf, rows: u64, options: &[&str]) -> (Machines, RowsStub) {
+    let machines = cluster::start(binary, options).await;
     let stub = RowsStub::cluster(machines.urls());
     for _ in 0..rows.div_ceil(ROWS_PER_FILL) {
         stub.fill().await.unwrap();
@@ -69,32 +83,47 @@ async fn for_each_file(machines: &Machines, operands: &str) {
     find.args(format!("-path */tables/* -exec dd if={{}} status=none {operands} ;").split(' ')).output().await.unwrap();
 }
 
+/// The updates a second that callers make to random rows.
+async fn update_rate(stub: &RowsStub, rows: u64, time: Duration) -> f64 {
+    rate(time, async || assert!(stub.retry(fastrand::u64(..rows)).await.unwrap().is_some())).await
+}
+
 pub(crate) async fn compare(rows: u64) {
-    let ((tables, table), (_maps, map)) = (filled(rows, &[]).await, filled(MAP_ROWS, &[IN_MAP]).await);
-    let (etcd, [mut on_disk, mut in_memory, mut puts]) = (Etcd::start().await, [const { Vec::new() }; 3]);
-    let update = async |stub: &RowsStub, rows| assert!(stub.retry(fastrand::u64(..rows)).await.unwrap().is_some());
-    let signal =
-        async |name| drop(futures_util::future::join_all(tables.running.values().map(|it| it.signal(name))).await);
-    for _ in 0..ROUNDS {
-        update(&table, rows).await;
-        for_each_file(&tables, "of=/dev/null bs=1M").await;
-        on_disk.push(rate(RUN, async || update(&table, rows).await).await);
-        // Their compactions must not go on at the cost of the others.
-        signal("STOP").await;
-        in_memory.push(rate(RUN / 3, async || update(&map, MAP_ROWS).await).await);
-        if let Some(etcd) = &etcd {
-            puts.push(rate(RUN / 3, async || etcd.put(fastrand::u64(..MAP_ROWS)).await).await);
-        }
-        signal("CONT").await;
+    let mut clusters = Vec::new();
+    for build in Build::all() {
+        let (tables, table) = filled(build.rows.clone(), rows, &[]).await;
+        suspend(&tables).await;
+        let (maps, map) = filled(build.rows, MAP_ROWS, &[IN_MAP]).await;
+        suspend(&maps).await;
+        clusters.push((build.name, tables, table, maps, map));
     }
-    print(&format!("updates a second, `Table` of {rows} rows in the system's cache"), on_disk);
-    update(&table, rows).await;
-    for_each_file(&tables, "iflag=nocache count=0").await;
-    println!(
-        "| the same once the cache is emptied | {:.0} |",
-        rate(RUN / 3, async || update(&table, rows).await).await
-    );
-    print(&format!("updates a second, `BTreeMap` of {MAP_ROWS} rows"), in_memory);
-    etcd.iter().for_each(|_| print(&format!("puts a second, etcd with up to {MAP_ROWS} keys"), puts.clone()));
-    crate::queue::print_disk(&tables).await;
+    let etcd = Etcd::start().await;
+    let mut runs = Runs::default();
+    for _ in 0..rounds() {
+        for (name, tables, table, maps, map) in &clusters {
+            resume(tables).await;
+            for_each_file(tables, "of=/dev/null bs=1M").await;
+            let case = format!("{name}, updates a second, `Table` of {rows} rows in the system's cache");
+            runs.add(case, update_rate(table, rows, RUN).await);
+            suspend(tables).await;
+
+            resume(maps).await;
+            let case = format!("{name}, updates a second, `BTreeMap` of {MAP_ROWS} rows");
+            runs.add(case, update_rate(map, MAP_ROWS, RUN / 3).await);
+            suspend(maps).await;
+        }
+        if let Some(etcd) = &etcd {
+            let puts = rate(RUN / 3, async || etcd.put(fastrand::u64(..MAP_ROWS)).await).await;
+            runs.add(format!("puts a second, etcd with up to {MAP_ROWS} keys"), puts);
+        }
+    }
+    for (name, tables, table, ..) in &clusters {
+        resume(tables).await;
+        for_each_file(tables, "iflag=nocache count=0").await;
+        let case = format!("{name}, updates a second once the system's cache is emptied");
+        runs.add(case, update_rate(table, rows, RUN / 3).await);
+        crate::queue::print_disk(tables).await;
+        suspend(tables).await;
+    }
+    runs.print();
 }

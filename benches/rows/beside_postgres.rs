@@ -1,0 +1,100 @@
+//! Inserts, updates and reads by key, in a `Table` and in PostgreSQL. Each caller has its own connection to the leader.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::callers::{TASK_BYTES, rounds};
+use crate::cluster::{self, Build, resume, suspend, used_by};
+use crate::common::machines::Machines;
+use crate::connections::JsonConnection;
+use crate::cost::{Cost, Runs, measure};
+use crate::postgres::Postgres;
+use crate::updates::filled;
+
+const CONNECTIONS: usize = 64;
+const RUN: Duration = Duration::from_secs(5);
+
+/// A table of this size fits into the caches of both systems.
+const FEW_ROWS: u64 = 100_000;
+
+/// One operation, as each system is asked for it.
+struct Operation {
+    name: &'static str,
+    method: &'static str,
+    arguments: Box<dyn Fn() -> String>,
+    script: String,
+}
+
+fn insert(method: &'static str) -> Operation {
+    let task = "v".repeat(TASK_BYTES);
+    let script = format!("INSERT INTO jobs (task) VALUES ('{task}') RETURNING number");
+    Operation { name: "insert", method, arguments: Box::new(move || format!(r#"{{"task":"{task}"}}"#)), script }
+}
+
+/// An operation on a random one of the first rows.
+fn by_key(name: &'static str, method: &'static str, statement: &str, rows: u64) -> Operation {
+    let script = format!("\\set number random(0, {rows} - 1)\n{statement}");
+    Operation {
+        name,
+        method,
+        arguments: Box::new(move || format!(r#"{{"number":{}}}"#, fastrand::u64(..rows))),
+        script,
+    }
+}
+
+pub(crate) async fn compare(rows: u64) {
+    let Some(programs) = std::env::var_os("POSTGRES").map(PathBuf::from) else {
+        return eprintln!("PostgreSQL is left out: set POSTGRES to the directory of its `initdb`");
+    };
+    let mut clusters = Vec::new();
+    for build in Build::all() {
+        let machines = cluster::start(build.jobs, &[]).await;
+        suspend(&machines).await;
+        clusters.push((build.name, machines));
+    }
+    take_turns("`jobs`", clusters, Postgres::start(programs.clone(), 0).await, &[insert("jobs.add")]).await;
+
+    for rows in [FEW_ROWS, rows] {
+        let (machines, _) = filled(Build::own().rows, rows, &[]).await;
+        suspend(&machines).await;
+        let update = "UPDATE jobs SET attempt = attempt + 1 WHERE number = :number RETURNING attempt";
+        let operations = [
+            insert("rows.add"),
+            by_key("update", "rows.retry", update, rows),
+            by_key("read", "rows.get", "SELECT * FROM jobs WHERE number = :number", rows),
+        ];
+        let postgres = Postgres::start(programs.clone(), rows).await;
+        take_turns(&format!("{rows} rows"), vec![("Traitwire", machines)], postgres, &operations).await;
+    }
+}
+
+/// Measures and prints each operation in each system. The clusters must be suspended.
+async fn take_turns(title: &str, clusters: Vec<(&str, Machines)>, postgres: Postgres, operations: &[Operation]) {
+    let mut runs = Runs::default();
+    for operation in operations {
+        let case = |system| format!("{title}, {}, {system}", operation.name);
+        for _ in 0..rounds() {
+            postgres.signal("STOP").await;
+            for (name, machines) in &clusters {
+                runs.add_cost(&case(*name), &measure_ours(machines, operation).await);
+            }
+            postgres.signal("CONT").await;
+            runs.add_cost(&case("PostgreSQL"), &postgres.measure(&operation.script, CONNECTIONS, RUN).await);
+        }
+    }
+    runs.print();
+}
+
+async fn measure_ours(machines: &Machines, operation: &Operation) -> Cost {
+    let leader = machines.url(resume(machines).await);
+    let mut connections = join_all((0..CONNECTIONS).map(|_| JsonConnection::open(&leader))).await;
+    let call = async |connection: &mut JsonConnection| {
+        let reply = connection.call(operation.method, &(operation.arguments)()).await;
+        assert_ne!(reply, b"null", "the row exists");
+    };
+    let cost = measure(&mut connections, RUN, || used_by(machines, &machines.ids()), call).await;
+    suspend(machines).await;
+    cost
+}
