@@ -94,8 +94,8 @@ pub(super) struct Driver {
     /// The callers that wait for the end of a change of the membership.
     changes: BTreeMap<Token, oneshot::Sender<ChangeResult>>,
     membership: watch::Sender<Arc<KnownMembership>>,
-    /// Whether a snapshot is being sent. It is kept readable for that.
-    sends_snapshot: bool,
+    /// Whether snapshots may have been kept readable for a transfer since they were last released.
+    keeps_snapshots: bool,
     /// The inputs that come before those in the inbox.
     backlog: VecDeque<Input>,
     /// The writes of all steps of this round.
@@ -155,7 +155,7 @@ impl Driver {
             transfers: Vec::new(),
             changes: BTreeMap::new(),
             membership,
-            sends_snapshot: false,
+            keeps_snapshots: false,
             backlog,
             persist: None,
         };
@@ -255,6 +255,9 @@ impl Driver {
     fn handle_round(&mut self, round: &mut Vec<Inbound>) -> ControlFlow<Result<(), StorageError>> {
         let mut messages = round.drain(..).peekable();
         while let Some(message) = messages.next() {
+            // A piece is read on another thread, so it may have opened its snapshot again after the release. That
+            // happens to the last message for a removed node.
+            self.keeps_snapshots |= message.ends_a_piece();
             match message {
                 Inbound::Request { from, request, answer } => {
                     let token = self.new_token();
@@ -410,9 +413,9 @@ impl Driver {
         }
         self.hand_out();
         self.publish_status();
-        let was_sending = self.sends_snapshot;
-        self.sends_snapshot = self.core.sends_snapshot();
-        if was_sending && !self.sends_snapshot {
+        let kept_snapshots = self.keeps_snapshots;
+        self.keeps_snapshots = self.core.sends_snapshot();
+        if kept_snapshots && !self.keeps_snapshots {
             self.peers.release_snapshots();
         }
         if self.core.role() != RaftRole::Leader {

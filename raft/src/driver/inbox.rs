@@ -61,6 +61,19 @@ pub(crate) enum Inbound {
     Stop,
 }
 
+impl Inbound {
+    /// Whether this is the outcome of sending a piece of a snapshot.
+    pub(super) fn ends_a_piece(&self) -> bool {
+        matches!(
+            self,
+            Self::Reply { reply: Reply::Snapshot(_), .. }
+                | Self::Failed { sent: Sent::Snapshot(..), .. }
+                | Self::SnapshotGone { .. }
+                | Self::SnapshotUnreadable { .. }
+        )
+    }
+}
+
 /// The sending side of a driver's inbox.
 #[derive(Clone)]
 pub(crate) struct Inbox {

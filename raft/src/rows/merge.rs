@@ -133,7 +133,7 @@ mod tests {
             layers in vec(btree_map(0..20_u8, any::<Option<u8>>(), 0..12), 0..6),
         ) {
             let change = |(key, value): (u8, Option<u8>)| (Bytes::from([key]), value.map(|value| Bytes::from([value])));
-            let newest: BTreeMap<_, _> = layers.iter().rev().cloned().flatten().collect();
+            let newest: BTreeMap<_, _> = layers.iter().rev().flat_map(BTreeMap::clone).collect();
             for direction in [Direction::Forward, Direction::Reverse] {
                 let layer = |changes: &BTreeMap<_, _>| {
                     Layer::whole(Box::new(direction.iterate(changes.clone().into_iter()).map(change).map(Ok)))

@@ -80,6 +80,41 @@ async fn kills_and_a_wiped_node_lose_no_row() {
     outlive_kills(4).await;
 }
 
+/// Whether any node has a transfer open. Its thread shows that, while more rows are left than it reads ahead.
+fn has_transfer(machines: &Machines) -> bool {
+    let threads =
+        machines.running.values().flat_map(|node| find(Path::new(&format!("/proc/{}/task", node.pid())), &[""]));
+    threads.filter_map(|thread| std::fs::read_to_string(thread.join("comm")).ok()).any(|name| name == "read-ahead\n")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_a_dead_node_ends_the_transfer_to_it() {
+    let mut machines = Machines::with_program(3, Program::Example("jobs")).await;
+    machines.start_all(&OPTIONS).await;
+    machines.settled().await;
+    let jobs = connect(&machines);
+    let text = "v".repeat(200_000);
+    for _ in 0..20 {
+        jobs.add(text.clone()).await.unwrap();
+    }
+    let dead = machines.leader().await % 3 + 1;
+    machines.kill(dead).await;
+    // These commands fail, so the log outgrows the rows, and is no longer kept for the dead node.
+    until(4 * PATIENCE, "a transfer", async || {
+        jobs.finish(0, 0, text.clone()).await.unwrap_err();
+        has_transfer(&machines).then_some(())
+    })
+    .await;
+    // Only a transfer of the newest snapshot can begin again, and one that has stalled for 10 s moves on to that.
+    tokio::time::sleep(Duration::from_secs(12)).await;
+
+    let mut remove = new_command(example("jobs"));
+    remove.args(["member", "remove", &dead.to_string(), "--endpoints", &machines.url(machines.leader().await)]);
+    let removed = soon(remove.output()).await.unwrap();
+    assert!(removed.status.success(), "{removed:?}");
+    until(PATIENCE, "the end of the transfer", async || (!has_transfer(&machines)).then_some(())).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: 200 kills"]
 async fn many_kills_lose_no_row() {
