@@ -21,9 +21,14 @@ use crate::shared::problems::MachineProblem;
 /// What other parts of a node note for its metrics.
 #[derive(Default)]
 pub(super) struct Noted {
-    pub(super) reachable_voters: AtomicU64,
+    /// The voters that do not answer. A new one counts as reachable until a call to it fails.
+    pub(super) silent_voters: AtomicU64,
     /// In seconds since 1970; 0 if no backup was confirmed since the start.
     pub(super) last_backup_time_s: AtomicU64,
+}
+
+fn voters(node: &DynNode) -> u64 {
+    node.rsm.raft().membership().borrow().membership.voters.len() as u64
 }
 
 /// Adds the metrics of a node to those that its server reports.
@@ -38,11 +43,9 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("has_leader", "Whether the node knows a leader", |node| truth(node.status().leader.is_some()));
     gauge("is_leader", "Whether the node leads", |node| truth(node.status().role == RaftRole::Leader));
     gauge("is_voter", "Whether the node votes; a learner does not", |node| truth(node.status().is_voter));
-    gauge("voters", "The number of voters in the cluster", |node| {
-        count(node.rsm.raft().membership().borrow().membership.voters.len() as u64)
-    });
+    gauge("voters", "The number of voters in the cluster", |node| count(voters(node)));
     gauge("reachable_voters", "The voters that answer the node, including itself", |node| {
-        count(node.noted.reachable_voters.load(Ordering::Relaxed))
+        count(voters(node).saturating_sub(node.noted.silent_voters.load(Ordering::Relaxed)))
     });
     gauge("last_backup_time_seconds", "When a saved backup was last reported to the node, or 0", |node| {
         count(node.noted.last_backup_time_s.load(Ordering::Relaxed))

@@ -220,6 +220,7 @@ impl Monitor {
                 self.peers.entry(peer).or_insert_with(|| Peer::new(url.clone(), now));
             }
         }
+        self.note_silent_voters();
     }
 
     /// Logs a new membership, once.
@@ -274,9 +275,13 @@ impl Monitor {
                 });
             }
         }
-        let is_silent = |voter: &NodeId| self.peers.get(voter).is_some_and(|peer| peer.contact.is_failing());
-        let reachable = self.voters.iter().filter(|voter| !is_silent(voter)).count();
-        self.noted.reachable_voters.store(reachable as u64, Ordering::Relaxed);
+        self.note_silent_voters();
+    }
+
+    fn note_silent_voters(&self) {
+        let is_silent = |voter: &&NodeId| self.peers.get(voter).is_some_and(|peer| peer.contact.is_failing());
+        let silent = self.voters.iter().filter(is_silent).count();
+        self.noted.silent_voters.store(silent as u64, Ordering::Relaxed);
     }
 
     /// Logs that the leader is missing, or that there is one again.
