@@ -113,13 +113,15 @@ impl Backups {
         })?;
         running.touch();
         let mut stream = running.stream.clone().lock_owned().await;
-        // The last piece is encoded and sent during the rest.
-        sleep_until(stream.rests_until).await;
+        // The last piece is encoded and sent during the rest. Even a timer that is due would wait for the next tick.
+        if Instant::now() < stream.rests_until {
+            sleep_until(stream.rests_until).await;
+        }
         // `with_disk` only supplies the thread that may block.
         let read = raft.with_disk(move || {
             let began = Instant::now();
             let piece = stream.piece(offset);
-            stream.rests_until = Instant::now() + began.elapsed().min(REST_MAX);
+            stream.rests_until = Instant::now() + rest_after(began.elapsed(), began - stream.rests_until);
             piece
         });
         let piece = read.await.map_err(|error| RpcError::internal(error.to_string()))?;
@@ -132,6 +134,12 @@ impl Backups {
         running.touch();
         Ok(piece)
     }
+}
+
+/// How long to rest after reading a piece for the time `work`. The last rest has lasted `overrun` longer than it had
+/// to, as it does if the timer or a thread is late, and this one is shorter by that.
+fn rest_after(work: Duration, overrun: Duration) -> Duration {
+    work.min(REST_MAX).saturating_sub(overrun)
 }
 
 /// Ends a backup once it has expired. Returns when the backup has ended, for whatever reason.
@@ -259,6 +267,14 @@ mod tests {
                 }
             }
             assert!(read == state, "{bytes}");
+        }
+    }
+
+    #[test]
+    fn a_rest_is_as_long_as_the_work_less_what_the_last_one_has_overrun() {
+        let ms = Duration::from_millis;
+        for (work, overrun, rest) in [(4, 0, 4), (4, 1, 3), (4, 9, 0), (500, 0, 100), (500, 30, 70)] {
+            assert_eq!(rest_after(ms(work), ms(overrun)), ms(rest), "{work} ms of work, {overrun} ms overrun");
         }
     }
 
