@@ -6,7 +6,7 @@
 //! - With an empty value, a record is a tombstone.
 //! - With an empty key, its value is the id of the next table (8 bytes). The id 0 ends the stream.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
 use super::header::{TableId, TablesHeader};
 use super::key_range::Bytes;
@@ -112,8 +112,7 @@ pub(crate) fn read_rows(header: &TablesHeader, stream: &mut dyn Read) -> impl It
 pub(crate) fn skip_rows(header: &TablesHeader, stream: &mut dyn Read) -> io::Result<()> {
     let mut reader = RowReader::new(header, stream);
     while let Some(value_bytes) = reader.next_key()? {
-        // If the stream ends within the value, the next record is missing.
-        io::copy(&mut (&mut reader.stream).take(value_bytes as u64), &mut io::sink())?;
+        reader.skip_value(value_bytes)?;
     }
     Ok(())
 }
@@ -124,7 +123,9 @@ struct RowReader<'a, R> {
     /// The table whose rows come next, or [`END`] before the first.
     table: TableId,
     /// The last key of that table, or no bytes before its first.
-    last_key: Bytes,
+    last_key: Vec<u8>,
+    /// Takes the next key. The two buffers take turns, so that a key needs no allocation.
+    new_key: Vec<u8>,
     rows_read: u64,
     /// The size of the rows so far, as totals count it.
     bytes_read: u64,
@@ -133,7 +134,7 @@ struct RowReader<'a, R> {
 impl<'a, R: Read> RowReader<'a, R> {
     fn new(header: &'a TablesHeader, stream: R) -> Self {
         let stream = io::BufReader::with_capacity(PIECE_BYTES, stream);
-        Self { header, stream, table: END, last_key: Bytes::default(), rows_read: 0, bytes_read: 0 }
+        Self { header, stream, table: END, last_key: Vec::new(), new_key: Vec::new(), rows_read: 0, bytes_read: 0 }
     }
 
     /// The next row or tombstone. `None` at the end of the stream.
@@ -141,7 +142,21 @@ impl<'a, R: Read> RowReader<'a, R> {
         let Some(value_bytes) = self.next_key()? else { return Ok(None) };
         let is_tombstone = value_bytes == 0;
         let value = if is_tombstone { None } else { Some(Bytes::from_reader(&mut self.stream, value_bytes)?) };
-        Ok(Some((self.table, (self.last_key.clone(), value))))
+        Ok(Some((self.table, (self.last_key[..].into(), value))))
+    }
+
+    /// Reads past a value without copying it.
+    fn skip_value(&mut self, mut value_bytes: usize) -> io::Result<()> {
+        while value_bytes > 0 {
+            let buffered_bytes = self.stream.fill_buf()?.len();
+            if buffered_bytes == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let skipped_bytes = buffered_bytes.min(value_bytes);
+            self.stream.consume(skipped_bytes);
+            value_bytes -= skipped_bytes;
+        }
+        Ok(())
     }
 
     /// Reads up to the value of the next row or tombstone, and returns the length of that. Its key is then `last_key`.
@@ -154,8 +169,9 @@ impl<'a, R: Read> RowReader<'a, R> {
             let key_bytes = usize::from(u16::from_le_bytes([key_low, key_high]));
             let value_bytes = u32::from_le_bytes(value_length) as usize;
             if key_bytes > 0 {
-                let key = Bytes::from_reader(&mut self.stream, key_bytes)?;
-                self.accept_row(key, value_bytes)?;
+                self.new_key.resize(key_bytes, 0);
+                self.stream.read_exact(&mut self.new_key)?;
+                self.accept_row(value_bytes)?;
                 return Ok(Some(value_bytes));
             }
 
@@ -172,18 +188,18 @@ impl<'a, R: Read> RowReader<'a, R> {
         }
     }
 
-    /// Counts a row or a tombstone. Fails if its key is not above the last one, if no table has begun yet, or if a full
-    /// snapshot has a tombstone.
-    fn accept_row(&mut self, key: Bytes, value_bytes: usize) -> io::Result<()> {
-        require(self.table != END && self.last_key < key, "its rows are out of order")?;
+    /// Counts the row or tombstone with `new_key`. Fails if that is not above the last key, if no table has begun yet,
+    /// or if a full snapshot has a tombstone.
+    fn accept_row(&mut self, value_bytes: usize) -> io::Result<()> {
+        require(self.table != END && self.last_key < self.new_key, "its rows are out of order")?;
         // So a wrong length allocates no more than a row may take.
         require(value_bytes <= VALUE_BYTES_MAX, "a row is too long")?;
         if self.header.is_full() {
             require(value_bytes > 0, "a row has no value")?;
         }
         self.rows_read += 1;
-        self.bytes_read += Totals::row_bytes(&key, value_bytes);
-        self.last_key = key;
+        self.bytes_read += Totals::row_bytes(&self.new_key, value_bytes);
+        std::mem::swap(&mut self.last_key, &mut self.new_key);
         Ok(())
     }
 
@@ -191,7 +207,7 @@ impl<'a, R: Read> RowReader<'a, R> {
     fn begin_table(&mut self, table: TableId) -> io::Result<()> {
         require(table > self.table && self.header.tables.contains_key(&table), "it has rows of an unknown table")?;
         self.table = table;
-        self.last_key = Bytes::default();
+        self.last_key.clear();
         Ok(())
     }
 

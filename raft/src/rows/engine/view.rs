@@ -4,7 +4,7 @@
 //! They also hide tombstones, which gaps must see. So this module reads the files directly.
 
 use std::io;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -139,7 +139,10 @@ fn iter_run(run: Run, keys: Range<Slice>, direction: Direction) -> LayerIter {
     // The files at the positions `first..end` overlap the range.
     let first = run.partition_point(|file| *file.metadata.key_range.max() < keys.start);
     let end = run.partition_point(|file| *file.metadata.key_range.min() < keys.end);
-    let ascending = (first..end).flat_map(move |position| run[position].range(keys.clone()));
+    let ascending = (first..end).flat_map(move |position| {
+        let file = &run[position];
+        file.range(bounds_within(file, &keys))
+    });
     let mut items = direction.iterate(ascending);
     // Any step may read a file, so each goes through `call_engine`, which turns a panic into an error.
     Box::new(std::iter::from_fn(move || {
@@ -149,6 +152,14 @@ fn iter_run(run: Run, keys: Range<Slice>, direction: Direction) -> LayerIter {
         });
         change.transpose()
     }))
+}
+
+/// The bounds of `keys` that cut a file. The engine searches each block for each bound, so the others are left out.
+fn bounds_within(file: &File, keys: &Range<Slice>) -> (Bound<Slice>, Bound<Slice>) {
+    let of_file = &file.metadata.key_range;
+    let start = if *of_file.min() < keys.start { Bound::Included(keys.start.clone()) } else { Bound::Unbounded };
+    let end = if *of_file.max() >= keys.end { Bound::Excluded(keys.end.clone()) } else { Bound::Unbounded };
+    (start, end)
 }
 
 /// The key of a row in the tree: the id of its table, and its own key. The id is big-endian, so tables sort by it.
