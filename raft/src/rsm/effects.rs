@@ -83,7 +83,8 @@ impl Effects {
         for (stream, events) in emitted {
             // The revision is the index of the command in the log.
             self.0.events.lock().add(stream, cx.revision(), cx.date_ms(), &events);
-            self.0.emitted.send_replace(());
+            // Without subscribers, this fails at once and spares the wake-up. A later one begins by reading the events.
+            let _ = self.0.emitted.send(());
         }
     }
 

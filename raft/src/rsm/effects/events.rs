@@ -1,6 +1,7 @@
 //! The latest events of each stream, as the items that subscribers receive.
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 
 use bytes::Bytes;
 use traitwire::RpcResult;
@@ -46,7 +47,10 @@ impl Events {
 
     /// Adds the events of a command, which are JSON, as one item. The oldest items of the stream make room for it.
     pub(super) fn add(&mut self, stream: &str, revision: Index, date_ms: DateMs, events: &[String]) {
-        let log = self.streams.entry(stream.to_owned()).or_insert_with(|| EventLog::beginning_at(self.beginning));
+        let log = match self.streams.get_mut(stream) {
+            Some(log) => log,
+            None => self.streams.entry(stream.to_owned()).or_insert(EventLog::beginning_at(self.beginning)),
+        };
         log.push(revision, date_ms, item_json(revision, events));
         log.trim(EVENT_BYTES_MAX);
     }
@@ -101,9 +105,11 @@ fn events_in(item: &str) -> &str {
 
 /// The item for the events of one command. It may be large, so it is written once, into just enough memory.
 pub(crate) fn item_json(revision: Index, events: &[String]) -> String {
-    let mut item = format!(r#"{{"revision":{revision},"events":["#);
-    // Each event is followed by a comma or by the closing bracket.
-    item.reserve_exact(events.iter().map(|event| event.len() + 1).sum::<usize>() + "}".len());
+    const FRAME_BYTES_MAX: usize = r#"{"revision":18446744073709551615,"events":[]}"#.len();
+    let event_bytes: usize = events.iter().map(|event| event.len() + ",".len()).sum();
+    let mut item = String::with_capacity(FRAME_BYTES_MAX + event_bytes);
+    // Writing to a string cannot fail.
+    let _ = write!(item, r#"{{"revision":{revision},"events":["#);
     for (position, event) in events.iter().enumerate() {
         if position > 0 {
             item.push(',');

@@ -21,7 +21,7 @@ use crate::bugs::effects::EffectBug;
 use crate::rsm::InvalidInput;
 use crate::services::raft::Index;
 
-/// How much of an item is encoded at once.
+/// About how much of the items is encoded at once.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// How many records of each kind follow the header of a snapshot.
@@ -235,14 +235,18 @@ struct Record {
 
 /// The bytes of a [`Record`] with these fields.
 fn encode_record(number: u64, name: &str, text: &str) -> Vec<u8> {
-    [&encode_head(number, name, text.len()), text.as_bytes()].concat()
+    let mut record = Vec::with_capacity(3 * size_of::<u64>() + name.len() + text.len());
+    write_head(&mut record, number, name, text.len());
+    record.extend_from_slice(text.as_bytes());
+    record
 }
 
-/// What precedes the text of a record.
-fn encode_head(number: u64, name: &str, text_bytes: usize) -> Vec<u8> {
-    let name_length = (name.len() as u64).to_le_bytes();
-    let text_length = (text_bytes as u64).to_le_bytes();
-    [&number.to_le_bytes(), &name_length, name.as_bytes(), &text_length].concat()
+/// Appends what precedes the text of a record.
+fn write_head(out: &mut Vec<u8>, number: u64, name: &str, text_bytes: usize) {
+    out.extend(number.to_le_bytes());
+    out.extend((name.len() as u64).to_le_bytes());
+    out.extend_from_slice(name.as_bytes());
+    out.extend((text_bytes as u64).to_le_bytes());
 }
 
 /// The records of a stream's items, in pieces. One item may have many megabytes, and is never copied whole.
@@ -251,22 +255,27 @@ fn encode_items(name: String, stream: EventLog<DateMs>, has_dates: bool) -> impl
     let mut next_revision = 0;
     let mut offset = 0;
     std::iter::from_fn(move || {
-        let (revision, date_ms, item) = stream.since(next_revision).next()?;
         let mut piece = Vec::new();
-        if offset == 0 {
-            if has_dates {
-                piece.extend(date_ms.to_le_bytes());
+        for (revision, date_ms, item) in stream.since(next_revision) {
+            if offset == 0 {
+                if has_dates {
+                    piece.extend(date_ms.to_le_bytes());
+                }
+                write_head(&mut piece, revision, &name, item.len());
             }
-            piece.extend(encode_head(revision, &name, item.len()));
+            let end = item.len().min(offset + PIECE_BYTES);
+            piece.extend_from_slice(&item.as_bytes()[offset..end]);
+            offset = end;
+            if offset == item.len() {
+                next_revision = revision + 1;
+                offset = 0;
+            }
+            // This also holds if the item is unfinished.
+            if piece.len() >= PIECE_BYTES {
+                break;
+            }
         }
-        let end = item.len().min(offset + PIECE_BYTES);
-        piece.extend_from_slice(&item.as_bytes()[offset..end]);
-        offset = end;
-        if offset == item.len() {
-            next_revision = revision + 1;
-            offset = 0;
-        }
-        Some(piece)
+        if piece.is_empty() { None } else { Some(piece) }
     })
 }
 
@@ -297,7 +306,12 @@ fn read_number(snapshot: &mut dyn Read) -> io::Result<u64> {
 /// Reads a length and a text of that length.
 fn read_text(snapshot: &mut dyn Read) -> io::Result<String> {
     let length = read_number(snapshot)?;
-    // The text grows as its bytes arrive, so that a damaged length cannot allocate more than the snapshot holds.
+    if length <= PIECE_BYTES as u64 {
+        let mut bytes = vec![0; length as usize];
+        snapshot.read_exact(&mut bytes)?;
+        return String::from_utf8(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
+    }
+    // A long text grows as its bytes arrive, so that a damaged length cannot allocate more than the snapshot holds.
     let mut text = String::new();
     snapshot.take(length).read_to_string(&mut text)?;
     if text.len() as u64 != length {
