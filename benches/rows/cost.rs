@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 
 use crate::callers::print;
+use crate::common::wait::PATIENCE;
 
 const WARM_UP: Duration = Duration::from_millis(500);
 
@@ -42,7 +43,7 @@ async fn call_for<C>(time: Duration, connections: &mut [C], call: &impl AsyncFn(
             calls.set(calls.get() + 1);
         }
     });
-    join_all(callers).await;
+    tokio::time::timeout(time + PATIENCE, join_all(callers)).await.expect("a call has no reply");
     calls.get().into()
 }
 
