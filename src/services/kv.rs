@@ -213,12 +213,13 @@ pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
         check_key(&fence.lock)?;
     }
     txn.conditions.iter().try_for_each(Condition::check)?;
+    // What the schema refuses is named before a rule that the schema cannot state.
+    txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| check_key(operation.key()))?;
     check_branch(&txn.then)?;
     check_branch(&txn.otherwise)
 }
 
-/// Checks the operations of `then` or of `else`: refuses an invalid key, a key that is written twice, and reading back
-/// too much of what the branch has written.
+/// Refuses a branch, `then` or `else`, that writes a key twice, or reads back too much of what it has written.
 fn check_branch(operations: &[Operation]) -> RpcResult<()> {
     // The size of the new value of each key that the branch has written so far.
     let mut written: BTreeMap<&str, usize> = BTreeMap::new();
@@ -226,7 +227,6 @@ fn check_branch(operations: &[Operation]) -> RpcResult<()> {
     let mut read_bytes = 0_usize;
     for operation in operations {
         let key = operation.key();
-        check_key(key)?;
         let bytes = match operation {
             Operation::Get { .. } => {
                 read_bytes += written.get(key).copied().unwrap_or(0);
@@ -246,4 +246,26 @@ fn check_branch(operations: &[Operation]) -> RpcResult<()> {
         )));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_invalid_key_is_named_before_one_that_is_written_twice() {
+        let delete = |key| json!({ "delete": { "key": key } });
+        for (txn, expected) in [
+            (json!({ "then": [delete("d"), delete("d")] }), "writes `d` twice"),
+            (json!({ "then": [delete("d"), delete("d"), delete("")] }), "`key` must have"),
+            (json!({ "then": [delete("d"), delete("d")], "else": [delete("")] }), "`key` must have"),
+        ] {
+            let error = check_txn(&serde_json::from_str(&txn.to_string()).unwrap()).unwrap_err();
+            assert!(error.message().contains(expected), "{txn}: {error}");
+        }
+    }
 }
