@@ -66,6 +66,11 @@ pub(super) trait BaseView: Send + Sync {
     /// Iterates over a key range. It may also yield tombstones, even for keys that no row has ever had.
     fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> Layer;
 
+    /// Iterates forward over a whole table, for a caller that reads all of it.
+    fn iter_all(self: Arc<Self>, table: TableId) -> Layer {
+        self.iter(table, &KeyRange::all(), Direction::Forward)
+    }
+
     /// The size of the files, including overwritten and removed rows.
     fn file_bytes(&self) -> u64 {
         0

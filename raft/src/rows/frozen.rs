@@ -188,7 +188,10 @@ impl FrozenRows {
     ) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
         let damage = self.lower.base.as_ref().map(|opened| opened.damage.clone()).unwrap_or_default();
         let changes = self.header.tables.clone().into_keys().flat_map(move |table| {
-            let layers = frozen.layer_iters(base.clone(), table, &KeyRange::all(), Direction::Forward);
+            let mut layers = frozen.layer_iters(table, &KeyRange::all(), Direction::Forward);
+            if let Some(base) = &base {
+                layers.push(base.clone().iter_all(table));
+            }
             merge(layers, Direction::Forward).map(move |change| Ok((table, change?)))
         });
         changes.inspect(move |change| {

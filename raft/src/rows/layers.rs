@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use super::base::{BaseView, TableChanges};
+use super::base::TableChanges;
 use super::changes::Changes;
 use super::header::TableId;
 use super::key_range::{Bytes, Direction, KeyRange};
@@ -69,23 +69,14 @@ impl FrozenLayers {
         self.newest_first(table).find_map(|changes| changes.get(key))
     }
 
-    /// An iterator over a key range for each frozen layer of a table, and then for `base`: newest first.
-    pub(super) fn layer_iters(
-        &self,
-        base: Option<Arc<dyn BaseView>>,
-        table: TableId,
-        range: &KeyRange,
-        direction: Direction,
-    ) -> Vec<Layer> {
+    /// An iterator over a key range for each frozen layer of a table, newest first.
+    pub(super) fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<Layer> {
         let mut layers = Vec::new();
         for changes in self.newest_first(table) {
             layers.push(changes.clone().layer(range.clone(), direction));
         }
         for spilled in self.spilled.iter().rev() {
             layers.push(spilled.iter(table, range, direction));
-        }
-        if let Some(base) = base {
-            layers.push(base.iter(table, range, direction));
         }
         layers
     }

@@ -99,7 +99,11 @@ impl RowStore {
     /// An iterator over a key range for each lower layer of a table, newest first.
     pub(super) fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<Layer> {
         let lower = self.lower.lock();
-        lower.frozen.layer_iters(lower.view(), table, range, direction)
+        let mut layers = lower.frozen.layer_iters(table, range, direction);
+        if let Some(view) = lower.view() {
+            layers.push(view.iter(table, range, direction));
+        }
+        layers
     }
 
     pub(super) fn base(&self) -> Option<Arc<OpenBase>> {

@@ -252,7 +252,7 @@ impl Reader {
         let begin = offset.min(self.state_bytes);
         let end = begin.saturating_add(bytes_max as u64).min(self.state_bytes);
         let block_bytes = BLOCK_BYTES as u64;
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity((end - begin) as usize);
         for block in begin / block_bytes..end.div_ceil(block_bytes) {
             let block_begin = block * block_bytes;
             let bytes = self.read_block(block, block_bytes.min(self.state_bytes - block_begin))?;

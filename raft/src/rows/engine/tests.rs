@@ -1,5 +1,6 @@
 //! The engine on real files: small disks and lost manifests.
 
+mod bulk;
 mod large_rows;
 mod sweep;
 
@@ -10,7 +11,7 @@ use std::time::Instant;
 use super::*;
 use crate::rows::header::TableInfo;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
-use crate::rows::merge::merge;
+use crate::rows::merge::{Layer, merge};
 use crate::rows::totals::Totals;
 
 const MIB: u64 = 1 << 20;
@@ -54,8 +55,15 @@ fn open(path: &Path, needed: RangeInclusive<Index>) -> io::Result<Engine> {
     Engine::open(path, 0, Arc::default(), &needed)
 }
 
+/// The rows of a view, which must be the same through the cache and in bulk.
 fn rows_of(view: Arc<dyn BaseView>) -> BTreeMap<u32, (Index, usize)> {
-    let changes = merge(vec![view.iter(1, &KeyRange::all(), Direction::Forward)], Direction::Forward);
+    let rows = rows_in(view.clone().iter(1, &KeyRange::all(), Direction::Forward));
+    assert_eq!(rows_in(view.iter_all(1)), rows);
+    rows
+}
+
+fn rows_in(layer: Layer) -> BTreeMap<u32, (Index, usize)> {
+    let changes = merge(vec![layer], Direction::Forward);
     let row =
         |key: Bytes, value: Bytes| (u32::from_be_bytes(*key.first_chunk().unwrap()), (value[0].into(), value.len()));
     changes.map(Result::unwrap).filter_map(|(key, value)| Some(row(key, value?))).collect()

@@ -3,8 +3,10 @@
 //! The engine's own reads take a lock that it holds while it syncs its manifest, which would stall the node's thread.
 //! They also hide tombstones, which gaps must see. So this module reads the files directly.
 
+mod scan;
+
 use std::io;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -91,6 +93,14 @@ impl EngineView {
     fn whole_value(&self, table: TableId, key: &[u8], stored: Bytes) -> io::Result<Bytes> {
         chunks::join(key, stored, |chunk_key| self.get_record(table, chunk_key))
     }
+
+    /// Merges what `read` finds of a table in each run. The result yields only the head of a large row.
+    fn merge_runs(self: Arc<Self>, table: TableId, direction: Direction, read: impl Fn(Run) -> LayerIter) -> Layer {
+        let runs = self.runs.iter().map(|run| Layer::whole(read(run.clone()))).collect();
+        let heads = merge(runs, direction).filter(|record| !is_chunk(record));
+        let complete = move |key: &Bytes, stored| self.whole_value(table, key, stored);
+        Layer { changes: Box::new(heads), complete: Some(Box::new(complete)) }
+    }
 }
 
 /// The size of a file, up to the end of its last section. The engine's own `file_size` omits the indexes and filters.
@@ -109,13 +119,14 @@ impl BaseView for EngineView {
         self.whole_value(table, key, stored).map(Some)
     }
 
-    /// Merges the runs, and yields only the head of a large row.
     fn iter(self: Arc<Self>, table: TableId, range: &KeyRange, direction: Direction) -> Layer {
-        let keys = engine_key(table, &range.start)..engine_key(table, &range.end);
-        let runs = self.runs.iter().map(|run| Layer::whole(iter_run(run.clone(), keys.clone(), direction))).collect();
-        let heads = merge(runs, direction).filter(|record| !is_chunk(record));
-        let complete = move |key: &Bytes, stored| self.whole_value(table, key, stored);
-        Layer { changes: Box::new(heads), complete: Some(Box::new(complete)) }
+        let keys = engine_keys(table, range);
+        self.merge_runs(table, direction, |run| scan::read_range(run, keys.clone(), direction))
+    }
+
+    fn iter_all(self: Arc<Self>, table: TableId) -> Layer {
+        let keys = engine_keys(table, &KeyRange::all());
+        self.merge_runs(table, Direction::Forward, |run| scan::read_in_bulk(run, keys.clone()))
     }
 
     fn file_bytes(&self) -> u64 {
@@ -128,38 +139,9 @@ fn is_chunk(record: &io::Result<Change>) -> bool {
 }
 
 /// The only file of a run that may have a key. `None` if the key is outside the range of each.
-fn find_file<'a>(run: &'a [File], key: &Slice) -> Option<&'a File> {
-    let files_below = run.partition_point(|file| file.metadata.key_range.max() < key);
-    run.get(files_below).filter(|file| file.metadata.key_range.min() <= key)
-}
-
-/// Iterates over the records and tombstones of a run within `keys`, which are made by `engine_key`. Each file is read
-/// only when it is reached.
-fn iter_run(run: Run, keys: Range<Slice>, direction: Direction) -> LayerIter {
-    // The files at the positions `first..end` overlap the range.
-    let first = run.partition_point(|file| *file.metadata.key_range.max() < keys.start);
-    let end = run.partition_point(|file| *file.metadata.key_range.min() < keys.end);
-    let ascending = (first..end).flat_map(move |position| {
-        let file = &run[position];
-        file.range(bounds_within(file, &keys))
-    });
-    let mut items = direction.iterate(ascending);
-    // Any step may read a file, so each goes through `call_engine`, which turns a panic into an error.
-    Box::new(std::iter::from_fn(move || {
-        let change = call_engine(|| {
-            let item = items.next().transpose()?;
-            Ok(item.map(into_change))
-        });
-        change.transpose()
-    }))
-}
-
-/// The bounds of `keys` that cut a file. The engine searches each block for each bound, so the others are left out.
-fn bounds_within(file: &File, keys: &Range<Slice>) -> (Bound<Slice>, Bound<Slice>) {
-    let of_file = &file.metadata.key_range;
-    let start = if *of_file.min() < keys.start { Bound::Included(keys.start.clone()) } else { Bound::Unbounded };
-    let end = if *of_file.max() >= keys.end { Bound::Excluded(keys.end.clone()) } else { Bound::Unbounded };
-    (start, end)
+fn find_file<'a>(run: &'a [File], key: &[u8]) -> Option<&'a File> {
+    let files_below = run.partition_point(|file| &file.metadata.key_range.max()[..] < key);
+    run.get(files_below).filter(|file| &file.metadata.key_range.min()[..] <= key)
 }
 
 /// The key of a row in the tree: the id of its table, and its own key. The id is big-endian, so tables sort by it.
@@ -167,10 +149,8 @@ pub(super) fn engine_key(table: TableId, key: &[u8]) -> Slice {
     Bytes::fused(&table.to_be_bytes(), key).into()
 }
 
-/// An item of the tree as a change, without the id of its table.
-fn into_change(item: InternalValue) -> Change {
-    let key = item.key.user_key[size_of::<TableId>()..].into();
-    (key, into_value(item))
+fn engine_keys(table: TableId, range: &KeyRange) -> Range<Slice> {
+    engine_key(table, &range.start)..engine_key(table, &range.end)
 }
 
 /// The value of an item of the tree. `None` for a tombstone.
