@@ -34,7 +34,10 @@ impl SortKey {
 
 impl Changes {
     pub(super) fn get(&self, key: &Bytes) -> Option<&Option<Bytes>> {
-        self.0.get(&SortKey::new(key.clone()))
+        let key = SortKey::new(key.clone());
+        // An appended row is above all keys, which is the longest search: it passes every key of each node.
+        let (last_key, _) = self.0.last_key_value()?;
+        if key > *last_key { None } else { self.0.get(&key) }
     }
 
     /// Returns the change that this one replaces.

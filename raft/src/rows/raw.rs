@@ -266,7 +266,7 @@ impl Stored {
             Some(max_key) => max_key,
             None => self.max_key.insert(self.read_max_key()),
         };
-        key <= max_key
+        key[..] <= max_key[..]
     }
 
     /// The highest key in the lower layers, or no bytes if they have none. A tombstone counts too, so this reads only

@@ -37,8 +37,8 @@ const MAGIC: [u8; 15] = *b"\xd9\xd9\xf7\x83\x69traitwire\x01";
 /// A buffer with a whole snapshot has at most its length divided by this as spare capacity: 25 MiB for 100 MiB.
 const SLACK_DIVISOR: usize = 4;
 
-/// The tag before a `Some` that would be ambiguous. It is "Some" in ASCII.
-const SOME: u64 = 0x536f_6d65;
+/// The tag before a `Some` that would be ambiguous. Its number has four bytes, which are "Some" in ASCII.
+const SOME: [u8; 5] = [major::TAG | 26, b'S', b'o', b'm', b'e'];
 
 /// The bits of the first byte of an item that hold its major type. The others hold or announce its argument.
 const MAJOR_BITS: u8 = 0xe0;

@@ -179,18 +179,9 @@ impl<'de> Reader<'de> {
     /// Consumes the tag [`SOME`] if it comes next, and returns whether it did.
     #[inline]
     fn take_some_tag(&mut self) -> bool {
-        let before = self.rest;
-        let Some((&first, rest)) = before.split_first() else { return false };
-        if first & MAJOR_BITS != major::TAG {
-            return false;
-        }
+        let Some(rest) = self.rest.strip_prefix(&SOME) else { return false };
         self.rest = rest;
-        let is_some_tag = matches!(self.argument(first), Ok(SOME));
-        // Any other tag stays unread.
-        if !is_some_tag {
-            self.rest = before;
-        }
-        is_some_tag
+        true
     }
 
     /// Reads the content of a `Some` after its tag. Tags can be nested, so each counts as a level.

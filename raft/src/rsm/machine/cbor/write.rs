@@ -36,39 +36,24 @@ struct Writer {
     fits_json: bool,
 }
 
-/// The start of an item: its major type and its argument, which is a value, a length or a tag (RFC 8949, section 3).
-struct Head {
-    buffer: [u8; 9],
-    length: usize,
-}
-
-impl Head {
-    /// The shortest head. An argument below 24 is in the low five bits of the first byte. Otherwise those are 24 to
-    /// 27, and the argument follows in 1, 2, 4 or 8 big-endian bytes: the number 300 is `19 01 2c`.
-    fn new(major: u8, argument: u64) -> Self {
-        let (low_bits, argument_bytes) = match argument {
-            0..24 => (argument as u8, 0),
-            24..0x100 => (24, 1),
-            0x100..0x1_0000 => (25, 2),
-            0x1_0000..0x1_0000_0000 => (26, 4),
-            _ => (27, 8),
-        };
-        let mut buffer = [0; 9];
-        buffer[0] = major | low_bits;
-        buffer[1..=argument_bytes].copy_from_slice(&argument.to_be_bytes()[8 - argument_bytes..]);
-        Self { buffer, length: 1 + argument_bytes }
-    }
-
-    fn as_bytes(&self) -> &[u8] {
-        &self.buffer[..self.length]
-    }
-}
-
 // Some of these methods cannot fail. They return a `Result` so that the methods of `Serializer` can end with them.
 impl Writer {
-    /// Appends a head, and the content whose length it gives, if any.
-    fn item(&mut self, major: u8, argument: u64, content: &[u8]) -> Result<(), Error> {
-        self.cbor.extend_from_slice(Head::new(major, argument).as_bytes());
+    /// Appends the start of an item: its major type and its argument, which is a value or a length (RFC 8949, section
+    /// 3). An argument below 24 is in the low five bits of the first byte. Otherwise those are 24 to 27, and the
+    /// argument follows in 1, 2, 4 or 8 big-endian bytes: the number 300 is `19 01 2c`.
+    fn head(&mut self, major: u8, argument: u64) -> Result<(), Error> {
+        match argument {
+            0..24 => self.fixed_item(major | argument as u8, &[]),
+            24..0x100 => self.fixed_item(major | 24, &[argument as u8]),
+            0x100..0x1_0000 => self.fixed_item(major | 25, &(argument as u16).to_be_bytes()),
+            0x1_0000..0x1_0000_0000 => self.fixed_item(major | 26, &(argument as u32).to_be_bytes()),
+            _ => self.fixed_item(major | 27, &argument.to_be_bytes()),
+        }
+    }
+
+    /// Appends a head, and the content whose length it gives.
+    fn item(&mut self, major: u8, content: &[u8]) -> Result<(), Error> {
+        self.head(major, content.len() as u64)?;
         // A large text would fill the buffer exactly, and the next byte would double it.
         if content.len() > self.cbor.capacity() {
             self.cbor.reserve(content.len() + content.len() / SPARE_PART);
@@ -77,7 +62,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Appends one of the first bytes in [`byte`], and the content that it announces, if any.
+    /// Appends a first byte, and the content that it announces, if any.
+    #[inline]
     fn fixed_item(&mut self, first: u8, content: &[u8]) -> Result<(), Error> {
         self.cbor.push(first);
         self.cbor.extend_from_slice(content);
@@ -87,7 +73,7 @@ impl Writer {
     /// Appends an integer that needs more than 64 bits, as its tag and a string of 16 bytes.
     fn big_integer(&mut self, tag: u8, magnitude: u128) -> Result<(), Error> {
         self.cbor.push(tag);
-        self.item(major::BYTES, 16, &magnitude.to_be_bytes())
+        self.item(major::BYTES, &magnitude.to_be_bytes())
     }
 
     /// Begins an array or a map. Fails at a depth that could not be read again.
@@ -153,7 +139,7 @@ impl Serializer for &mut Writer {
         let complement = !value.cast_unsigned();
         // An argument could hold numbers down to -2^64, but serde reads nothing below `i64::MIN` as 64 bits.
         if value >= i128::from(i64::MIN) {
-            self.item(major::NEGATIVE, complement as u64, &[])
+            self.head(major::NEGATIVE, complement as u64)
         } else {
             self.big_integer(byte::BIG_NEGATIVE, complement)
         }
@@ -161,7 +147,7 @@ impl Serializer for &mut Writer {
 
     fn serialize_u128(self, value: u128) -> Result<(), Error> {
         match u64::try_from(value) {
-            Ok(value) => self.item(major::UNSIGNED, value, &[]),
+            Ok(value) => self.head(major::UNSIGNED, value),
             Err(_) => self.big_integer(byte::BIG_UNSIGNED, value),
         }
     }
@@ -181,11 +167,11 @@ impl Serializer for &mut Writer {
     }
 
     fn serialize_str(self, value: &str) -> Result<(), Error> {
-        self.item(major::TEXT, value.len() as u64, value.as_bytes())
+        self.item(major::TEXT, value.as_bytes())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
-        self.item(major::BYTES, value.len() as u64, value)
+        self.item(major::BYTES, value)
     }
 
     fn serialize_none(self) -> Result<(), Error> {
@@ -197,11 +183,10 @@ impl Serializer for &mut Writer {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
         let start = self.cbor.len();
         value.serialize(&mut *self)?;
-        let tag = Head::new(major::TAG, SOME);
         let content = &self.cbor[start..];
-        let is_ambiguous = matches!(content, [byte::NULL | byte::UNDEFINED]) || content.starts_with(tag.as_bytes());
+        let is_ambiguous = matches!(content, [byte::NULL | byte::UNDEFINED]) || content.starts_with(&SOME);
         if is_ambiguous {
-            self.cbor.splice(start..start, tag.as_bytes().iter().copied());
+            self.cbor.splice(start..start, SOME);
             self.fits_json = false;
         }
         Ok(())
