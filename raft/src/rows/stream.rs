@@ -145,10 +145,14 @@ impl<'a, R: Read> RowReader<'a, R> {
         Ok(Some((self.table, (self.last_key[..].into(), value))))
     }
 
-    /// Reads past a value without copying it.
+    /// Reads past a value. `io::copy` would copy it, and set up a buffer for each row.
     fn skip_value(&mut self, mut value_bytes: usize) -> io::Result<()> {
         while value_bytes > 0 {
-            let buffered_bytes = self.stream.fill_buf()?.len();
+            let buffered_bytes = match self.stream.fill_buf() {
+                Ok(buffered) => buffered.len(),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            };
             if buffered_bytes == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

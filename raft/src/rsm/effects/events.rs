@@ -103,7 +103,7 @@ fn events_in(item: &str) -> &str {
     events.unwrap_or(item)
 }
 
-/// The item for the events of one command. It may be large, so it is written once, into just enough memory.
+/// The item for the events of one command. It may be large, so its memory is reserved once, and never doubles.
 pub(crate) fn item_json(revision: Index, events: &[String]) -> String {
     const FRAME_BYTES_MAX: usize = r#"{"revision":18446744073709551615,"events":[]}"#.len();
     let event_bytes: usize = events.iter().map(|event| event.len() + ",".len()).sum();

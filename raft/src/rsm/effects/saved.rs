@@ -306,13 +306,8 @@ fn read_number(snapshot: &mut dyn Read) -> io::Result<u64> {
 /// Reads a length and a text of that length.
 fn read_text(snapshot: &mut dyn Read) -> io::Result<String> {
     let length = read_number(snapshot)?;
-    if length <= PIECE_BYTES as u64 {
-        let mut bytes = vec![0; length as usize];
-        snapshot.read_exact(&mut bytes)?;
-        return String::from_utf8(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
-    }
     // A long text grows as its bytes arrive, so that a damaged length cannot allocate more than the snapshot holds.
-    let mut text = String::new();
+    let mut text = String::with_capacity(length.min(PIECE_BYTES as u64) as usize);
     snapshot.take(length).read_to_string(&mut text)?;
     if text.len() as u64 != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
