@@ -29,6 +29,7 @@ pub(crate) mod numbers;
 pub(crate) mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use serde_json::{Value, json};
 
@@ -70,6 +71,20 @@ const DIALECT: &str = "https://json-schema.org/draft/2020-12/schema";
 #[derive(Clone, Debug)]
 pub struct Catalogue {
     services: Vec<&'static ServiceDescriptor>,
+    /// The same in the order in which they were given, on which the names of types may depend.
+    given_services: Vec<&'static ServiceDescriptor>,
+    /// Empty only while a [deferred](Catalogue::deferred) catalogue has not needed them.
+    contents: OnceLock<Contents>,
+    /// The wire names of the methods whose callers send a stream.
+    client_streams: Vec<&'static str>,
+    /// The tools that documents show. The contract has all.
+    pub(crate) offered_tools: Vec<tools::MarkedTool>,
+    pub(crate) info: DocumentInfo,
+}
+
+/// The schemas of a catalogue.
+#[derive(Clone, Debug)]
+struct Contents {
     types: JsonDefinitions,
     /// The schemas of all documents, parsed: those of `types`, and those of messages whose types have no name.
     definitions: Definitions,
@@ -77,11 +92,6 @@ pub struct Catalogue {
     heights: Heights,
     /// By the wire names of the methods.
     messages: BTreeMap<&'static str, Messages>,
-    /// The wire names of the methods whose callers send a stream.
-    client_streams: Vec<&'static str>,
-    /// The tools that documents show. The contract has all.
-    pub(crate) offered_tools: Vec<tools::MarkedTool>,
-    pub(crate) info: DocumentInfo,
 }
 
 /// The messages of one method.
@@ -115,33 +125,43 @@ impl Catalogue {
     /// Fails if two methods claim the same wire name, or if a wire name cannot be part of a URL. The error lists every
     /// conflict with its place and a remedy. It also fails if two tools have the same name.
     pub fn new(services: &[&'static ServiceDescriptor]) -> Result<Self, SchemaError> {
+        let catalogue = Self::without_contents(services)?;
+        Ok(Self { contents: Contents::new(services).into(), ..catalogue })
+    }
+
+    /// The catalogue of a server, which derives its schemas when they are first needed. They would take much of its
+    /// start, and most servers are never asked for them.
+    ///
+    /// # Errors
+    /// Like [`Catalogue::new`].
+    #[doc(hidden)]
+    pub fn deferred(services: &[&'static ServiceDescriptor]) -> Result<Self, SchemaError> {
+        let catalogue = Self::without_contents(services)?;
+        // A type whose schema panics or never ends must stop the start, and not a server that is in use.
+        derive::visit_types(&Root::all(services));
+        Ok(catalogue)
+    }
+
+    fn without_contents(services: &[&'static ServiceDescriptor]) -> Result<Self, SchemaError> {
         let conflicts = wire_name_conflicts(services);
         if !conflicts.is_empty() {
             return Err(SchemaError::Names(conflicts));
         }
-        let (types, messages) = types_and_messages(services);
-        let mut definitions = Definitions::new();
-        for message in messages.values().flat_map(Messages::iter) {
-            // A message whose type has no name is not among `types`, and needs a definition of its own.
-            if !types.contains_key(&message.document) {
-                definitions.insert(message.document.clone(), Schema::parse(&message.schema));
-            }
-        }
-        for (name, schema) in &types {
-            definitions.insert(name.clone(), Schema::parse(schema));
-        }
+        let given_services = services.to_vec();
         // Readers look for the services that people call. The sort is stable.
         let mut services = services.to_vec();
         services.sort_by_key(|service| service.is_internal);
-        // How deeply nested the smallest value of each type is. Examples of recursive types need that to stay finite.
-        let heights = heights(&definitions);
         let client_streams = services.iter().flat_map(|service| service.extensions().client_streams());
         let client_streams = client_streams.copied().collect();
         // The methods with the option `tool`.
         let offered_tools = tools::marked(&services);
         tools::check(&offered_tools, &services)?;
         let info = DocumentInfo::default();
-        Ok(Self { services, types, heights, definitions, messages, client_streams, offered_tools, info })
+        Ok(Self { services, given_services, contents: OnceLock::new(), client_streams, offered_tools, info })
+    }
+
+    fn contents(&self) -> &Contents {
+        self.contents.get_or_init(|| Contents::new(&self.given_services))
     }
 
     /// The services in the order in which they were given, except that internal ones come last.
@@ -169,37 +189,37 @@ impl Catalogue {
     /// # Panics
     /// Panics if `method` does not belong to a service of the catalogue.
     pub fn messages(&self, method: &MethodDescriptor) -> &Messages {
-        self.messages.get(method.name).expect("the method belongs to a service of the catalogue")
+        self.contents().messages.get(method.name).expect("the method belongs to a service of the catalogue")
     }
 
     /// The schemas of all named types, by the names of their documents. References read `#/$defs/Name`.
     pub fn types(&self) -> &BTreeMap<String, Value> {
-        &self.types
+        &self.contents().types
     }
 
     /// The schemas of all type documents, parsed.
     pub(crate) fn definitions(&self) -> &Definitions {
-        &self.definitions
+        &self.contents().definitions
     }
 
     /// The named fields of `message`, if it is an object.
     pub(crate) fn fields(&self, message: &Message) -> Option<Fields<'_>> {
-        Fields::new(&self.definitions[&message.document], &self.definitions)
+        Fields::new(&self.definitions()[&message.document], self.definitions())
     }
 
     /// A small valid value of the type document `name`.
     pub(crate) fn example(&self, name: &str) -> Value {
-        example_of(name, &self.definitions, &self.heights)
+        example_of(name, self.definitions(), &self.contents().heights)
     }
 
     /// Valid values of the type document `name`: one for each of its alternatives.
     pub(crate) fn examples(&self, name: &str) -> Vec<Value> {
-        examples_of(name, &self.definitions, &self.heights)
+        examples_of(name, self.definitions(), &self.contents().heights)
     }
 
     /// The names of all type documents, sorted.
     pub fn document_names(&self) -> BTreeSet<&str> {
-        self.definitions.keys().map(String::as_str).collect()
+        self.definitions().keys().map(String::as_str).collect()
     }
 
     /// The type document `name`: JSON Schema 2020-12 that contains all definitions it refers to.
@@ -207,7 +227,7 @@ impl Catalogue {
         let schema = self.json_schema(name)?;
         // `get.reply`, a message without a named type, is "The reply of get". `Name.written` is just "Name".
         let title = match name.rsplit_once('.') {
-            Some((method, role)) if !self.types.contains_key(name) => format!("The {role} of {method}"),
+            Some((method, role)) if !self.types().contains_key(name) => format!("The {role} of {method}"),
             _ => name.strip_suffix(WRITTEN).unwrap_or(name).to_owned(),
         };
         Some(self.document(schema, name, &title))
@@ -215,12 +235,12 @@ impl Catalogue {
 
     /// The schema of the type document `name`, without the definitions that it refers to.
     pub(crate) fn json_schema(&self, name: &str) -> Option<&Value> {
-        if let Some(schema) = self.types.get(name) {
+        if let Some(schema) = self.types().get(name) {
             return Some(schema);
         }
         // A message whose type has no name is called after its method, as in `get.reply`.
         let (method, _role) = name.rsplit_once('.')?;
-        let message = self.messages.get(method)?.iter().find(|message| message.document == name)?;
+        let message = self.contents().messages.get(method)?.iter().find(|message| message.document == name)?;
         Some(&message.schema)
     }
 
@@ -231,7 +251,7 @@ impl Catalogue {
 
     /// A complete document: `schema` with the definitions that it refers to. References to its own `name` become `#`.
     fn document(&self, schema: &Value, name: &str, title: &str) -> Value {
-        let mut needed = reachable([schema], &self.types);
+        let mut needed = reachable([schema], self.types());
         needed.remove(name);
         let target = |other: &str| if other == name { ROOT.to_owned() } else { format!("{DEFINITIONS}{other}") };
         let retargeted = |schema: &Value| with_references(schema.clone(), &target);
@@ -247,7 +267,7 @@ impl Catalogue {
             _ => {}
         }
         if !needed.is_empty() {
-            let definitions = needed.into_iter().map(|name| (name.to_owned(), retargeted(&self.types[name])));
+            let definitions = needed.into_iter().map(|name| (name.to_owned(), retargeted(&self.types()[name])));
             object.insert("$defs".to_owned(), Value::Object(definitions.collect()));
         }
         document
@@ -268,6 +288,25 @@ impl<const N: usize> TryFrom<&[&'static ServiceDescriptor; N]> for Catalogue {
 
     fn try_from(services: &[&'static ServiceDescriptor; N]) -> Result<Self, SchemaError> {
         Self::new(services)
+    }
+}
+
+impl Contents {
+    fn new(services: &[&'static ServiceDescriptor]) -> Self {
+        let (types, messages) = types_and_messages(services);
+        let mut definitions = Definitions::new();
+        for message in messages.values().flat_map(Messages::iter) {
+            // A message whose type has no name is not among `types`, and needs a definition of its own.
+            if !types.contains_key(&message.document) {
+                definitions.insert(message.document.clone(), Schema::parse(&message.schema));
+            }
+        }
+        for (name, schema) in &types {
+            definitions.insert(name.clone(), Schema::parse(schema));
+        }
+        // How deeply nested the smallest value of each type is. Examples of recursive types need that to stay finite.
+        let heights = heights(&definitions);
+        Self { types, definitions, heights, messages }
     }
 }
 

@@ -112,6 +112,23 @@ pub(super) fn derive(roots: &[Root]) -> Derived {
     derived
 }
 
+/// Runs the schema function of each type in `roots`, and drops the results. All messages share a generator here, so
+/// this takes a small part of the time of [`derive()`].
+pub(super) fn visit_types(roots: &[Root]) {
+    for contract in &CONTRACTS {
+        let mut generator = new_generator(contract);
+        for root in roots {
+            (root.schema)(&mut generator);
+        }
+    }
+}
+
+fn new_generator(contract: &Contract) -> SchemaGenerator {
+    let mut settings = SchemaSettings::draft2020_12();
+    settings.contract = contract.clone();
+    settings.into_generator()
+}
+
 impl Derived {
     /// Returns the schema of the message `root` as it is read or as it is written: `contract` is `READ` or `WRITE`.
     /// `index` is the position of the message among all messages.
@@ -161,9 +178,7 @@ impl Derived {
 /// The names in `reserved` count as taken, so a type with such a name gets a number. That reveals whether a name such
 /// as `Reply2` is a type's own, or one that schemars has made from `Reply`.
 fn run(root: &Root, contract: &Contract, reserved: &[&String]) -> (Value, Map<String, Value>) {
-    let mut settings = SchemaSettings::draft2020_12();
-    settings.contract = contract.clone();
-    let mut generator = settings.into_generator();
+    let mut generator = new_generator(contract);
     for name in reserved {
         // Defines a placeholder type with this name.
         RESERVED_NAME.set((*name).clone());

@@ -19,6 +19,7 @@ mod messages_test;
 mod persister_test;
 mod schema_fit_test;
 mod spread_test;
+mod start_test;
 mod stream_test;
 mod tls_test;
 mod websocket_test;

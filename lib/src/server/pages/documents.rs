@@ -1,7 +1,7 @@
 //! The documents that a server publishes about itself: its API descriptions and schemas, below `/_schema`.
 //!
-//! Their contents are derived when the server starts, which also finds wire names that conflict. Each document is
-//! written when it is requested for the first time: most of them never are.
+//! A server that starts only checks them, which finds wire names that conflict, and describes its tools. Each document
+//! is written when it is requested for the first time: most of them never are.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -56,7 +56,7 @@ impl Documents {
         info: DocumentInfo,
         has_opt_in_tools: bool,
     ) -> Self {
-        let catalogue = match Catalogue::new(services) {
+        let catalogue = match Catalogue::deferred(services) {
             Ok(catalogue) => catalogue.with_info(info).with_opt_in_tools(has_opt_in_tools),
             Err(error) => panic!("the services of this server do not fit together: {error}"),
         };
@@ -144,14 +144,34 @@ impl Documents {
 
     /// The method at a path of the Connect protocol; `None` if there is none.
     pub(in crate::server) fn connect_method(&self, path: &str) -> Option<Arc<ConnectMethod>> {
-        let (service, _) = path.split_once('/')?;
-        // A request for a document must not derive all methods.
-        if service == "_schema" {
-            return None;
-        }
-        let all = || self.catalogue.connect_methods().into_iter().map(|(path, method)| (path, Arc::new(method)));
-        self.connect.get_or_init(|| all().collect()).get(path).cloned()
+        if may_be_connect(path) { self.connect_methods().get(path).cloned() } else { None }
     }
+
+    /// Whether [`Documents::connect_method`] would have to derive all methods for this path.
+    pub(in crate::server) fn lacks_connect_methods(&self, path: &str) -> bool {
+        self.connect.get().is_none() && may_be_connect(path)
+    }
+
+    /// Derives those methods, on a thread that does not serve other requests.
+    pub(in crate::server) async fn derive_connect_methods(self: &Arc<Self>) {
+        let _writing_guard = self.writing.lock().await;
+        let documents = Arc::clone(self);
+        let deriving = spawn_blocking(move || {
+            documents.connect_methods();
+        });
+        // If the task was cancelled, the next lookup does its work.
+        let _ = deriving.await;
+    }
+
+    fn connect_methods(&self) -> &HashMap<String, Arc<ConnectMethod>> {
+        let all = || self.catalogue.connect_methods().into_iter().map(|(path, method)| (path, Arc::new(method)));
+        self.connect.get_or_init(|| all().collect())
+    }
+}
+
+/// Whether a path has the form `Service/Method`, and is not that of a document.
+fn may_be_connect(path: &str) -> bool {
+    path.split_once('/').is_some_and(|(service, _)| service != "_schema")
 }
 
 impl Document {

@@ -42,6 +42,10 @@ pub(in crate::server) async fn respond(
 ) -> Response<Body> {
     state.on_request();
     let (head, body) = request.into_parts();
+    #[cfg(feature = "documents")]
+    if needs_connect_methods(state, head.uri.path()) {
+        Box::pin(state.documents().derive_connect_methods()).await;
+    }
     let grpc = GrpcRequest::recognize(state, &head);
     // This checks the host and the origin, against calls from foreign web pages, and yields the CORS headers for the
     // response. Native gRPC, unlike gRPC-Web and Connect, is only checked if it may come from a browser.
@@ -76,6 +80,20 @@ pub(in crate::server) async fn respond(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// Whether this is the first request whose path must be looked up among those of Connect. Deriving them takes too long
+/// for the thread that serves requests, which on a node also sends the heartbeats.
+#[cfg(feature = "documents")]
+fn needs_connect_methods(state: &ServerState, path: &str) -> bool {
+    if !state.documents().lacks_connect_methods(path.trim_start_matches('/')) {
+        return false;
+    }
+    #[cfg(feature = "grpc")]
+    if state.routes().find(path).is_some() {
+        return false;
+    }
+    !state.is_only_monitoring()
 }
 
 /// The response to a rejected request, in its protocol.
