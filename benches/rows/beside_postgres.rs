@@ -1,6 +1,7 @@
 //! Inserts, updates and reads by key, in a `Table` and in PostgreSQL. Each caller has its own connection to the leader.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,7 +9,7 @@ use futures_util::future::join_all;
 use crate::callers::{TASK_BYTES, rounds};
 use crate::cluster::{self, Build, resume, suspend, used_by};
 use crate::common::machines::Machines;
-use crate::connections::JsonConnection;
+use crate::connections::{Arguments, JsonCaller};
 use crate::cost::{Cost, Runs, measure};
 use crate::postgres::Postgres;
 use crate::updates::filled;
@@ -23,14 +24,14 @@ const FEW_ROWS: u64 = 100_000;
 struct Operation {
     name: &'static str,
     method: &'static str,
-    arguments: Box<dyn Fn() -> String>,
+    arguments: Arguments,
     script: String,
 }
 
 fn insert(method: &'static str) -> Operation {
     let task = "v".repeat(TASK_BYTES);
     let script = format!("INSERT INTO jobs (task) VALUES ('{task}') RETURNING number");
-    Operation { name: "insert", method, arguments: Box::new(move || format!(r#"{{"task":"{task}"}}"#)), script }
+    Operation { name: "insert", method, arguments: Arc::new(move || format!(r#"{{"task":"{task}"}}"#)), script }
 }
 
 /// An operation on a random one of the first rows.
@@ -39,7 +40,7 @@ fn by_key(name: &'static str, method: &'static str, statement: &str, rows: u64) 
     Operation {
         name,
         method,
-        arguments: Box::new(move || format!(r#"{{"number":{}}}"#, fastrand::u64(..rows))),
+        arguments: Arc::new(move || format!(r#"{{"number":{}}}"#, fastrand::u64(..rows))),
         script,
     }
 }
@@ -89,12 +90,9 @@ async fn take_turns(title: &str, clusters: Vec<(&str, Machines)>, postgres: Post
 
 async fn measure_ours(machines: &Machines, operation: &Operation) -> Cost {
     let leader = machines.url(resume(machines).await);
-    let mut connections = join_all((0..CONNECTIONS).map(|_| JsonConnection::open(&leader))).await;
-    let call = async |connection: &mut JsonConnection| {
-        let reply = connection.call(operation.method, &(operation.arguments)()).await;
-        assert_ne!(reply, b"null", "the row exists");
-    };
-    let cost = measure(&mut connections, RUN, || used_by(machines, &machines.ids()), call).await;
+    let open = |_| JsonCaller::open(&leader, operation.method, operation.arguments.clone());
+    let callers = join_all((0..CONNECTIONS).map(open)).await;
+    let cost = measure(callers, RUN, || used_by(machines, &machines.ids())).await;
     suspend(machines).await;
     cost
 }

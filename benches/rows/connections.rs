@@ -2,11 +2,13 @@
 //! cores with the nodes.
 
 use std::io::Write as _;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use traitwire::http::Request;
+use traitwire_testkit::load::Worker;
 
 async fn connect(url: &str) -> TcpStream {
     let socket = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
@@ -14,20 +16,28 @@ async fn connect(url: &str) -> TcpStream {
     socket
 }
 
-/// JSON over HTTP/1.1.
-pub(crate) struct JsonConnection {
+/// Makes the JSON of the next call.
+pub(crate) type Arguments = Arc<dyn Fn() -> String + Send + Sync>;
+
+/// Calls one method with JSON over HTTP/1.1.
+pub(crate) struct JsonCaller {
     socket: BufReader<TcpStream>,
     buffer: Vec<u8>,
+    method: &'static str,
+    arguments: Arguments,
 }
 
-impl JsonConnection {
-    pub(crate) async fn open(url: &str) -> Self {
-        Self { socket: BufReader::new(connect(url).await), buffer: Vec::new() }
+impl JsonCaller {
+    pub(crate) async fn open(url: &str, method: &'static str, arguments: Arguments) -> Self {
+        Self { socket: BufReader::new(connect(url).await), buffer: Vec::new(), method, arguments }
     }
+}
 
-    /// Returns the reply of a call, which must succeed.
-    pub(crate) async fn call(&mut self, method: &str, arguments: &str) -> &[u8] {
-        let Self { socket, buffer } = self;
+impl Worker for JsonCaller {
+    /// The call must succeed. Returns whether its reply has a value, which that for a missing row has not.
+    async fn call(&mut self) -> bool {
+        let Self { socket, buffer, method, arguments } = self;
+        let arguments = arguments();
         buffer.clear();
         write!(buffer, "POST /{method} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n").unwrap();
         write!(buffer, "content-length: {}\r\n\r\n{arguments}", arguments.len()).unwrap();
@@ -43,7 +53,7 @@ impl JsonConnection {
         buffer.resize(length, 0);
         socket.read_exact(buffer).await.unwrap();
         assert!(is_success, "{}", String::from_utf8_lossy(buffer));
-        buffer
+        !buffer.is_empty() && buffer != b"null"
     }
 }
 

@@ -1,9 +1,10 @@
 //! The rate of a call and the CPU time that servers spend on it, over several runs.
 
-use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::convert::Infallible;
+use std::time::Duration;
 
-use futures_util::future::join_all;
+use traitwire_testkit::load::{CpuTime, Worker, run_after};
+use traitwire_testkit::usage::own_cpu_time;
 
 use crate::callers::print;
 use crate::common::wait::PATIENCE;
@@ -16,35 +17,13 @@ pub(crate) struct Cost {
     pub(crate) cpu_us: f64,
 }
 
-/// Makes one call after another on each connection, for some time. `used` reads the CPU time of the servers.
-pub(crate) async fn measure<C>(
-    connections: &mut [C],
-    time: Duration,
-    used: impl Fn() -> Duration,
-    call: impl AsyncFn(&mut C),
-) -> Cost {
-    call_for(WARM_UP, connections, &call).await;
-    let used_before = used();
-    let began = Instant::now();
-    let calls = call_for(time, connections, &call).await;
-    Cost {
-        per_second: calls / began.elapsed().as_secs_f64(),
-        cpu_us: (used() - used_before).as_secs_f64() * 1e6 / calls,
-    }
-}
-
-/// Returns the number of calls. None is cut short, so the connections can be used again.
-async fn call_for<C>(time: Duration, connections: &mut [C], call: &impl AsyncFn(&mut C)) -> f64 {
-    let end = Instant::now() + time;
-    let calls = Cell::new(0_u32);
-    let callers = connections.iter_mut().map(async |connection| {
-        while Instant::now() < end {
-            call(connection).await;
-            calls.set(calls.get() + 1);
-        }
-    });
-    tokio::time::timeout(time + PATIENCE, join_all(callers)).await.expect("a call has no reply");
-    calls.get().into()
+/// Lets each caller make one call after another, for some time. `used` reads the CPU time of the servers.
+pub(crate) async fn measure(callers: Vec<impl Worker>, time: Duration, used: impl Fn() -> Duration) -> Cost {
+    let cpu_time = || Ok::<_, Infallible>(CpuTime { client: own_cpu_time(), servers: used() });
+    let run = run_after(WARM_UP, callers, time, cpu_time, drop);
+    let Ok(figures) = tokio::time::timeout(time + PATIENCE, run).await.expect("a call has no reply");
+    assert_eq!(figures.errors, 0, "calls had wrong replies");
+    Cost { per_second: figures.calls_per_second, cpu_us: figures.servers_cpu_us }
 }
 
 /// The runs of several cases, in the order of their first run.

@@ -1,11 +1,13 @@
 //! PostgreSQL on three nodes: a primary that waits for either of its two standbys, and pgbench as its callers.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use procfs::process::{Stat, all_processes};
 use tempfile::TempDir;
 use tokio::process::Command;
+use tokio::time::timeout;
 
 use crate::callers::TASK_BYTES;
 use crate::common::process::{Process, free_ports, new_command};
@@ -23,8 +25,8 @@ shared_buffers = 256MB
 max_wal_size = 8GB
 ";
 
-/// The unit of the times in `/proc/PID/stat`.
-const TICK: Duration = Duration::from_millis(10);
+/// How long one of its commands may take. Filling the table takes longest.
+const COMMAND_TIME_MAX: Duration = Duration::from_secs(900);
 
 pub(crate) struct Postgres {
     /// The directory with its programs.
@@ -122,15 +124,15 @@ impl Postgres {
     }
 
     /// The servers and their children.
-    fn processes(&self) -> Vec<ProcessTimes> {
-        let servers: Vec<_> = self.nodes.iter().map(Process::pid).collect();
-        let all = std::fs::read_dir("/proc").unwrap().filter_map(|entry| ProcessTimes::read(&entry.ok()?.path()));
-        all.filter(|process| servers.contains(&process.pid) || servers.contains(&process.parent)).collect()
+    fn processes(&self) -> Vec<Stat> {
+        let servers: Vec<_> = self.nodes.iter().map(|node| node.pid().cast_signed()).collect();
+        let all = all_processes().unwrap().filter_map(|process| process.ok()?.stat().ok());
+        all.filter(|process| servers.contains(&process.pid) || servers.contains(&process.ppid)).collect()
     }
 
     /// The CPU time of all its processes, including those that have exited.
     fn used(&self) -> Duration {
-        self.processes().iter().map(|process| process.used).sum()
+        self.processes().iter().map(used_with_children).sum()
     }
 
     /// Sends `STOP` or `CONT` to all its processes.
@@ -141,27 +143,17 @@ impl Postgres {
     }
 }
 
-struct ProcessTimes {
-    pid: u32,
-    parent: u32,
-    /// Its CPU time, and that of the children that it has waited for.
-    used: Duration,
-}
-
-impl ProcessTimes {
-    /// `None` unless this directory of `/proc` is that of a process.
-    fn read(directory: &Path) -> Option<Self> {
-        let stat = std::fs::read_to_string(directory.join("stat")).ok()?;
-        // The second field is a name in parentheses, which may contain anything.
-        let (_, after_name) = stat.rsplit_once(')')?;
-        let field = |number: usize| after_name.split_whitespace().nth(number - 3)?.parse::<u32>().ok();
-        let ticks: u32 = (14..=17).map(field).sum::<Option<_>>()?;
-        Some(Self { pid: directory.file_name()?.to_str()?.parse().ok()?, parent: field(4)?, used: TICK * ticks })
-    }
+/// The CPU time of a process, and of the children that it has waited for.
+fn used_with_children(process: &Stat) -> Duration {
+    let ticks = process.utime + process.stime + (process.cutime + process.cstime).cast_unsigned();
+    Duration::from_secs_f64(ticks as f64 / procfs::ticks_per_second() as f64)
 }
 
 async fn succeed(command: &mut Command) -> String {
-    let output = command.output().await.unwrap();
+    let Ok(output) = timeout(COMMAND_TIME_MAX, command.kill_on_drop(true).output()).await else {
+        panic!("{command:?} has not finished within {COMMAND_TIME_MAX:?}");
+    };
+    let output = output.unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
