@@ -66,6 +66,16 @@ fn only_the_tuning_of_the_allocator_may_be_unsafe() {
 }
 
 #[test]
+fn no_debug_assertion_stands_where_the_tests_turn_them_off() {
+    // The test profile in `Cargo.toml` names these crates.
+    let crates = ["raft/", "raft-client/", "rpc-schema/", "tests/sim/", "tests/testkit/"];
+    let debug_assertion = Regex::new(r"\bdebug_assert(_eq|_ne)?!").unwrap();
+    check("no test would run a `debug_assert!` here: use `assert!`", |path, text| {
+        crates.iter().any(|directory| shown(path).starts_with(directory)) && debug_assertion.is_match(text)
+    });
+}
+
+#[test]
 fn no_file_is_too_long_to_be_read() {
     check(&format!("split what has over {FILE_LINES_MAX} lines of code"), |path, text| {
         let is_test = path.components().any(|part| part.as_os_str() == "tests");

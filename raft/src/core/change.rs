@@ -36,7 +36,7 @@ impl Membership {
     /// if the change is in effect already. Fails if it is not possible. `self` must not be joint, because only one
     /// change may be under way; the result may be.
     pub(super) fn changed(&self, change: &MembershipChange, own: NodeId, rules: Rules) -> Result<Step, ChangeRefusal> {
-        debug_assert!(!self.is_joint() || !rules.one_change_at_a_time(), "a change begins during another one");
+        assert!(!self.is_joint() || !rules.one_change_at_a_time(), "a change begins during another one");
         let step = match change {
             MembershipChange::Add(member) => self.with_added(member)?,
             MembershipChange::Promote(node) => self.with_goal_vote(*node)?,

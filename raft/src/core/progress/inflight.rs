@@ -93,7 +93,10 @@ impl Inflights {
     }
 
     pub(super) fn check(&self) {
-        debug_assert!(self.messages.iter().is_sorted_by_key(|message| message.round), "messages are out of order");
-        debug_assert_eq!(self.bytes, self.messages.iter().map(|message| message.bytes).sum::<usize>());
+        // These pass all messages after each step, so only test builds run them.
+        if cfg!(any(debug_assertions, test, feature = "bugs")) {
+            assert!(self.messages.iter().is_sorted_by_key(|message| message.round), "messages are out of order");
+            assert_eq!(self.bytes, self.messages.iter().map(|message| message.bytes).sum::<usize>());
+        }
     }
 }
