@@ -154,6 +154,7 @@ pub struct StateRowsArgs {
     pub cursor: Option<String>,
     /// The most rows: by default 50, and at most 1,000. A page of large rows has fewer.
     #[serde(default)]
+    #[schemars(range(min = 1))]
     pub limit: Option<u32>,
     /// A value with more bytes of JSON is cut. By default, it is cut only if the node has no room for it.
     #[serde(default)]
@@ -189,6 +190,7 @@ pub struct StateTimersArgs {
     pub cursor: Option<String>,
     /// The most timers: by default 50, and at most 1,000. A page of large timers has fewer.
     #[serde(default)]
+    #[schemars(range(min = 1))]
     pub limit: Option<u32>,
 }
 
@@ -233,6 +235,7 @@ pub struct StateEventsArgs {
     pub cursor: Option<String>,
     /// The most commands: by default 50, and at most 1,000. A page of large events has fewer.
     #[serde(default)]
+    #[schemars(range(min = 1))]
     pub limit: Option<u32>,
 }
 
