@@ -13,6 +13,7 @@ use crate::common::soon;
 /// The threads on which the schema of [`Watched`] was derived.
 static THREADS: Mutex<Vec<ThreadId>> = Mutex::new(Vec::new());
 
+/// It is only a reply, because reading the options of a service derives the arguments of its first method.
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct Watched {
     #[schemars(schema_with = "note_thread")]
@@ -26,13 +27,13 @@ fn note_thread(_: &mut SchemaGenerator) -> Schema {
 
 #[traitwire::service(prefix = "echo")]
 trait Echo: Send + Sync {
-    async fn echo(&self, args: Watched) -> RpcResult<Watched>;
+    async fn echo(&self, text: String) -> RpcResult<Watched>;
 }
 
 #[traitwire::async_trait]
 impl Echo for () {
-    async fn echo(&self, args: Watched) -> RpcResult<Watched> {
-        Ok(args)
+    async fn echo(&self, text: String) -> RpcResult<Watched> {
+        Ok(Watched { text })
     }
 }
 
