@@ -5,7 +5,7 @@
 
 # The message of a test that fails is what counts, and is easily lost among the frames below it.
 export RUST_BACKTRACE=0
-# Each crate is built once here, also in the projects that steps create.
+# Each crate is built once here.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
