@@ -293,13 +293,19 @@ impl Applier {
         let next_index = self.state.lock().position.index + 1;
         let already_applied = next_index.checked_sub(first).expect("the state has all entries before these");
         let mut done = entries.len().min(usize::try_from(already_applied).unwrap_or(usize::MAX));
+        // The entries from `done` on. Those that a short turn leaves stay here, so that each is prepared only once.
+        let mut prepared = Vec::new();
         loop {
             if self.handles.tables.fills_memory() && !self.free_changed_rows().await? {
                 self.recovery.abandon();
                 return Ok(());
             }
             let end = entries.len().min(done + TURN_ENTRIES);
-            done += self.take_turn(first + done as u64, &entries[done..end])?;
+            let unprepared = &entries[done + prepared.len()..end];
+            prepared.extend(unprepared.iter().map(PreparedEntry::new));
+            let entry_count = self.take_turn(first + done as u64, &prepared)?;
+            prepared.drain(..entry_count);
+            done += entry_count;
             self.persist_progress();
             if done == entries.len() || self.recovery.is_blocked() {
                 return Ok(());
@@ -314,7 +320,7 @@ impl Applier {
     ///
     /// # Errors
     /// If the node must exit, as at an entry that it does not understand.
-    fn take_turn(&mut self, first: Index, entries: &[raft::Entry]) -> Result<usize, FatalError> {
+    fn take_turn(&mut self, first: Index, entries: &[PreparedEntry<'_>]) -> Result<usize, FatalError> {
         // The applied index that other tasks know. During a rebuild, it is ahead of the state.
         let published = self.status.applied.get();
         let mut state = self.state.lock();
@@ -326,7 +332,7 @@ impl Applier {
             self.status.set_rebuilding(false);
         }
         // A decision ends its turn, so only the last entry can be one. It may have begun or ended a consistency check.
-        if entries[..turn.entry_count].last().is_some_and(is_decision) {
+        if entries[..turn.entry_count].last().is_some_and(|last| is_decision(last.entry)) {
             self.snapshotter.note_decision(&state);
             let problem = state.digests.problem().map(|(_, text)| text.to_owned());
             self.raft.problems().set(self.raft.id(), MachineProblem::ConsistencyCheck, problem);
@@ -354,16 +360,16 @@ impl Applier {
     ///
     /// Outcomes up to the index `answered` are dropped: a rebuild applies those entries again, and their callers have
     /// their replies.
-    fn apply_entries(state: &mut AppliedState, first: Index, entries: &[raft::Entry], answered: Index) -> Turn {
+    fn apply_entries(state: &mut AppliedState, first: Index, entries: &[PreparedEntry<'_>], answered: Index) -> Turn {
         // Only stored tables need a time limit, because reading a row may wait for the disk.
         let deadline = state.handles.tables.are_stored().then(|| Instant::now() + TURN_TIME);
-        let prepared: Vec<_> = entries.iter().map(PreparedEntry::new).collect();
         // This is only a hint, by which the state machine may load the data of these commands into the CPU's cache.
-        state.prefetch(&prepared);
+        state.prefetch(entries);
 
         let mut turn = Turn { entry_count: 0, outcomes: Vec::with_capacity(entries.len()), halt: None };
         let mut bytes = 0;
-        for (entry, prepared) in entries.iter().zip(prepared) {
+        for &prepared in entries {
+            let entry = prepared.entry;
             let index = first + turn.entry_count as u64;
             match state.apply(index, prepared) {
                 Ok(Some(applied)) => {

@@ -144,8 +144,9 @@ impl Lookahead {
 }
 
 /// An entry that is recognized once, for both [`AppliedState::prefetch`] and [`AppliedState::apply`].
+#[derive(Clone, Copy)]
 pub(super) struct PreparedEntry<'a> {
-    entry: &'a raft::Entry,
+    pub(super) entry: &'a raft::Entry,
     /// Its parts, if it is a command in the usual form. Those are found without a parser.
     run: Option<RunEntry<'a>>,
 }

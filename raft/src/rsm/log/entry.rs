@@ -161,7 +161,7 @@ pub(in crate::rsm) fn timer(id: u64, stamp: Stamp<'_>) -> Command {
 }
 
 /// An entry that runs a command, which nearly all entries do.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::rsm) struct RunEntry<'a> {
     pub(in crate::rsm) id: u64,
     pub(in crate::rsm) stamp: Stamp<'a>,
