@@ -39,7 +39,7 @@ impl Echo for () {
 
 #[tokio::test]
 async fn schemas_are_derived_once_when_they_are_needed_and_not_on_the_thread_that_serves() {
-    for (path, status) in [("_schema/openapi.json", 200), ("unknown/path", 404)] {
+    for (path, status) in [("_schema/openapi.json", 200), ("unknown/path", 404), ("unknown%2Fpath", 404)] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(HttpServer::new(EchoServer::new(())).serve(listener, std::future::pending()));

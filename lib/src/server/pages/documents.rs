@@ -171,7 +171,7 @@ impl Documents {
 
 /// Whether a path has the form `Service/Method`, and is not that of a document.
 fn may_be_connect(path: &str) -> bool {
-    path.split_once('/').is_some_and(|(service, _)| service != "_schema")
+    path.split_once('/').is_some_and(|(service, _)| !service.is_empty() && service != "_schema")
 }
 
 impl Document {

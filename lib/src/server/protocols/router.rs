@@ -86,7 +86,9 @@ pub(in crate::server) async fn respond(
 /// for the thread that serves requests, which on a node also sends the heartbeats.
 #[cfg(feature = "documents")]
 fn needs_connect_methods(state: &ServerState, path: &str) -> bool {
-    if !state.documents().lacks_connect_methods(path.trim_start_matches('/')) {
+    // A slash may be percent-encoded. gRPC also looks up a path that cannot be decoded.
+    let name = content::decode_path(path).unwrap_or_else(|_| path.trim_start_matches('/').into());
+    if !state.documents().lacks_connect_methods(&name) {
         return false;
     }
     #[cfg(feature = "grpc")]
