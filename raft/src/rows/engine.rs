@@ -327,9 +327,10 @@ impl EngineInner {
     }
 
     /// Keeps connections from taking the descriptors of the files. Each file is open, and a major compaction or
-    /// reopening the tree opens as many again.
+    /// reopening the tree opens as many again. A bulk read opens one more of each run.
     fn hold_descriptors(&self) {
-        self.descriptors.set(2 * self.view().files().count());
+        let view = self.view();
+        self.descriptors.set(2 * view.files().count() + view.runs.len());
     }
 }
 
