@@ -266,6 +266,7 @@ impl Stored {
             Some(max_key) => max_key,
             None => self.max_key.insert(self.read_max_key()),
         };
+        // As slices, because `Bytes` itself compares a prefix first, which ascending keys share.
         key[..] <= max_key[..]
     }
 

@@ -140,6 +140,7 @@ fn is_chunk(record: &io::Result<Change>) -> bool {
 
 /// The only file of a run that may have a key. `None` if the key is outside the range of each.
 fn find_file<'a>(run: &'a [File], key: &[u8]) -> Option<&'a File> {
+    // Slices are compared, because `Slice` itself compares a prefix first, which keys of one table share.
     let files_below = run.partition_point(|file| &file.metadata.key_range.max()[..] < key);
     run.get(files_below).filter(|file| &file.metadata.key_range.min()[..] <= key)
 }
