@@ -194,6 +194,10 @@ impl Target {
                 assert!(method.is_read_only() || error.executed() == Executed::No, "{error}");
             }
             Err(error) if refusals.is_empty() => self.is_good_refusal(method, error),
+            // Of two mistakes, the store names an unknown field first, because a typo often causes the other one.
+            Err(error) if error.message().contains("unknown field") => {
+                is_refusal_of(error, &[refusals, unknown_fields].concat(), method);
+            }
             Err(error) => is_refusal_of(error, &refusals, method),
         }
     }
@@ -337,6 +341,16 @@ async fn a_leader_answers_what_the_schemas_say() {
         }
         target.lives().await;
     }
+}
+
+#[tokio::test]
+async fn an_unknown_field_is_named_before_an_invalid_one() {
+    let target = Target::leader(1).await;
+    let txn = target.methods().find(|method| method.name == "txn").unwrap();
+    let arguments = json!({ "then": [{ "delete": { "key": "", "version": 1 } }] });
+    let error = target.by_http(txn.name, &arguments.to_string()).await.unwrap_err();
+    assert!(error.message().starts_with("unknown field `delete.version`"), "{error}");
+    target.call(txn, &arguments, Route::Http).await;
 }
 
 /// Messages of the right form from a peer that does not keep the rules: they may make a node believe anything, but not
