@@ -7,6 +7,9 @@ FULL=(demo licences workflows simulator seeds slow errors upgrade soak attack us
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
 
+# How long all ignored tests may take together, in seconds. They need over an hour of CPU time on a Xeon at 2 GHz.
+SLOW_MAX=4800
+
 # Debian's rclone is too old to serve S3.
 RCLONE_VERSION=1.73.3
 
@@ -75,6 +78,7 @@ step_slow() {
     PATH=$cache/rclone-$RCLONE_VERSION/bin:$PATH
     TRAITWIRE_ETCD=$(.ci/etcd)
     export TRAITWIRE_ETCD
+    local TESTS_MAX=$SLOW_MAX
     # These compute, and do not wait as the other tests do, so each gets a core.
     TRAITWIRE_TEST_LONG=1 with_random_seed cargo test --no-fail-fast --tests -- --ignored --test-threads "$(nproc)" --skip rolling::
 }
