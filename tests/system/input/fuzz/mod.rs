@@ -195,8 +195,10 @@ impl Target {
             }
             Err(error) if refusals.is_empty() => self.is_good_refusal(method, error),
             // Of two mistakes, the store names an unknown field first, because a typo often causes the other one.
-            Err(error) if error.message().contains("unknown field") => {
-                is_refusal_of(error, &[refusals, unknown_fields].concat(), method);
+            // `unknown_fields` lacks those of an invalid alternative, so the name is looked up in the arguments.
+            Err(error) if unknown_field(error).is_some_and(|name| text.contains(&format!("{}:", json!(name)))) => {
+                assert_eq!(error.code(), Code::InvalidArgument, "{error}");
+                assert!(method.is_read_only() || error.executed() == Executed::No, "{error}");
             }
             Err(error) => is_refusal_of(error, &refusals, method),
         }
@@ -256,6 +258,12 @@ enum Route {
     InProcess,
     Http,
     JsonRpc,
+}
+
+/// The field that the store has refused as unknown, without its path.
+fn unknown_field(error: &RpcError) -> Option<&str> {
+    let (path, _advice) = error.message().strip_prefix("unknown field `")?.split_once('`')?;
+    path.rsplit('.').next()
 }
 
 /// That an error refuses the arguments, before anything was done, and names one of the fields that are wrong.
