@@ -82,6 +82,8 @@ class Cluster:
         (directory / "shop.token").write_text(self.token)
         self.tls = ssl.create_default_context(cafile=directory / "ca.pem")
         self.start(*self.addresses)
+        # Callers tell the leader from followers by this, and begin before the first kill.
+        wait_until("a node leads", self.find_leader)
 
     def start(self, *addresses: str) -> None:
         peers = ",".join(f"{number}=https://{it}" for number, it in enumerate(self.addresses, 1))
