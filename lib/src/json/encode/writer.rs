@@ -31,8 +31,9 @@ fn room_for(text: &str) -> usize {
 /// and `Some(None)` are all written as null.
 #[inline]
 pub(super) fn write<T: Serialize + ?Sized>(message: &T, buffer: String) -> Result<(String, bool)> {
-    let mut writer = Writer { out: buffer.into_bytes(), may_have_lost: false, is_verbatim: false };
-    writer.out.reserve(FIRST_BYTES);
+    // A new buffer costs less than growing an empty one.
+    let out = if buffer.capacity() < FIRST_BYTES { Vec::with_capacity(FIRST_BYTES) } else { buffer.into_bytes() };
+    let mut writer = Writer { out, may_have_lost: false, is_verbatim: false };
     // This asks whether the linked serde_json still marks raw JSON with the private name that this writer looks for.
     if verbatim::is_understood() {
         message.serialize(&mut writer)?;
