@@ -8,7 +8,8 @@ use serde_json::Value;
 /// The JSON that the argument `name` stands for, by the tool's `input` schema. `None` if it is meant to be absent. A
 /// value of a type that the schema allows is never changed.
 pub(super) fn meant<'a>(input: &Value, name: &str, json: &'a str) -> Option<Cow<'a, str>> {
-    let schema = &input["properties"][name];
+    let properties = member(input, "properties");
+    let schema = member(properties, name);
     if allows_type_of(schema, json) {
         return Some(json.into());
     }
@@ -28,10 +29,10 @@ pub(super) fn meant<'a>(input: &Value, name: &str, json: &'a str) -> Option<Cow<
 
 /// Whether a schema allows the type of a value. In doubt, it does.
 fn allows_type_of(schema: &Value, json: &str) -> bool {
-    if let Some(alternatives) = schema["anyOf"].as_array().or(schema["oneOf"].as_array()) {
+    if let Some(alternatives) = member(schema, "anyOf").as_array().or(member(schema, "oneOf").as_array()) {
         return alternatives.iter().any(|alternative| allows_type_of(alternative, json));
     }
-    match schema["type"].as_str() {
+    match member(schema, "type").as_str() {
         Some("null") => json == "null",
         Some("boolean") => matches!(json, "true" | "false"),
         Some("integer" | "number") => json.starts_with(|first: char| first == '-' || first.is_ascii_digit()),
@@ -40,6 +41,13 @@ fn allows_type_of(schema: &Value, json: &str) -> bool {
         Some("object") => json.starts_with('{'),
         Some(_) | None => true,
     }
+}
+
+/// The same as `schema[name]`. Each argument takes five such lookups, and comparing a schema's few names costs less
+/// than hashing one.
+fn member<'a>(schema: &'a Value, name: &str) -> &'a Value {
+    let Some(members) = schema.as_object() else { return &Value::Null };
+    members.iter().find(|(found, _)| *found == name).map_or(&Value::Null, |(_, value)| value)
 }
 
 #[cfg(test)]

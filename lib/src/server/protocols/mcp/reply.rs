@@ -1,5 +1,7 @@
 //! Writes results and errors. What a model can act on is a result with `isError`; the rest is a protocol error.
 
+use std::borrow::Cow;
+
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -52,7 +54,11 @@ impl Reply<'_> {
     /// The reply to a tool call whose method has returned the JSON `value`. If it is replayed, a second text tells
     /// the model that this is the stored reply of an earlier call with the same idempotency key.
     pub(super) fn success(self, tool: &Tool, value: &[u8], key: KeyUse) -> Bytes {
-        let mut value = String::from_utf8_lossy(value);
+        // For valid text, `from_utf8` is several times as fast as `from_utf8_lossy`.
+        let mut value = match str::from_utf8(value) {
+            Ok(text) => Cow::Borrowed(text),
+            Err(_) => String::from_utf8_lossy(value),
+        };
         // `structuredContent` must be an object, so a tool may wrap its reply in the field `result` of one.
         if tool.wraps_reply {
             value = [r#"{"result":"#, &value, "}"].concat().into();

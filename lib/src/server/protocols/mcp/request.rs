@@ -176,8 +176,9 @@ fn check_header(headers: &HeaderMap, name: &HeaderName, in_body: &str, is_requir
     let decode = |value: &[u8]| STANDARD.decode(value.strip_prefix(b"=?base64?")?.strip_suffix(b"?=")?).ok();
     let agrees_in_base64 = |value: &HeaderValue| decode(value.as_bytes()).as_deref() == Some(in_body.as_bytes());
     let agrees = |value: &HeaderValue| value == in_body || (name == NAME && agrees_in_base64(value));
-    let is_missing = is_required && !headers.contains_key(name);
-    if !is_missing && headers.get_all(name).iter().all(agrees) {
+    let values = headers.get_all(name);
+    let is_missing = is_required && values.iter().next().is_none();
+    if !is_missing && values.iter().all(agrees) {
         return Ok(());
     }
     Err(malformed(HEADER_MISMATCH, format!("the header `{name}` must be `{}`, as in the body", Excerpt(in_body))))
