@@ -186,7 +186,6 @@ def errors(row: Row) -> int:
 
 def main(folder: Path) -> int:
     machine = (folder / "machine.md").read_text()
-    processor = machine.splitlines()[0].removeprefix("- Processor: ")
     print(f"## The machine\n\n{machine}", end="")
     has_failures = False
     for heading, make in SECTIONS:
@@ -200,7 +199,7 @@ def main(folder: Path) -> int:
             print(f"| {' | '.join(line)} |")
         failed = sum(errors(row) for row in rows)
         # The benchmark of streams ends at the first error instead of counting them.
-        print(f"\nMachine: {processor}. Runs: {runs(rows)}. Failed operations: {failed}.")
+        print(f"\nRuns: {runs(rows)}. Failed operations: {failed}.")
         has_failures |= failed > 0
     return int(has_failures)
 
