@@ -43,9 +43,10 @@ pub(crate) struct Effects(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     timers: Mutex<Timers>,
-    // The next four fields are copies of what `timers` says, for readers that avoid its lock. `Effects::change_timers`
+    // The next five fields are copies of what `timers` says, for readers that avoid its lock. `Effects::change_timers`
     // keeps them up to date.
     is_full: AtomicBool,
+    timer_bytes: AtomicU64,
     has_dates: AtomicBool,
     /// [`Effects::first_time_ms`] with its bits inverted, so that the default of 0 stands for `u64::MAX`: no timer.
     inverted_first_time_ms: AtomicU64,
@@ -94,6 +95,7 @@ impl Effects {
         let mut timers = self.0.timers.lock();
         let result = change(&mut timers);
         self.0.is_full.store(timers.len() >= TIMERS_MAX, Ordering::Relaxed);
+        self.0.timer_bytes.store(timers.bytes(), Ordering::Relaxed);
         self.0.has_dates.store(timers.queue(Queue::Date).len() > 0, Ordering::Relaxed);
         let first_time_ms = timers.queue(Queue::Time).next().map_or(u64::MAX, |timer| timer.due_ms);
         // The bits are inverted, so that the field's default of 0 stands for `u64::MAX`: no timer.
@@ -207,7 +209,7 @@ impl Effects {
 
     /// About how much memory the timers take.
     pub(super) fn timer_bytes(&self) -> u64 {
-        self.0.timers.lock().bytes()
+        self.0.timer_bytes.load(Ordering::Relaxed)
     }
 
     /// About how much memory the events take.
