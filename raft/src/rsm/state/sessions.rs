@@ -2,6 +2,7 @@
 //! The sessions are a part of the replicated state: they are the same on all nodes at the same index.
 
 mod replies;
+mod reply_text;
 mod saved;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use serde::Deserialize;
 use traitwire::sync::Mutex;
 
 use self::replies::{KeptReply, Replies};
+use self::reply_text::ReplyText;
 use self::saved::SavedSession;
 use crate::services::raft::Index;
 use crate::services::rsm::Ticket;
@@ -128,7 +130,7 @@ impl Session {
             return if is_other_command {
                 SessionCheck::NumberTaken
             } else {
-                SessionCheck::Done(kept.reply.to_string())
+                SessionCheck::Done(kept.reply.as_str().to_owned())
             };
         }
         if number < self.answered_below {
@@ -327,7 +329,7 @@ impl Sessions {
     pub(in crate::rsm) fn keep(&mut self, ticket: &Ticket, command: &str, reply: &str) {
         if let Some(session) = self.by_id.get_mut(&ticket.session) {
             let command_crc = Some(crc32fast::hash(command.as_bytes()));
-            let kept = KeptReply { number: ticket.number, reply: reply.into(), command_crc };
+            let kept = KeptReply { number: ticket.number, reply: ReplyText::new(reply), command_crc };
             self.reply_bytes += kept.bytes();
             session.replies.add(kept);
         }

@@ -1,7 +1,8 @@
 //! The replies that one session keeps until its client has them.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+
+use super::reply_text::ReplyText;
 
 /// The approximate memory that a reply takes beside its text. It decides when sessions end, so it never changes.
 const REPLY_OVERHEAD: usize = 64;
@@ -14,8 +15,7 @@ const SPARE_FACTOR_MAX: usize = 4;
 pub(super) struct KeptReply {
     /// The serial number of the command in its session.
     pub(super) number: u64,
-    /// A snapshot shares the text.
-    pub(super) reply: Arc<str>,
+    pub(super) reply: ReplyText,
     /// The CRC-32 of the command. Snapshots of earlier versions lack it.
     pub(super) command_crc: Option<u32>,
 }
@@ -99,7 +99,7 @@ mod tests {
                     model.extract_if(..number, |_, _| true).map(|(_, kept)| KeptReply::bytes(&kept)).sum::<usize>();
                 assert_eq!(replies.drop_below(number), freed);
             } else if replies.get(number).is_none() {
-                let kept = KeptReply { number, reply: step.to_string().into(), command_crc: None };
+                let kept = KeptReply { number, reply: ReplyText::new(&step.to_string()), command_crc: None };
                 replies.add(kept.clone());
                 model.insert(number, kept);
             }

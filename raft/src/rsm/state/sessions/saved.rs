@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use serde::{Deserialize, Serialize};
 
 use super::replies::{KeptReply, Replies};
+use super::reply_text::ReplyText;
 use super::{Session, Sessions};
 use crate::services::raft::Index;
 
@@ -30,7 +31,8 @@ impl From<SavedSession<Box<str>>> for Session {
         let SavedSession { last_used, answered_below, commands, owner, name, .. } = saved;
         let mut replies = Replies::default();
         for (number, reply) in saved.replies {
-            replies.add(KeptReply { number, reply: reply.into(), command_crc: commands.get(&number).copied() });
+            let reply = ReplyText::new(&reply);
+            replies.add(KeptReply { number, reply, command_crc: commands.get(&number).copied() });
         }
         Self { last_used, ranked_at: last_used, answered_below, replies, owner, name }
     }
@@ -40,7 +42,7 @@ impl<'a> From<&'a Session> for SavedSession<&'a str> {
     fn from(session: &'a Session) -> Self {
         let Session { last_used, answered_below, ref replies, owner, name, .. } = *session;
         let commands = replies.iter().filter_map(|kept| Some((kept.number, kept.command_crc?))).collect();
-        let replies = replies.iter().map(|kept| (kept.number, &*kept.reply)).collect();
+        let replies = replies.iter().map(|kept| (kept.number, kept.reply.as_str())).collect();
         Self { last_used, answered_below, replies, commands, owner, name }
     }
 }
