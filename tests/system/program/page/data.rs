@@ -48,6 +48,8 @@ async fn stuck_job(browser: Arc<Browser>) {
 
     // The browser notes each answer that is an error, and nothing else has gone wrong.
     assert!(browser.console().await.iter().all(|line| line.contains("backup.state.rows - Failed to load")));
+    // The reloaded page has figures only after its second sample, and without figures it marks none as old.
+    browser.until(&shows("#tiles", "/s")).await;
     jobs.machines.kill(1).await;
     browser
         .until(&format!("{} && {}", shows("#figures-age", "are old"), shows("#data-state", "cannot be read now")))
