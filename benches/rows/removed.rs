@@ -53,7 +53,7 @@ async fn thread_ms(machines: &Machines, work: impl Future<Output = ()>) -> f64 {
 
 async fn restart(machines: &mut Machines, stub: &QueuesStub, signal: &str) {
     machines.process(1).signal(signal).await;
-    machines.ended(1).await;
+    machines.exited(1).await;
     machines.start_all(&[QUEUES]).await;
     // This waits for the replay, and passes no removed row.
     stub.add(0, Vec::new()).await.unwrap();

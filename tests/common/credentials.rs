@@ -21,33 +21,37 @@ use super::wait::{PATIENCE, within};
 /// Makes clients for URLs.
 pub(crate) type Connect = Arc<dyn Fn(&str) -> RpcClient + Send + Sync>;
 
-/// A folder with an authority, what it has signed, and a file of tokens.
+/// A directory with a certificate authority (CA), the certificates that it has signed, and a file of bearer tokens.
 pub(crate) struct Credentials {
-    folder: TempDir,
+    directory: TempDir,
 }
 
-/// Opens raw connections to nodes whose certificates this authority has signed.
-pub(crate) fn connector(authority: &Path) -> TlsConnector {
+/// Opens raw connections to nodes whose certificates the CA in this file has signed.
+pub(crate) fn connector(ca_file: &Path) -> TlsConnector {
+    let certificate = CertificateDer::from_pem_file(ca_file).expect("the file has a certificate");
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(authority).expect("the file has a certificate")).expect("it is valid");
-    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-    let config = config.with_safe_default_protocol_versions().expect("the provider supports them");
-    Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into()
+    roots.add(certificate).expect("the certificate is valid");
+    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    TlsConnector::from(Arc::new(config))
 }
 
-/// Runs `traitwire` with a file or a folder as the last argument, and returns what it prints.
+/// Runs `traitwire` with a file or a directory as the last argument, and returns what it prints.
 async fn traitwire(arguments: &[&str], path: &Path) -> String {
     let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     command.args(arguments).arg(path).kill_on_drop(true);
     let Output { status, stdout, stderr } = within(PATIENCE, "a command", command.output()).await.unwrap();
-    assert!(status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&stderr));
+    assert!(status.success(), "{arguments:?} must succeed: {}", String::from_utf8_lossy(&stderr));
     String::from_utf8(stdout).unwrap()
 }
 
 impl Credentials {
-    /// An authority with certificates for nodes 1 to `nodes`, and no tokens.
+    /// A CA with certificates for nodes 1 to `nodes`, and no tokens.
     pub(crate) async fn create(nodes: u64) -> Self {
-        let credentials = Self { folder: tempfile::tempdir().unwrap() };
+        let credentials = Self { directory: tempfile::tempdir().unwrap() };
         std::fs::write(credentials.tokens(), r#"{"tokens":[]}"#).unwrap();
         credentials.cert(&["ca"]).await;
         for id in 1..=nodes {
@@ -58,47 +62,58 @@ impl Credentials {
 
     /// Runs `traitwire cert`.
     pub(crate) async fn cert(&self, arguments: &[&str]) {
-        traitwire(&[&["cert"], arguments, &["--dir"]].concat(), self.folder.path()).await;
+        let arguments = [&["cert"], arguments, &["--dir"]].concat();
+        traitwire(&arguments, self.directory.path()).await;
     }
 
     /// Runs `traitwire token`, and returns what it prints.
     pub(crate) async fn token(&self, arguments: &[&str]) -> String {
-        let printed = traitwire(&[&["token"], arguments, &["--file"]].concat(), &self.tokens()).await;
+        let arguments = [&["token"], arguments, &["--file"]].concat();
+        let printed = traitwire(&arguments, &self.tokens()).await;
         printed.trim().to_owned()
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn tokens(&self) -> PathBuf {
         self.file("tokens.json")
     }
 
-    /// What `serve` needs to know of these files.
+    /// The arguments that give these files to `serve`.
     pub(crate) fn arguments(&self, node: u64) -> Vec<OsString> {
         let files = [
-            ("--ca", "ca.pem".to_owned()),
-            ("--cert", format!("node-{node}.pem")),
-            ("--key", format!("node-{node}.key")),
-            ("--tokens", "tokens.json".to_owned()),
+            ("--ca", self.file("ca.pem")),
+            ("--cert", self.file(&format!("node-{node}.pem"))),
+            ("--key", self.file(&format!("node-{node}.key"))),
+            ("--tokens", self.tokens()),
         ];
-        files.into_iter().flat_map(|(option, name)| [option.into(), self.file(&name).into()]).collect()
+        let mut arguments = Vec::new();
+        for (option, path) in files {
+            arguments.push(OsString::from(option));
+            arguments.push(path.into_os_string());
+        }
+        arguments
     }
 
-    /// What the caller with the certificate of this name needs, or one without a certificate.
+    /// The TLS settings of the caller with the certificate of this name, or of one without a certificate.
     pub(crate) fn tls(&self, name: Option<&str>) -> Tls {
         self.tls_trusting(name, self.file("ca.pem"))
     }
 
-    /// The same with another file of authorities.
+    /// Like [`Self::tls`], with another file of CA certificates.
     pub(crate) fn tls_trusting(&self, name: Option<&str>, authorities: PathBuf) -> Tls {
-        let file = |kind: &str| name.map(|name| self.file(&format!("{name}.{kind}")));
-        let (certificate, key, authorities) = (file("pem"), file("key"), Some(authorities));
-        Tls::open(TlsFiles { certificate, key, authorities, requires_certificates: false }).unwrap()
+        let files = TlsFiles {
+            certificate: name.map(|name| self.file(&format!("{name}.pem"))),
+            key: name.map(|name| self.file(&format!("{name}.key"))),
+            authorities: Some(authorities),
+            requires_certificates: false,
+        };
+        Tls::open(files).unwrap()
     }
 
-    /// Clients that name themselves by a token, and have no certificate. Each has connections of its own.
+    /// Clients that authenticate with a bearer token, and have no certificate. Each has connections of its own.
     pub(crate) fn connect_with_token(&self, token: &str) -> Connect {
         let tls = self.tls(None);
         let token = HeaderValue::try_from(format!("Bearer {token}")).unwrap();

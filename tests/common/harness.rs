@@ -1,4 +1,4 @@
-//! The arguments that `cargo test` passes on to every target, meant for the standard harness of tests.
+//! The arguments that `cargo test` passes on to every target, meant for the standard test harness.
 
 /// The arguments of the standard harness. Those without a meaning for a single test are accepted without effect, so
 /// that a user can pass them to all targets.
@@ -38,6 +38,8 @@ impl HarnessArguments {
     pub(crate) fn selects(&self, name: &str) -> bool {
         let matches = |filter: &String| if self.exact { filter == name } else { name.contains(filter.as_str()) };
         let is_wanted = self.filters.is_empty() || self.filters.iter().any(matches);
-        is_wanted && !self.skip.iter().any(matches) && !self.ignored
+        let is_skipped = self.skip.iter().any(matches);
+        // `--ignored` runs only the ignored tests.
+        is_wanted && !is_skipped && !self.ignored
     }
 }

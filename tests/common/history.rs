@@ -4,15 +4,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use traitwire::{KVError, KvClient, Version, async_trait};
-use traitwire_checker::{CallId, History, Input, Operation, Outcome, Time, Verdict, check, search};
+use traitwire_checker::{CallId, History, Input, Outcome, Time, Verdict, check, search};
 
 use super::wait::{promised, within};
 
 /// The steps of the check for one key. It needs a few per call, so this is enough for millions of calls.
 const STEPS_MAX: u64 = 50_000_000;
-/// Histories of up to this number of calls are also checked by a search with this number of steps, which may end
-/// without a verdict.
+/// Histories of up to this many calls are also checked by a search, as a second opinion. It is too slow for long ones.
 const SEARCH_CALLS_MAX: usize = 3_000;
+/// The search can take exponential time, so it gives up after this many steps. That does not fail the test.
 const SEARCH_STEPS_MAX: u64 = 50_000;
 
 /// How long a call may take before the test fails instead of hanging: longer than any fault of a test lasts.
@@ -26,6 +26,7 @@ pub(crate) struct Recorder {
 
 struct Record {
     history: History,
+    /// The last time that was handed out, in nanoseconds since the start.
     latest: Time,
 }
 
@@ -46,7 +47,7 @@ impl Recorder {
         Arc::new(RecordedClient { id, inner: Arc::new(inner), recorder: Arc::clone(self) })
     }
 
-    /// The history so far. A call that is under way has no answer yet.
+    /// The history so far. A call that is in flight has no answer yet.
     pub(crate) fn history(&self) -> History {
         self.record().history.clone()
     }
@@ -57,15 +58,22 @@ impl Recorder {
         self.tick(&mut record)
     }
 
-    /// How long the calls took that began between these moments, sorted. A call under way counts as if it ended now.
+    /// The sorted latencies of the calls that began between these moments. A call in flight counts as returning now.
     pub(crate) fn latencies(&self, from: Time, to: Time) -> Vec<Duration> {
         let now = self.now();
         let record = self.record();
         let operations = record.history.operations();
-        let first = operations.partition_point(|it| it.invoked < from);
-        let within = operations[first..].iter().take_while(|it| it.invoked < to);
-        let ended = |it: &Operation| it.completion.as_ref().map_or(now, |(at, _)| *at);
-        let mut latencies: Vec<_> = within.map(|it| Duration::from_nanos(ended(it) - it.invoked)).collect();
+        // The calls are in the order in which they began.
+        let first = operations.partition_point(|call| call.invoked < from);
+        let mut latencies = Vec::new();
+        for call in operations[first..].iter().take_while(|call| call.invoked < to) {
+            let returned = match &call.completion {
+                Some((at, _)) => *at,
+                None => now,
+            };
+            latencies.push(Duration::from_nanos(returned - call.invoked));
+        }
+        // The clients need not wait for the sort.
         drop(record);
         latencies.sort_unstable();
         latencies
@@ -74,11 +82,11 @@ impl Recorder {
     /// Panics with a report unless the history is linearizable.
     pub(crate) fn check(&self) {
         let history = self.history();
-        let verdict = check(&history, STEPS_MAX);
-        promised!(verdict.is_legal(), "{verdict}");
+        let result = check(&history, STEPS_MAX);
+        promised!(result.is_legal(), "{result}");
         if history.operations().len() <= SEARCH_CALLS_MAX {
-            let second = search(&history, SEARCH_STEPS_MAX);
-            assert!(!matches!(second, Verdict::Illegal(_)), "the checker contradicts itself: {second}");
+            let second_opinion = search(&history, SEARCH_STEPS_MAX);
+            assert!(!matches!(second_opinion, Verdict::Illegal(_)), "the checker contradicts itself: {second_opinion}");
         }
     }
 
@@ -94,7 +102,7 @@ impl Recorder {
         record.history.complete(call, outcome, now);
     }
 
-    /// The current time, which differs at each call to keep the order of events.
+    /// The current time, which differs at each call: the checker takes events at the same time for concurrent ones.
     fn tick(&self, record: &mut Record) -> Time {
         let elapsed = u64::try_from(self.started.elapsed().as_nanos()).expect("a test ends within 500 years");
         record.latest = elapsed.max(record.latest + 1);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::task::JoinSet;
-use traitwire::{KVError, KvClient, RpcClient};
+use tokio::task::{JoinHandle, JoinSet};
+use traitwire::{KVError, KvClient, RpcClient, Version};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::client::SingleKvClient;
 use traitwire_kv::services::rsm::{Rsm, RsmStub, StatusReply};
@@ -18,31 +18,32 @@ use super::credentials::{Connect, Credentials};
 use super::history::{RecordedClient, Recorder};
 use super::machines::{Machines, Program, required_status};
 use super::network::NetworkConfig;
-use super::process::ServerProcess;
 use super::proxy::Proxy;
 use super::wait::{promised, until, within};
 
-/// How long it may take until there is a leader, once a majority can talk.
+/// How long it may take until there is a leader, once a quorum (a majority) is connected.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node may take to catch up with the others.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a node may take to report its status. A node that is stopped never does.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long clients may take to end their last calls once the faults are over.
+/// How long clients may take to finish their last calls once the faults are over.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a status is asked for while a test waits for it to change.
-const STATUS_EVERY: Duration = Duration::from_millis(20);
+/// How often a test polls a status while it waits for a change.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A cluster of nodes 1 to n, and the record of its clients.
 pub(crate) struct Cluster {
     pub(crate) machines: Machines,
-    /// What the nodes have got besides their ids and peers.
+    /// The arguments of the nodes besides their ids and peers.
     arguments: Vec<OsString>,
+    /// The networks between the nodes, by the ids of the sender and the receiver of requests.
     links: BTreeMap<(u64, u64), Proxy>,
+    /// The network between the clients and each node.
     fronts: BTreeMap<u64, Proxy>,
     pub(crate) recorder: Arc<Recorder>,
-    clients: AtomicU64,
-    /// How clients reach nodes that know callers by tokens.
+    last_client_id: AtomicU64,
+    /// How clients reach nodes that require bearer tokens.
     connect: Option<Connect>,
 }
 
@@ -52,7 +53,7 @@ impl Cluster {
         Self::start_with(nodes, config.clone(), config, &[]).await
     }
 
-    /// The same with different networks, and more arguments for the nodes.
+    /// Like [`Self::start`], with different networks, and more arguments for the nodes.
     pub(crate) async fn start_with(
         nodes: u64,
         between: NetworkConfig,
@@ -81,37 +82,49 @@ impl Cluster {
             fronts.insert(id, Proxy::start(&machines.url(id), in_front.clone()).await);
         }
         machines.start_all(arguments).await;
-        machines.founding_is_known().await;
+        machines.wait_for_bootstrap().await;
         let arguments = arguments.iter().map(Into::into).collect();
         Self { links, fronts, arguments, ..Self::without_networks(machines) }
     }
 
     /// A cluster without simulated networks: nodes and clients reach each other directly. Each node may have this
-    /// number of descriptors open. With credentials, clients have this token.
+    /// number of descriptors open. With credentials, clients have this bearer token.
     pub(crate) async fn start_exposed(
         nodes: u64,
         descriptors_max: usize,
         credentials: Option<(&Credentials, &str)>,
     ) -> Self {
-        let mut machines =
-            Machines::with_program(nodes, Program::LimitedStore(descriptors_max)).await.with_default_election_timeout();
-        if credentials.is_some() {
-            machines = machines.with_certificates();
-        }
-        let security = |id| credentials.map(|(files, _)| files.arguments(id)).unwrap_or_default();
-        machines.start_together(&machines.ids(), security).await;
-        let connect = credentials.map(|(files, token)| files.connect_with_token(token));
-        Self { connect, ..Self::without_networks(machines) }
+        let machines = Machines::with_program(nodes, Program::LimitedStore(descriptors_max)).await;
+        let mut machines = machines.with_default_election_timeout();
+        let Some((credentials, token)) = credentials else {
+            machines.start_all(&[]).await;
+            return Self::without_networks(machines);
+        };
+        let mut machines = machines.with_certificates();
+        machines.start_together(&machines.ids(), |id| credentials.arguments(id)).await;
+        let connect = credentials.connect_with_token(token);
+        Self { connect: Some(connect), ..Self::without_networks(machines) }
     }
 
     fn without_networks(machines: Machines) -> Self {
-        let (arguments, links, fronts, clients) = Default::default();
-        Self { machines, arguments, links, fronts, recorder: Recorder::new(), clients, connect: None }
+        Self {
+            machines,
+            arguments: Vec::new(),
+            links: BTreeMap::new(),
+            fronts: BTreeMap::new(),
+            recorder: Recorder::new(),
+            last_client_id: AtomicU64::new(0),
+            connect: None,
+        }
+    }
+
+    fn next_client_id(&self) -> u64 {
+        self.last_client_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// A new client of all nodes, recorded, behind the networks in front.
     pub(crate) fn client(&self) -> Arc<RecordedClient> {
-        let id = self.clients.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = self.next_client_id();
         let kv = match self.connect.clone() {
             None => ClusterKvClient::new(self.urls(), usize::try_from(id).unwrap()),
             Some(connect) => ClusterKvClient::connecting(self.urls(), move |url| connect(url)),
@@ -122,29 +135,38 @@ impl Cluster {
     /// Where clients reach the nodes, in the order of their ids: the networks in front of them, or the nodes
     /// themselves if there are no networks.
     pub(crate) fn urls(&self) -> Vec<String> {
-        let front =
-            |(id, node): (&u64, &ServerProcess)| self.fronts.get(id).map_or(node.url(), |front| front.url()).to_owned();
-        self.machines.running.iter().map(front).collect()
+        let mut urls = Vec::new();
+        for (id, node) in &self.machines.running {
+            let url = match self.fronts.get(id) {
+                Some(front) => front.url(),
+                None => node.url(),
+            };
+            urls.push(url.to_owned());
+        }
+        urls
     }
 
     /// A new client of one node alone, recorded, which knows nothing of clusters. No network is in front of it.
     pub(crate) fn client_of(&self, node: u64) -> Arc<RecordedClient> {
-        let id = self.clients.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = self.next_client_id();
         self.recorder.client(id, SingleKvClient::new(self.line(node)))
     }
 
     /// A client of one node, without a network between them.
     pub(crate) fn line(&self, id: u64) -> RpcClient {
         let url = self.machines.running[&id].url();
-        self.connect.as_ref().map_or_else(|| RpcClient::new(url.to_owned(), 0), |connect| connect(url))
+        match &self.connect {
+            Some(connect) => connect(url),
+            None => RpcClient::new(url.to_owned(), 0),
+        }
     }
 
-    /// The folder of a node's data.
+    /// The data directory of a node.
     pub(crate) fn data(&self, id: u64) -> PathBuf {
         self.machines.data(id)
     }
 
-    /// One look at a node that may be stopped. A busy node can miss it too.
+    /// Asks a node for its status once. `None` if it is stopped, or too busy to answer in time.
     pub(crate) async fn status(&self, id: u64) -> Option<StatusReply> {
         let answer = tokio::time::timeout(STATUS_TIMEOUT, RsmStub::new(self.line(id)).status()).await;
         answer.ok()?.ok()
@@ -160,10 +182,15 @@ impl Cluster {
         until(ELECTION_TIMEOUT, format!("a leader among {ids:?}"), || async {
             let mut leaders = Vec::new();
             for id in ids {
-                let status = self.status(*id).await;
-                leaders.extend(status.filter(|it| it.leader == Some(*id)).map(|it| (it.term, *id)));
+                if let Some(status) = self.status(*id).await
+                    && status.leader == Some(*id)
+                {
+                    leaders.push((status.term, *id));
+                }
             }
-            leaders.into_iter().max().map(|(_, leader)| leader)
+            // A deposed leader may not know it yet, so the highest term decides.
+            let (_term, leader) = leaders.into_iter().max()?;
+            Some(leader)
         })
         .await
     }
@@ -191,48 +218,61 @@ impl Cluster {
 
     /// Waits until all nodes have applied the same committed entries, and returns their statuses.
     pub(crate) async fn agreed(&self) -> Vec<StatusReply> {
-        let end = Instant::now() + CATCH_UP_TIMEOUT;
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
             let mut statuses = Vec::new();
             for id in self.ids() {
                 statuses.extend(self.status(id).await);
             }
-            let first = statuses.first().map(|it| (it.term, it.leader, it.commit_index));
-            let is_same = |it: &StatusReply| {
-                first == Some((it.term, it.leader, it.commit_index)) && it.applied_index == it.commit_index
-            };
-            if statuses.len() == self.machines.running.len() && statuses.iter().all(is_same) {
+            let have_all_answered = statuses.len() == self.machines.running.len();
+            if have_all_answered && statuses.iter().all(|status| agrees_with(status, &statuses[0])) {
                 return statuses;
             }
-            promised!(Instant::now() < end, "the nodes do not agree: {statuses:?}");
-            tokio::time::sleep(STATUS_EVERY).await;
+            promised!(Instant::now() < deadline, "the nodes do not agree: {statuses:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Cuts a node off from its peers; clients still reach it.
     pub(crate) fn cut(&self, id: u64) {
-        self.links.iter().filter(|((from, to), _)| *from == id || *to == id).for_each(|(_, link)| link.cut());
+        self.cut_from(id);
+        self.cut_to(id);
     }
 
     /// Partitions these nodes from the others.
     pub(crate) fn partition(&self, ids: &[u64]) {
         for ((from, to), link) in &self.links {
-            if ids.contains(from) == ids.contains(to) { link.heal() } else { link.cut() }
+            let is_on_one_side = ids.contains(from) == ids.contains(to);
+            if is_on_one_side {
+                link.heal();
+            } else {
+                link.cut();
+            }
         }
     }
 
     /// Loses the requests of a node to its peers, but not their requests to it.
     pub(crate) fn cut_from(&self, id: u64) {
-        self.links.iter().filter(|((from, _), _)| *from == id).for_each(|(_, link)| link.cut());
+        for ((from, _), link) in &self.links {
+            if *from == id {
+                link.cut();
+            }
+        }
     }
 
     /// Loses the requests of the peers of a node to it, but not its own requests.
     pub(crate) fn cut_to(&self, id: u64) {
-        self.links.iter().filter(|((_, to), _)| *to == id).for_each(|(_, link)| link.cut());
+        for ((_, to), link) in &self.links {
+            if *to == id {
+                link.cut();
+            }
+        }
     }
 
     pub(crate) fn heal(&self) {
-        self.links.values().for_each(Proxy::heal);
+        for link in self.links.values() {
+            link.heal();
+        }
     }
 
     fn networks(&self) -> impl Iterator<Item = &Proxy> {
@@ -241,12 +281,16 @@ impl Cluster {
 
     /// Changes the network between the nodes and in front of them.
     pub(crate) fn set_network(&self, config: &NetworkConfig) {
-        self.networks().for_each(|network| network.set(config.clone()));
+        for network in self.networks() {
+            network.set(config.clone());
+        }
     }
 
     /// Seeds the random choices of all networks from this generator.
     pub(crate) fn reseed(&self, random: &mut fastrand::Rng) {
-        self.networks().for_each(|network| network.reseed(random.u64(..)));
+        for network in self.networks() {
+            network.reseed(random.u64(..));
+        }
     }
 
     pub(crate) async fn kill(&mut self, id: u64) {
@@ -263,7 +307,7 @@ impl Cluster {
         self.leader().await;
         let statuses = self.agreed().await;
         for (id, node) in &mut self.machines.running {
-            promised!(node.is_running(), "node {id} has ended by itself");
+            promised!(node.is_running(), "node {id} has exited by itself");
         }
         statuses
     }
@@ -291,6 +335,14 @@ impl Cluster {
     }
 }
 
+/// Whether a node has the same term, leader and commit index as another, and has applied all that is committed.
+fn agrees_with(status: &StatusReply, other: &StatusReply) -> bool {
+    let has_same_leader = status.term == other.term && status.leader == other.leader;
+    let has_same_log = status.commit_index == other.commit_index;
+    let has_applied_all = status.applied_index == status.commit_index;
+    has_same_leader && has_same_log && has_applied_all
+}
+
 /// Clients read and overwrite keys for `time`. Returns how many puts have succeeded.
 ///
 /// This is not the loop of `traitwire_testkit::load`, which measures calls: here each put needs the version that the
@@ -300,46 +352,57 @@ pub(crate) async fn load(clients: Vec<Arc<RecordedClient>>, keys: usize, time: D
     load_at(Duration::ZERO, clients, keys, move || Instant::now() >= end).await
 }
 
-/// The same until `is_over`. Each client waits at least `every` between the beginnings of two pairs of a get and a put.
+/// Like [`load`], until `is_over`. Each client begins a get and its put at most once in `every`.
 pub(crate) async fn load_at(
     every: Duration,
     clients: Vec<Arc<RecordedClient>>,
     keys: usize,
     is_over: impl Fn() -> bool + Clone + Send + 'static,
 ) -> u64 {
-    let (mut running, mut random) = (JoinSet::new(), super::random());
-    for (place, client) in clients.into_iter().enumerate() {
-        let (is_over, mut random) = (is_over.clone(), random.fork());
+    let mut running = JoinSet::new();
+    let mut seeds = super::random();
+    for (client_number, client) in clients.into_iter().enumerate() {
+        let is_over = is_over.clone();
+        let mut random = seeds.fork();
         running.spawn(async move {
-            let mut done = 0;
-            for number in 0_u64.. {
-                if is_over() {
-                    break;
-                }
-                let next = tokio::time::Instant::now() + every;
+            let mut successes = 0_u64;
+            let mut round = 0_u64;
+            while !is_over() {
+                let next_round_at = tokio::time::Instant::now() + every;
                 let key = format!("k{}", random.usize(..keys));
-                let version = match client.get(&key).await {
-                    Ok((_, version)) => version,
-                    Err(KVError::NoKey) => 0,
-                    Err(other) => unreachable!("the recorder has failed a get answered {other:?}"),
-                };
-                done += u64::from(client.put(&key, &format!("{place}-{number}"), version).await.is_ok());
-                if !every.is_zero() {
-                    tokio::time::sleep_until(next).await;
+                let version = current_version(&client, &key).await;
+                // No two puts have the same value, so a get shows which of them it has seen.
+                let value = format!("{client_number}-{round}");
+                if client.put(&key, &value, version).await.is_ok() {
+                    successes += 1;
                 }
+                // Even a sleep until a past moment can take a millisecond.
+                if !every.is_zero() {
+                    tokio::time::sleep_until(next_round_at).await;
+                }
+                round += 1;
             }
-            done
+            successes
         });
     }
     running.join_all().await.into_iter().sum()
 }
 
-/// Waits until clients that work until `end` have ended their last calls.
-pub(crate) async fn drained<T>(loading: tokio::task::JoinHandle<T>, end: Instant) -> T {
+/// The version that a put of this key needs: 0 if the key does not exist.
+async fn current_version(client: &RecordedClient, key: &str) -> Version {
+    match client.get(key).await {
+        Ok((_, version)) => version,
+        Err(KVError::NoKey) => 0,
+        Err(other) => unreachable!("the recorder panics if a get is answered {other:?}"),
+    }
+}
+
+/// Waits until clients that work until `end` have finished their last calls.
+pub(crate) async fn drained<T>(loading: JoinHandle<T>, end: Instant) -> T {
     let bound = (end + DRAIN_TIMEOUT).saturating_duration_since(Instant::now());
-    match within(bound, "the clients to end their last calls", loading).await {
+    match within(bound, "the clients to finish their last calls", loading).await {
         Ok(result) => result,
-        // What the client has panicked with says whether it is a broken promise.
+        // Pass the client's own panic on, since its message says whether a promise is broken.
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }
 }

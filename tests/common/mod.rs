@@ -17,7 +17,10 @@ pub(crate) mod script;
 pub(crate) mod shaper;
 
 use std::process::Stdio;
+use std::time::Duration;
 
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Child;
 pub(crate) use traitwire_testkit::{process, wait};
 
 /// The seed of a run's random choices: `TRAITWIRE_TEST_SEED`, or 1. Its users print it when the test fails. It decides
@@ -34,26 +37,29 @@ pub(crate) fn random() -> fastrand::Rng {
     fastrand::Rng::with_seed(seed())
 }
 
-/// The settings of an HTTP client without TLS. Reading the system's authorities would cost more than most tests.
+/// The settings of an HTTP client without TLS. Reading the system's CA certificates takes longer than most tests.
 pub(crate) fn plain_http() -> reqwest::ClientBuilder {
     reqwest::Client::builder().no_proxy().tls_certs_only([])
 }
 
-/// An HTTP client whose calls end with an error after [`wait::PATIENCE`].
+/// An HTTP client whose calls fail after [`wait::PATIENCE`].
 pub(crate) fn http_client() -> reqwest::Client {
     let client = plain_http().timeout(wait::PATIENCE);
     client.build().expect("the settings are valid")
 }
 
 /// Delays each sync of a process, until the returned `strace` is dropped.
-pub(crate) async fn delay_syncs(pid: &str, delay: std::time::Duration) -> tokio::process::Child {
-    let inject = &format!("inject=fdatasync,fsync:delay_enter={}", delay.as_micros());
-    let mut strace = process::new_command("strace");
-    strace.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject, "-p", pid]).kill_on_drop(true);
-    let mut strace = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("strace is installed");
-    let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(strace.stderr.take().unwrap()));
+pub(crate) async fn delay_syncs(pid: &str, delay: Duration) -> Child {
+    let inject = format!("inject=fdatasync,fsync:delay_enter={}", delay.as_micros());
+    let mut command = process::new_command("strace");
+    command.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject.as_str(), "-p", pid]);
+    command.stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut strace = command.spawn().expect("strace is installed");
+
+    let mut lines = BufReader::new(strace.stderr.take().unwrap()).lines();
     let first = wait::soon(lines.next_line()).await.unwrap().unwrap_or_default();
-    assert!(first.contains("attached"), "strace may not trace: {first}");
+    assert!(first.contains("attached"), "strace cannot attach to process {pid}: {first}");
+    // Discard the trace: a full pipe would block strace, and the process with it.
     tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
     strace
 }

@@ -6,19 +6,26 @@ use std::time::Duration;
 /// The probabilities of the faults, and the ranges of the delays.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkConfig {
+    /// The probability that a request is lost.
     request_loss: f64,
+    /// The probability that the reply to a delivered request is lost.
     reply_loss: f64,
     request_delay: RangeInclusive<Duration>,
     reply_delay: RangeInclusive<Duration>,
+    /// The probability that a reply is late.
     late_replies: f64,
+    /// What a late reply takes in addition to `reply_delay`.
     late_reply_delay: RangeInclusive<Duration>,
+    /// The probability that a request is delivered twice.
     duplicates: f64,
+    /// How long after the first reply the copy is delivered.
     duplicate_delay: RangeInclusive<Duration>,
+    /// How long an exchange hangs before it fails, while the network is cut.
     cut_delay: RangeInclusive<Duration>,
 }
 
 impl NetworkConfig {
-    /// No fault.
+    /// A network without faults. The two ranges that are not zero apply once their fault is turned on.
     pub(crate) fn reliable() -> Self {
         Self {
             request_loss: 0.0,
@@ -77,23 +84,29 @@ impl NetworkConfig {
 
     /// Draws the fate and the delays of one exchange.
     pub(crate) fn draw(&self, random: &mut fastrand::Rng) -> Plan {
-        // Each exchange draws the same number of values, so its fate does not change the next exchange.
-        let (request_lost, reply_lost) = (random.f64() < self.request_loss, random.f64() < self.reply_loss);
-        let late = random.f64() < self.late_replies;
-        let late_by = within(&self.late_reply_delay, random);
-        let copied = random.f64() < self.duplicates;
-        let copy_after = within(&self.duplicate_delay, random);
-        Plan {
-            fate: match (request_lost, reply_lost) {
-                (true, _) => Fate::DropRequest,
-                (false, true) => Fate::DropReply,
-                (false, false) => Fate::Deliver,
-            },
-            request_delay: within(&self.request_delay, random),
-            reply_delay: within(&self.reply_delay, random) + if late { late_by } else { Duration::ZERO },
-            copy_after: copied.then_some(copy_after),
-            cut_delay: within(&self.cut_delay, random),
+        // Each exchange draws the same values in the same order, needed or not, so that its fate does not change the
+        // next exchange.
+        let is_request_lost = random.f64() < self.request_loss;
+        let is_reply_lost = random.f64() < self.reply_loss;
+        let is_reply_late = random.f64() < self.late_replies;
+        let late_by = draw_duration(&self.late_reply_delay, random);
+        let is_duplicated = random.f64() < self.duplicates;
+        let copy_after = draw_duration(&self.duplicate_delay, random);
+        let request_delay = draw_duration(&self.request_delay, random);
+        let mut reply_delay = draw_duration(&self.reply_delay, random);
+        let cut_delay = draw_duration(&self.cut_delay, random);
+
+        let fate = if is_request_lost {
+            Fate::DropRequest
+        } else if is_reply_lost {
+            Fate::DropReply
+        } else {
+            Fate::Deliver
+        };
+        if is_reply_late {
+            reply_delay += late_by;
         }
+        Plan { fate, request_delay, reply_delay, copy_after: is_duplicated.then_some(copy_after), cut_delay }
     }
 }
 
@@ -116,6 +129,7 @@ pub(crate) struct Plan {
     pub(crate) fate: Fate,
     pub(crate) request_delay: Duration,
     pub(crate) reply_delay: Duration,
+    /// `None` if the request is not duplicated.
     pub(crate) copy_after: Option<Duration>,
     pub(crate) cut_delay: Duration,
 }
@@ -124,6 +138,7 @@ fn ms(from: u64, to: u64) -> RangeInclusive<Duration> {
     Duration::from_millis(from)..=Duration::from_millis(to)
 }
 
-fn within(range: &RangeInclusive<Duration>, random: &mut fastrand::Rng) -> Duration {
-    *range.start() + (*range.end() - *range.start()).mul_f64(random.f64())
+fn draw_duration(range: &RangeInclusive<Duration>, random: &mut fastrand::Rng) -> Duration {
+    let width = *range.end() - *range.start();
+    *range.start() + width.mul_f64(random.f64())
 }

@@ -31,7 +31,7 @@ use super::network::{Fate, NetworkConfig, Plan};
 /// How long a server may take to begin its response. Longer than any deadline of a client.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a connection to the server is kept without use.
+/// How long an idle connection to the server is kept for later exchanges.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a test waits for an exchange that it has asked to be held back.
@@ -44,7 +44,7 @@ pub(crate) struct Counts {
     pub(crate) exchanges: u64,
     /// The calls in them: a batch has several.
     pub(crate) calls: u64,
-    /// The same, by client.
+    /// The exchanges of each client, by its `X-Client-Id`.
     pub(crate) exchanges_of: BTreeMap<u64, u64>,
     /// Requests that reached the server, copies not counted.
     pub(crate) delivered: u64,
@@ -58,7 +58,7 @@ pub(crate) struct Counts {
     pub(crate) reply_bytes: u64,
 }
 
-/// A network between clients and one server. It ends, with all connections, when it is dropped.
+/// A network between clients and one server. Dropping it closes all connections.
 pub(crate) struct Proxy {
     url: String,
     network: Arc<Network>,
@@ -75,8 +75,8 @@ impl Held {
     /// Lets the exchange go on to this fate.
     pub(crate) fn decide(self, fate: Fate) {
         assert_ne!(fate, Fate::Hold, "it is held already");
-        // A proxy that has ended holds nothing back any more.
-        let _ended = self.decision.send(fate);
+        // This fails if the exchange is gone, and then there is nothing to decide.
+        let _ = self.decision.send(fate);
     }
 }
 
@@ -87,8 +87,10 @@ impl Proxy {
             /// Gives each network of a test other choices.
             static SEEDS: RefCell<fastrand::Rng> = RefCell::new(super::random());
         }
-        let proxy = Self::start_seeded(target, config, SEEDS.with_borrow_mut(|seeds| seeds.u64(..))).await;
-        proxy.network.state().seed = Some(super::seed());
+        let seed = SEEDS.with_borrow_mut(|seeds| seeds.u64(..));
+        let proxy = Self::start_seeded(target, config, seed).await;
+        // A failure prints the seed of the whole run, since that is the one that a user can set.
+        proxy.network.state().printed_seed = Some(super::seed());
         proxy
     }
 
@@ -97,25 +99,23 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("a bound socket has an address"));
         let (hold, held) = mpsc::unbounded_channel();
-        let network = Arc::new(Network {
-            state: Mutex::new(State {
-                target: target.to_owned(),
-                config,
-                seed: Some(seed),
-                random: fastrand::Rng::with_seed(seed),
-                script: VecDeque::new(),
-                blocked: BTreeSet::new(),
-                cut: false,
-                counts: Counts::default(),
-            }),
-            client: super::plain_http()
-                .tcp_nodelay(true)
-                .timeout(SERVER_TIMEOUT)
-                .pool_idle_timeout(IDLE_TIMEOUT)
-                .build()
-                .expect("the settings are valid"),
-            hold,
-        });
+        let state = State {
+            target: target.to_owned(),
+            config,
+            printed_seed: Some(seed),
+            random: fastrand::Rng::with_seed(seed),
+            script: VecDeque::new(),
+            blocked: BTreeSet::new(),
+            is_cut: false,
+            counts: Counts::default(),
+        };
+        let client = super::plain_http()
+            .tcp_nodelay(true)
+            .timeout(SERVER_TIMEOUT)
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .build()
+            .expect("the settings are valid");
+        let network = Arc::new(Network { state: Mutex::new(state), client, hold });
         let accepting = tokio::spawn(accept(listener, Arc::clone(&network))).abort_handle();
         Self { url, network, held: tokio::sync::Mutex::new(held), accepting }
     }
@@ -133,7 +133,8 @@ impl Proxy {
     /// Draws the choices from this seed from now on, which the caller prints when the test fails.
     pub(crate) fn reseed(&self, seed: u64) {
         let mut state = self.network.state();
-        (state.seed, state.random) = (None, fastrand::Rng::with_seed(seed));
+        state.printed_seed = None;
+        state.random = fastrand::Rng::with_seed(seed);
     }
 
     /// Sends exchanges to another address from now on: the server was restarted there.
@@ -143,15 +144,15 @@ impl Proxy {
 
     /// Loses all requests, and the replies still on their way, until [`Proxy::heal`].
     pub(crate) fn cut(&self) {
-        self.network.state().cut = true;
+        self.network.state().is_cut = true;
     }
 
     /// Ends a cut.
     pub(crate) fn heal(&self) {
-        self.network.state().cut = false;
+        self.network.state().is_cut = false;
     }
 
-    /// Loses everything of the client that sends this `X-Client-Id`.
+    /// Loses all exchanges of the client that sends this `X-Client-Id`.
     pub(crate) fn block_client(&self, client: u64) {
         self.network.state().blocked.insert(client);
     }
@@ -189,14 +190,14 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.accepting.abort();
         if std::thread::panicking()
-            && let Some(seed) = self.network.state().seed
+            && let Some(seed) = self.network.state().printed_seed
         {
             eprintln!("the network's seed was {seed}: TRAITWIRE_TEST_SEED={seed}");
         }
     }
 }
 
-/// Serves connections until it is aborted, which ends them too.
+/// Serves connections until it is aborted, which closes them too.
 async fn accept(listener: TcpListener, network: Arc<Network>) {
     let mut connections = JoinSet::new();
     loop {
@@ -206,17 +207,18 @@ async fn accept(listener: TcpListener, network: Arc<Network>) {
         };
         // A connection that was gone before it was accepted is a loss like any other.
         let Ok((stream, _)) = accepted else { continue };
-        let _slower = stream.set_nodelay(true);
+        // If this fails, the connection is only slower.
+        let _ = stream.set_nodelay(true);
         let network = Arc::clone(&network);
         let service = hyper::service::service_fn(move |request| {
             let network = Arc::clone(&network);
-            // In a task of its own, an exchange does not end when the client hangs up.
+            // In a task of its own, an exchange is not cancelled when the client hangs up.
             async move { tokio::spawn(network.exchange(request)).await.unwrap_or(Err(Lost)) }
         });
         let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
         connections.spawn(async move {
             // The service fails on purpose: that closes the connection without a response.
-            let _lost = connection.await;
+            let _ = connection.await;
         });
     }
 }
@@ -236,22 +238,25 @@ impl std::error::Error for Lost {}
 struct Network {
     state: Mutex<State>,
     client: reqwest::Client,
+    /// Passes the exchanges that are held back to [`Proxy::next_held`].
     hold: mpsc::UnboundedSender<Held>,
 }
 
 struct State {
     target: String,
     config: NetworkConfig,
-    /// What `random` began with, where the proxy is to print it.
-    seed: Option<u64>,
+    /// The seed that the proxy prints if the test fails. `None` if the test prints its own.
+    printed_seed: Option<u64>,
     random: fastrand::Rng,
+    /// The fates of the next exchanges, which override those that are drawn.
     script: VecDeque<Fate>,
+    /// The ids of the clients whose exchanges are lost.
     blocked: BTreeSet<u64>,
-    cut: bool,
+    is_cut: bool,
     counts: Counts,
 }
 
-/// A request as it is sent on, perhaps twice.
+/// A request as it is forwarded. It is kept whole, since it may be sent twice.
 #[derive(Clone)]
 struct Message {
     client: Option<u64>,
@@ -266,6 +271,7 @@ impl Network {
         self.state.lock().expect("nothing panics under this lock")
     }
 
+    /// Carries one request to the server and its response back, with the faults that are drawn for it.
     async fn exchange(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, Lost> {
         if request.headers().contains_key(header::UPGRADE) {
             // Clients fall back to HTTP, so that each exchange has a fate of its own.
@@ -277,6 +283,7 @@ impl Network {
         let message = Message::new(parts, body);
         let plan = self.state().begin(&message);
         let fate = if plan.fate == Fate::Hold { self.hold_back().await } else { plan.fate };
+
         pause(plan.request_delay).await;
         if fate == Fate::DropRequest {
             return Err(Lost);
@@ -285,16 +292,18 @@ impl Network {
             tokio::time::sleep(plan.cut_delay).await;
             return Err(Lost);
         }
+
         self.state().counts.delivered += 1;
         let client = message.client;
         let response = self.forward(message.clone()).await?;
         if let Some(after) = plan.copy_after {
-            // A copy that overtakes the first request would make the server refuse that one.
+            // The copy starts only now: if it overtook the first request, the server would refuse that one.
             tokio::spawn(Arc::clone(&self).deliver_copy(message, after));
         }
+
         if fate == Fate::DropReply {
             // The client learns of the loss only after the server has done the work.
-            let _done = response.bytes().await;
+            let _ = response.bytes().await;
             self.state().counts.replies_lost += 1;
             return Err(Lost);
         }
@@ -308,8 +317,8 @@ impl Network {
 
     async fn hold_back(&self) -> Fate {
         let (decision, decided) = oneshot::channel();
-        // Without a test that waits, an exchange held back is lost.
-        let _nobody = self.hold.send(Held { decision });
+        // If this fails, the proxy is gone. Then nobody decides, and the request is lost.
+        let _ = self.hold.send(Held { decision });
         decided.await.unwrap_or(Fate::DropRequest)
     }
 
@@ -319,7 +328,8 @@ impl Network {
             return;
         }
         if let Ok(response) = self.forward(message).await {
-            let _unread = response.bytes().await;
+            // Nobody wants this reply, but the copy counts only once the server has done the work.
+            let _ = response.bytes().await;
             self.state().counts.duplicates += 1;
         }
     }
@@ -336,7 +346,9 @@ impl Network {
         remove_connection_headers(&mut parts.headers);
         let network = Arc::clone(self);
         let counted = body.map_frame(move |frame| {
-            network.state().counts.reply_bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
+            if let Some(data) = frame.data_ref() {
+                network.state().counts.reply_bytes += data.len() as u64;
+            }
             frame
         });
         Response::from_parts(parts, Body::new(counted))
@@ -360,10 +372,14 @@ impl Message {
 
     /// How many calls it carries.
     fn calls(&self) -> u64 {
+        // Only JSON-RPC, which is served at `/`, has batches. A batch is an array.
         if self.path != "/" {
             return 1;
         }
-        serde_json::from_slice::<Vec<IgnoredAny>>(&self.body).map_or(1, |batch| batch.len() as u64)
+        match serde_json::from_slice::<Vec<IgnoredAny>>(&self.body) {
+            Ok(batch) => batch.len() as u64,
+            Err(_) => 1,
+        }
     }
 }
 
@@ -390,12 +406,15 @@ impl State {
         if let Some(client) = message.client {
             *self.counts.exchanges_of.entry(client).or_default() += 1;
         }
-        let Self { config, random, script, .. } = self;
-        let drawn = config.draw(random);
-        Plan { fate: script.pop_front().unwrap_or(drawn.fate), ..drawn }
+        // A scripted exchange draws too, so that a script does not change the later exchanges.
+        let mut plan = self.config.draw(&mut self.random);
+        if let Some(fate) = self.script.pop_front() {
+            plan.fate = fate;
+        }
+        plan
     }
 
     fn is_cut_off(&self, client: Option<u64>) -> bool {
-        self.cut || client.is_some_and(|client| self.blocked.contains(&client))
+        self.is_cut || client.is_some_and(|client| self.blocked.contains(&client))
     }
 }

@@ -106,7 +106,7 @@ async fn a_node_that_ends_leaves_nobody_waiting() {
         }
         if !is_killed {
             let node = cluster.machines.running.get_mut(&leader).unwrap();
-            assert_eq!(node.ended().await, Some(0));
+            assert_eq!(node.exited().await, Some(0));
         }
         cluster.restart(leader).await;
         cluster.finish().await;

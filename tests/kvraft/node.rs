@@ -127,7 +127,7 @@ async fn a_leader_hands_over_before_it_ends() {
     half.write_all(b"POST /put HTTP/1.1\r\nContent-Le").await.unwrap();
 
     cluster.machines.running[&leader].signal("TERM").await;
-    let ended = within(END_TIME_MAX, "the leader to end", cluster.machines.running.get_mut(&leader).unwrap().ended());
+    let ended = within(END_TIME_MAX, "the leader to end", cluster.machines.running.get_mut(&leader).unwrap().exited());
     let (code, answer) = tokio::join!(ended, soon(client.put("k", "w", 1)));
     assert_eq!((code, answer), (Some(0), Ok(())));
     cluster.leader_among(&cluster.others(leader)).await;

@@ -227,7 +227,7 @@ async fn is_refused(machines: &mut Machines, old: &Path, old_versions: Option<&[
         (Some(code), log, &["version", "format"][..])
     } else {
         machines.start_together(&[1], |_| Vec::new()).await;
-        let (code, log) = machines.ended(1).await;
+        let (code, log) = machines.exited(1).await;
         (code, log, &["format 2"][..])
     };
     let names_reason = reasons.iter().any(|reason| log.contains(reason));
@@ -255,7 +255,7 @@ async fn upgrade_with(machines: &mut Machines, id: u64, program: &Path, options:
 
 async fn stop_node(machines: &mut Machines, id: u64) {
     machines.process(id).signal("TERM").await;
-    let (code, log) = machines.ended(id).await;
+    let (code, log) = machines.exited(id).await;
     promised!(code == Some(0), "node {id} has ended with {code:?}:\n{log}");
 }
 
@@ -267,7 +267,7 @@ async fn stage(machines: &mut Machines, name: &str, leaders: &[u64]) {
             if !leaders.contains(&leader) {
                 let process = machines.running.get_mut(&leader).unwrap();
                 process.signal("TERM").await;
-                process.ended().await;
+                process.exited().await;
                 process.restart().await;
             } else if let Some(first) = machines.status(leader).await.filter(|status| status.leader == Some(leader))
                 && apply_in_term(machines, &first).await

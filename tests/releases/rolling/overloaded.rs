@@ -27,7 +27,7 @@ async fn replace(machines: &mut Machines, new: PathBuf) {
     let has_ended = async || machines.running.values().any(|node| node.resident_bytes().is_none()).then_some(());
     until(BURST_PATIENCE, "an old node to abort", has_ended).await;
     machines.kill_all().await;
-    let status = within(BURST_PATIENCE, "an old node to abort again", machines.run_until_one_ends()).await;
+    let status = within(BURST_PATIENCE, "an old node to abort again", machines.run_until_one_exits()).await;
     assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()), "{status}");
     machines.program = Program::Small(new, MEMORY_BYTES);
     machines.start_all(&[]).await;

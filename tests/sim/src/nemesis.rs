@@ -311,7 +311,7 @@ impl Cluster {
             node.crash_at = None;
             node.down_until = 0;
             node.disk.set_full(false);
-            node.disk.mend();
+            node.disk.cancel_sync_failure();
             node.clock.set_rate(now, 1_000_000);
             self.reset_timer(id);
             self.add(0, Event::Resume(id));

@@ -58,7 +58,7 @@ fn round_robin(machines: &Machines, ids: &[u64]) -> RpcClient {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_run_once_and_only_probes_go_to_urls_that_have_never_answered() {
-    let (machines, firewall) = (Machines::founded(3).await, Arc::new(Firewall::default()));
+    let (machines, firewall) = (Machines::bootstrapped(3).await, Arc::new(Firewall::default()));
     for ids in [&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2], &[1], &[2], &[3]] {
         let (balancer, member, key) = (round_robin(&machines, ids), client(firewall.clone()), format!("{ids:?}"));
         let connect = move |url: &str| if url == BALANCER { balancer.clone() } else { member.clone() };

@@ -95,7 +95,7 @@ fn now() -> Seconds {
 #[ignore = "needs strace"]
 async fn a_majority_has_synced_each_put_before_it_is_acknowledged() {
     // Without proxies, which would run in this busy process and hold up traced nodes even more.
-    let machines = Machines::founded(3).await;
+    let machines = Machines::bootstrapped(3).await;
     let folder = tempfile::tempdir().unwrap();
     let mut tracers = Vec::new();
     for node in machines.running.values() {

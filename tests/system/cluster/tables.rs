@@ -142,7 +142,7 @@ async fn a_flipped_bit_in_each_kind_of_file_is_repaired() {
             false => flip(&machines.data(id), ROWS),
         }
         machines.process(id).signal("CONT").await;
-        let (code, said) = machines.ended(id).await;
+        let (code, said) = machines.exited(id).await;
         assert!(code == Some(1) && said.contains("rows cannot be read") && !said.contains("panicked"), "{said}");
         bring_back(&mut machines, id).await;
     }
@@ -165,7 +165,7 @@ async fn the_only_node_reports_damaged_rows_and_never_takes_them_for_a_panic() {
     machines.start(1, &[]).await;
     machines.problem(1, &["is damaged", "restore a backup"]).await;
     let taking = tokio::spawn(async move { jobs.take(60).await });
-    let (code, said) = machines.ended(1).await;
+    let (code, said) = machines.exited(1).await;
     assert!(code == Some(1) && !said.contains("panicked"), "{said}");
     assert!(machines.fails_to_start(1, &[]).await.1.contains("rows cannot be read"));
     flip(&largest, &[]);

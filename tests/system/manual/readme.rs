@@ -80,7 +80,7 @@ async fn the_command_that_the_greeter_prints_reaches_it() {
     let reply = String::from_utf8(output.stdout).unwrap();
     assert!(reply.contains("Hello, "), "{curl}: {reply}{}", String::from_utf8_lossy(&output.stderr));
     greeter.signal("INT").await;
-    assert_eq!(greeter.ended().await.code(), Some(0));
+    assert_eq!(greeter.exited().await.code(), Some(0));
 }
 
 /// The `curl` command that the example `greeter` prints.

@@ -274,7 +274,7 @@ async fn an_export_has_one_revision_while_money_moves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_store_shows_its_keys_too() {
-    let machines = Machines::founded(1).await;
+    let machines = Machines::bootstrapped(1).await;
     machines.client([1]).try_put("colour", "blue", 0, PATIENCE).await.unwrap();
     let store = async |arguments: &[&str]| {
         let url = machines.url(1);

@@ -16,7 +16,7 @@ use crate::common::process::ServerProcess;
 use crate::common::wait::{PATIENCE, soon, until};
 
 async fn cluster() -> (Machines, ClusterKvClient) {
-    let machines = Machines::founded(3).await;
+    let machines = Machines::bootstrapped(3).await;
     let kv = machines.client(machines.ids());
     soon(kv.put("begin", "", 0)).await.unwrap();
     (machines, kv)

@@ -1,56 +1,81 @@
-//! The programs of the build that a test belongs to.
+//! The binaries of the build that a test belongs to.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
 
-/// A program of the same build as the running test.
+/// A binary of the same build as the running test.
 pub(crate) fn built(name: &str) -> PathBuf {
-    let program = folder().join(name);
-    assert!(program.exists(), "{} does not exist: run `cargo test --no-run`", program.display());
-    program
+    let binary = profile_directory().join(name);
+    assert!(binary.exists(), "{} does not exist: run `cargo test --no-run`", binary.display());
+    binary
 }
 
 /// An example of this workspace.
 ///
 /// `cargo test --test NAME` builds no examples. So this function builds one that is missing, or older than its sources:
-/// a test must not pass with the code of yesterday.
+/// a test must not pass with outdated code.
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
+    // If several tests need the same example, one builds it and the others find it up to date.
     static BUILDING: Mutex<()> = Mutex::new(());
-    let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = folder();
-    let program = folder.join("examples").join(name);
-    if !is_current(&program) {
-        let profile = folder.file_name().filter(|name| *name != "debug").unwrap_or("test".as_ref());
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(["build", "--quiet", "--example", name, "--profile"]).arg(profile);
-        cargo.arg("--target-dir").arg(folder.parent().expect("a profile is in a target folder"));
-        // Cargo describes the package to its tests. Build scripts watch some of those variables, and would run again.
-        let is_about_package = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_about_package)) {
-            cargo.env_remove(name);
-        }
-        let output = cargo.output().expect("cargo can be run");
-        assert!(output.status.success(), "{name} cannot be built: {}", String::from_utf8_lossy(&output.stderr));
+    let _guard = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let directory = profile_directory();
+    let binary = directory.join("examples").join(name);
+    if !is_up_to_date(&binary) {
+        build_example(name, &directory);
     }
-    program
+    binary
 }
 
-/// The folder of the profile. Tests are in its folder `deps`.
-fn folder() -> PathBuf {
-    let test = std::env::current_exe().expect("a test is a program");
-    test.ancestors().nth(2).expect("a test is in a folder of the build").to_owned()
+fn build_example(name: &str, profile_directory: &Path) {
+    // The profile `test` builds into `debug`. Other directories have the name of their profile.
+    let profile = match profile_directory.file_name() {
+        Some(directory_name) if directory_name != "debug" => directory_name,
+        _ => OsStr::new("test"),
+    };
+    let target_directory = profile_directory.parent().expect("a profile is in a target directory");
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--quiet", "--example", name]);
+    cargo.arg("--profile").arg(profile);
+    cargo.arg("--target-dir").arg(target_directory);
+    // Cargo describes the package to its tests. Build scripts watch some of those variables, and would run again.
+    for (variable, _) in std::env::vars_os() {
+        if variable.to_str().is_some_and(describes_package) {
+            cargo.env_remove(variable);
+        }
+    }
+    let output = cargo.output().expect("cargo can be run");
+    assert!(output.status.success(), "{name} cannot be built: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Whether a program is newer than all the sources that cargo has listed beside it.
-fn is_current(program: &Path) -> bool {
-    let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
-    let (Some(built), Ok(rule)) = (modified(program), std::fs::read_to_string(program.with_extension("d"))) else {
+fn describes_package(variable: &str) -> bool {
+    variable.starts_with("CARGO_PKG_") || variable.starts_with("CARGO_MANIFEST_")
+}
+
+/// The directory of the profile, such as `target/debug`. Tests are in its subdirectory `deps`.
+fn profile_directory() -> PathBuf {
+    let test = std::env::current_exe().expect("a test is a binary");
+    test.ancestors().nth(2).expect("a test is in a directory of the build").to_owned()
+}
+
+/// Whether a binary is at least as new as all the sources that cargo has listed beside it, in `NAME.d`.
+fn is_up_to_date(binary: &Path) -> bool {
+    let Some(built_at) = modified_at(binary) else {
         return false;
     };
-    // A rule for `make`, in which a backslash protects a space.
+    let Ok(rule) = std::fs::read_to_string(binary.with_extension("d")) else {
+        return false;
+    };
+    // The file is a rule for `make`, `BINARY: SOURCE SOURCE ...`, with a backslash before each space in a path. No path
+    // contains a NUL, so that stands in for those spaces while we split.
     let rule = rule.replace("\\ ", "\0");
     let mut sources = rule.split_whitespace().skip(1).map(|source| source.replace('\0', " "));
-    sources.all(|source| modified(Path::new(&source)).is_some_and(|changed| changed <= built))
+    sources.all(|source| modified_at(Path::new(&source)).is_some_and(|changed_at| changed_at <= built_at))
+}
+
+fn modified_at(path: &Path) -> Option<SystemTime> {
+    path.metadata().ok()?.modified().ok()
 }

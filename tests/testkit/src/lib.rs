@@ -1,14 +1,14 @@
 //! What the tests and the benches share.
 //!
-//! - [`process`]: processes whose output is kept, and which never outlive the program that started them.
-//! - [`usage`]: how much processor time and memory processes use.
-//! - [`disk`]: a disk in memory that loses, tears and breaks what a real one may.
+//! - [`process`]: processes whose output is kept, and which never outlive the test that started them.
+//! - [`usage`]: how much CPU time and memory processes use.
+//! - [`disk`]: a disk in memory with the faults of a real one.
 //! - [`load`]: workers that call in a closed loop, and their latencies in a [`histogram`].
 //! - [`wait`]: waits with a bound, which say what they waited for.
 //!
 //! `traitwire cluster`, `demo` and `bench` start processes too. They are part of the product, which cannot depend on
-//! this crate, so they have a harness of their own (`raft/src/cli/child.rs`): its servers stop when the command
-//! ends, and errors are messages for a user. Here a process is killed, and errors fail a test.
+//! this crate, so they have a harness of their own (`raft/src/cli/child.rs`). That one stops its servers when the
+//! command exits, and turns errors into messages for a user. Here a process is killed, and errors fail a test.
 
 mod built;
 pub mod disk;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::sync::watch;
 
-/// How many lines are kept.
+/// How many lines are kept. Older ones are dropped, so that a process that logs for hours does not fill the memory.
 const LINES_MAX: usize = 10_000;
 
 /// One output of a process. A task reads it all the time, since a full pipe would stop the process.
@@ -23,7 +23,14 @@ struct Written {
     lines: VecDeque<String>,
     /// How many lines were there before the first one that is kept.
     dropped: usize,
-    has_ended: bool,
+    is_closed: bool,
+}
+
+/// A line that a search has found.
+struct Found {
+    /// Counts from 0, and includes the lines that were dropped.
+    number: usize,
+    line: String,
 }
 
 impl Written {
@@ -36,9 +43,19 @@ impl Written {
     }
 
     /// The lines from this number on, with their numbers.
-    fn from(&self, number: usize) -> impl Iterator<Item = (usize, &String)> {
+    fn lines_from(&self, number: usize) -> impl Iterator<Item = (usize, &String)> {
         let lines = (self.dropped..).zip(&self.lines);
         lines.skip(number.saturating_sub(self.dropped))
+    }
+
+    /// The first line from this number on that contains all of these parts.
+    fn find(&self, from: usize, parts: &[&str]) -> Option<Found> {
+        for (number, line) in self.lines_from(from) {
+            if contains_all(line, parts) {
+                return Some(Found { number, line: line.clone() });
+            }
+        }
+        None
     }
 }
 
@@ -52,7 +69,7 @@ impl Output {
                 let line = String::from_utf8_lossy(&line).into_owned();
                 writer.send_modify(|written| written.push(line));
             }
-            writer.send_modify(|written| written.has_ended = true);
+            writer.send_modify(|written| written.is_closed = true);
         });
         Self { written, next: 0 }
     }
@@ -62,32 +79,30 @@ impl Output {
         self.next_with(&[]).await
     }
 
-    /// Skips to the next line that contains all of these parts; `None` if the output ends without one.
+    /// Skips to the next line that contains all of these parts; `None` if the output closes without one.
     pub async fn next_with(&mut self, parts: &[&str]) -> Option<String> {
-        let (number, line) = self.find(self.next, parts).await?;
-        self.next = number + 1;
-        Some(line)
+        let found = self.wait_for_line(self.next, parts).await?;
+        self.next = found.number + 1;
+        Some(found.line)
     }
 
     /// Waits until any line, which may have been returned before, contains all of these parts.
     pub async fn any_with(&self, parts: &[&str]) -> Option<String> {
-        Some(self.find(0, parts).await?.1)
+        let found = self.wait_for_line(0, parts).await?;
+        Some(found.line)
     }
 
-    async fn find(&self, from: usize, parts: &[&str]) -> Option<(usize, String)> {
-        let fits = |line: &str| parts.iter().all(|part| line.contains(part));
-        let found = |written: &Written| {
-            written.from(from).find(|(_, line)| fits(line)).map(|(number, line)| (number, line.clone()))
-        };
-        let mut written = self.written.clone();
-        // The channel closes when the runtime of the reading task ends.
-        let written = written.wait_for(|written| written.has_ended || found(written).is_some()).await.ok()?;
-        found(&written)
+    async fn wait_for_line(&self, from: usize, parts: &[&str]) -> Option<Found> {
+        let is_decided = |written: &Written| written.is_closed || written.find(from, parts).is_some();
+        let mut receiver = self.written.clone();
+        // The channel closes when the runtime of the reading task shuts down.
+        let written = receiver.wait_for(is_decided).await.ok()?;
+        written.find(from, parts)
     }
 
     /// Reads to the end.
     pub async fn finish(&mut self) {
-        if let Ok(written) = self.written.wait_for(|written| written.has_ended).await {
+        if let Ok(written) = self.written.wait_for(|written| written.is_closed).await {
             self.next = written.dropped + written.lines.len();
         }
     }
@@ -102,8 +117,13 @@ impl Output {
     #[must_use]
     pub fn read_lines(&self) -> Vec<String> {
         let written = self.written.borrow();
-        written.from(0).take_while(|(number, _)| *number < self.next).map(|(_, line)| line.clone()).collect()
+        let read = written.lines_from(0).take_while(|(number, _)| *number < self.next);
+        read.map(|(_, line)| line.clone()).collect()
     }
+}
+
+pub(crate) fn contains_all(line: &str, parts: &[&str]) -> bool {
+    parts.iter().all(|part| line.contains(part))
 }
 
 #[cfg(test)]
@@ -127,7 +147,8 @@ mod tests {
         let text: String = (0..LINES_MAX + 5).map(|number| format!("{number}\n")).collect();
         let mut output = Output::read(std::io::Cursor::new(text));
         output.finish().await;
-        assert_eq!((output.lines().len(), output.lines()[0].as_str()), (LINES_MAX, "5"));
+        assert_eq!(output.lines().len(), LINES_MAX);
+        assert_eq!(output.lines()[0], "5", "lines 0 to 4 must be dropped");
         assert_eq!(output.read_lines().len(), LINES_MAX);
     }
 }

@@ -15,11 +15,22 @@ const SENT: [i32; 8] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGU
 pub(crate) fn reset_for_children() {
     static HANDLED: Once = Once::new();
     HANDLED.call_once(|| {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-        // Bit 0 is signal 1.
-        for signal in SENT.into_iter().filter(|signal| mask.unwrap_or(0) & 1 << (signal - 1) != 0) {
-            signal_hook::flag::register(signal, Arc::default()).expect("these signals can be handled");
+        let ignored = ignored_signals();
+        for signal in SENT {
+            // Bit 0 stands for signal 1.
+            let bit = 1_u64 << (signal - 1);
+            if ignored & bit != 0 {
+                signal_hook::flag::register(signal, Arc::default()).expect("these signals can be handled");
+            }
         }
     });
+}
+
+/// The mask of the signals that this process ignores. It is empty on a system without `/proc`.
+fn ignored_signals() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let Some(mask) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else {
+        return 0;
+    };
+    u64::from_str_radix(mask.trim(), 16).unwrap_or(0)
 }

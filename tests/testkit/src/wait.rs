@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 pub use crate::promised;
 
-/// How often [`until`] looks.
+/// How often [`until`] polls. This adds little to a wait, and leaves the CPU to the processes under test.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long anything in a test may take that has no bound of its own.
+/// How long a step of a test may take if it has no bound of its own. It only keeps a test from hanging, so it is
+/// generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The prefix of a panic's message when the system under test has broken a promise.
@@ -27,12 +28,14 @@ macro_rules! promised {
 ///
 /// # Panics
 /// If that takes longer than `bound`. The message says that the caller waited for `what`.
+// These functions are not `async fn`, on which `track_caller` has no effect.
 #[track_caller]
 pub fn within<T>(bound: Duration, what: impl Into<String>, future: impl Future<Output = T>) -> impl Future<Output = T> {
-    let (place, what) = (Location::caller(), what.into());
+    let caller = Location::caller();
+    let what = what.into();
     async move {
         let result = tokio::time::timeout(bound, future).await;
-        promised!(result.is_ok(), "{place} waited {bound:?} for {what}");
+        promised!(result.is_ok(), "{caller} waited {bound:?} for {what}");
         result.expect("it was just asserted")
     }
 }
@@ -43,10 +46,10 @@ pub fn within<T>(bound: Duration, what: impl Into<String>, future: impl Future<O
 /// If that takes longer than [`PATIENCE`]. The message says where the caller waited.
 #[track_caller]
 pub fn soon<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
-    within(PATIENCE, "this to end", future)
+    within(PATIENCE, "this to finish", future)
 }
 
-/// Calls `look` repeatedly until it returns a value.
+/// Calls `poll` repeatedly until it returns a value.
 ///
 /// # Panics
 /// If that takes longer than `bound`. The message says that the caller waited for `what`.
@@ -54,16 +57,17 @@ pub fn soon<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
 pub fn until<T, L: Future<Output = Option<T>>>(
     bound: Duration,
     what: impl Into<String>,
-    mut look: impl FnMut() -> L,
+    mut poll: impl FnMut() -> L,
 ) -> impl Future<Output = T> {
-    let (place, what) = (Location::caller(), what.into());
+    let caller = Location::caller();
+    let what = what.into();
     async move {
-        let end = Instant::now() + bound;
+        let deadline = Instant::now() + bound;
         loop {
-            if let Some(found) = look().await {
+            if let Some(found) = poll().await {
                 return found;
             }
-            promised!(Instant::now() < end, "{place} waited {bound:?} for {what}");
+            promised!(Instant::now() < deadline, "{caller} waited {bound:?} for {what}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

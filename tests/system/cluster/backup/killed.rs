@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use super::{Desk, fs, put_all, single, soon};
-use crate::common::machines::copy_folder;
+use crate::common::machines::copy_directory;
 
 /// The system calls that change a folder.
 const CALLS: [&str; 5] = ["pwrite64", "fdatasync", "fsync", "rename", "unlink"];
@@ -60,7 +60,7 @@ async fn recovery_is_killed(desk: &Desk, call: &'static str) {
     let mut number = 1;
     for _ in 1..CALLS_MAX {
         let data = format!("{call}-{number}");
-        copy_folder(&desk.path("node"), &desk.path(&data));
+        copy_directory(&desk.path("node"), &desk.path(&data));
         let recover = ["debug", "recover", &data, "--force-new-cluster"];
         let place = format!("killed at {call} {number}");
         let killed = is_killed(desk, call, &mut number, &recover).await;

@@ -193,7 +193,7 @@ async fn backups_under_load_are_one_state_with_everything_acknowledged_before() 
 /// The backup starts again with the state of another node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_goes_on_with_another_node_when_the_one_that_it_reads_from_dies() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     let client = machines.client([1, 2, 3]);
     let value = "v".repeat(1 << 20);
     for key in 0..12 {

@@ -7,7 +7,7 @@ use crate::common::script::shell_lines;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backups_of_an_empty_cluster_spare_the_last_one_of_the_lost_cluster() {
-    let mut machines = Machines::founded(1).await;
+    let mut machines = Machines::bootstrapped(1).await;
     let desk = Desk::new(machines.url(1));
     let backup = async || desk.traitwire(&["backup", "--out", ".", "--keep", "2"]).await;
     for _ in 0..2 {
@@ -32,7 +32,7 @@ async fn the_backups_of_an_empty_cluster_spare_the_last_one_of_the_lost_cluster(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs user namespaces, to mount a small file system"]
 async fn a_full_volume_gives_up_older_backups_but_never_the_last() {
-    let machines = Machines::founded(1).await;
+    let machines = Machines::bootstrapped(1).await;
     let desk = Desk::new(machines.url(1));
     // The volume has room for three backups, and then for one.
     let script = r#"set -eu
@@ -50,7 +50,7 @@ async fn a_full_volume_gives_up_older_backups_but_never_the_last() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs rclone"]
 async fn the_recipe_for_s3_copies_only_whole_backups() {
-    let mut machines = Machines::founded(1).await;
+    let mut machines = Machines::bootstrapped(1).await;
     machines.write(&[1], "before").await;
     let desk = Desk::new(machines.url(1));
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/restore-a-backup.md"));

@@ -101,7 +101,7 @@ impl Fault {
         within(BURST_PATIENCE, format!("node {id} to get well"), async {
             while !is_ready(machines, id).await || machines.status(id).await.is_none_or(|it| it.problem.is_some()) {
                 if !machines.running.get_mut(&id).unwrap().is_running() {
-                    let (code, log) = machines.ended(id).await;
+                    let (code, log) = machines.exited(id).await;
                     promised!(code == Some(1) && !is_slow, "node {id} has ended with {code:?}:\n{log}");
                     machines.start_together(&[id], |_| Vec::new()).await;
                 }

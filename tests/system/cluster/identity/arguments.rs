@@ -7,7 +7,7 @@ use crate::common::machines::Machines;
 /// A node that is started without peers must not lead alone on the log of its cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_peers_is_still_a_member_of_its_cluster() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let leader = machines.leader().await;
     machines.kill_all().await;
@@ -29,7 +29,7 @@ async fn a_node_without_peers_is_still_a_member_of_its_cluster() {
 /// A wrong folder looks like that of a new node. A cluster founded there would answer the clients of the old one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_a_wrong_folder_founds_no_cluster() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let right = |machines: &Machines, id| machines.data(id).with_extension("right");
     // Node 2 is called by a leader, and node 3 by a candidate, which has no majority. Neither is started with its id.
@@ -65,7 +65,7 @@ async fn a_member_with_a_wrong_folder_founds_no_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_list_of_peers_changes_nothing_and_is_reported() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.kill(2).await;
     // Node 3 is missing, and there is no node 9.
@@ -81,7 +81,7 @@ async fn another_list_of_peers_changes_nothing_and_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_id_or_cluster_name_is_refused() {
-    let mut machines = Machines::founded(1).await;
+    let mut machines = Machines::bootstrapped(1).await;
     machines.kill(1).await;
     for arguments in [["--id", "2"], ["--cluster", "other"]] {
         let (code, error) = machines.fails_to_start(1, &arguments).await;
@@ -94,7 +94,7 @@ async fn another_id_or_cluster_name_is_refused() {
 /// A damaged identity is never replaced: the cluster would not accept the node with a new incarnation.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_or_missing_identity_is_refused() {
-    let mut machines = Machines::founded(1).await;
+    let mut machines = Machines::bootstrapped(1).await;
     machines.write(&[1], "before").await;
     machines.kill(1).await;
     let path = machines.data(1).join("identity.json");

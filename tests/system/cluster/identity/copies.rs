@@ -17,7 +17,7 @@ const EVERY: Duration = Duration::from_millis(5);
 /// Waits until the copy ends by itself. Its message names the address of the other one, which the cluster knows.
 async fn ends(machines: &mut Machines, copy: u64, original: u64) {
     let url = machines.url(original);
-    let (code, log) = machines.ended(copy).await;
+    let (code, log) = machines.exited(copy).await;
     assert_eq!(code, Some(1), "{log}");
     assert!(log.contains(&format!("{SAYS}{url}")), "{log}");
 }
@@ -25,7 +25,7 @@ async fn ends(machines: &mut Machines, copy: u64, original: u64) {
 /// The copy may be started with the unit file of the original, with its own URL, or without a list.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_running_node_ends() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     let peers = machines.peers([1, 2, 3]);
     let leader = machines.leader().await;
     machines.write(&[1, 2, 3], "before").await;
@@ -63,7 +63,7 @@ async fn a_copy_of_a_running_node_ends() {
 /// The copy runs first, at an address that the cluster does not know. The original returns and keeps its place.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_ends_when_the_original_returns() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     machines.kill(2).await;
@@ -81,7 +81,7 @@ async fn a_copy_ends_when_the_original_returns() {
 /// The copy has taken the place of the original, as on a new machine. Then it is the original that ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_original_of_a_node_that_has_moved_ends() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     let peers = machines.peers([1, 2, 3]);
@@ -102,7 +102,7 @@ async fn the_original_of_a_node_that_has_moved_ends() {
 /// Without other nodes both would lead, each with a part of the writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_single_node_ends() {
-    let mut machines = Machines::founded(1).await;
+    let mut machines = Machines::bootstrapped(1).await;
     machines.write(&[1], "before").await;
     machines.kill(1).await;
     let copy = machines.copy(1);

@@ -2,26 +2,26 @@
 
 use traitwire_kv::services::rsm::NodeRole;
 
-use crate::common::machines::{Machines, PATIENCE, copy_folder};
+use crate::common::machines::{Machines, PATIENCE, copy_directory};
 use crate::common::wait::until;
 
 /// The leader notices and logs it, and does not count the node until it has caught up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_older_copy_of_its_log_does_not_vote_until_it_has_caught_up() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     let leader = machines.leader().await;
     let (node, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     machines.kill(node).await;
     let old = machines.data(node).with_extension("old");
-    copy_folder(&machines.data(node), &old);
+    copy_directory(&machines.data(node), &old);
     machines.start(node, &[]).await;
     machines.write(&[1, 2, 3], "after").await;
     let before = machines.settled().await;
     assert_eq!(machines.leader().await, leader, "a follower that restarts deposes nobody");
     machines.kill(node).await;
-    copy_folder(&old, &machines.data(node));
+    copy_directory(&old, &machines.data(node));
     machines.start(node, &[]).await;
     let lost = format!("node {node} has less of the log than it has acknowledged");
     machines.process(leader).logged(&[&lost, "does not vote until it has caught up"]).await;
@@ -48,14 +48,14 @@ async fn a_node_with_an_older_copy_of_its_log_does_not_vote_until_it_has_caught_
 /// its log.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_committed_log_contradicts_the_leader_says_so_and_can_rejoin() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     let leader = machines.leader().await;
     let (witness, others) = (leader % 3 + 1, [leader, (leader + 1) % 3 + 1]);
     for id in others {
         machines.kill(id).await;
-        copy_folder(&machines.data(id), &machines.data(id).with_extension("old"));
+        copy_directory(&machines.data(id), &machines.data(id).with_extension("old"));
     }
     for id in others {
         machines.start(id, &[]).await;
@@ -70,7 +70,7 @@ async fn a_node_whose_committed_log_contradicts_the_leader_says_so_and_can_rejoi
     machines.settled().await;
     for id in others {
         machines.kill(id).await;
-        copy_folder(&machines.data(id).with_extension("old"), &machines.data(id));
+        copy_directory(&machines.data(id).with_extension("old"), &machines.data(id));
     }
     // A leader commits comparisons at any time, so the index is final only without one.
     let alone = machines.status_when(witness, "no leader", |status| status.leader.is_none()).await;

@@ -5,7 +5,7 @@ use crate::common::machines::{Machines, PATIENCE};
 /// Only the node itself is started with its new URL. The other nodes and the clients were started with the old one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_moved_is_followed_by_the_cluster_and_by_clients() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     let leader = machines.leader().await;
@@ -32,7 +32,7 @@ async fn a_node_that_has_moved_is_followed_by_the_cluster_and_by_clients() {
 /// The survivor has the newer log, so only it can be elected, and it needs the vote of the node that has moved.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_moves_while_another_is_down_is_found_by_the_survivor() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     let survivor = machines.leader().await;
     let (moved, dead) = (survivor % 3 + 1, (survivor + 1) % 3 + 1);
     machines.kill(moved).await;

@@ -23,7 +23,7 @@ fn crossed(own: &Machines, other: &Machines, id: u64) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_url_does_not_mix_two_clusters() {
-    let (mut first, mut second) = tokio::join!(Machines::founded(3), Machines::founded(3));
+    let (mut first, mut second) = tokio::join!(Machines::bootstrapped(3), Machines::bootstrapped(3));
     first.write(&[1, 2, 3], "first").await;
     second.write(&[1, 2, 3], "second").await;
     let cluster = |status: &StatusReply| status.cluster_id.unwrap();
@@ -59,7 +59,7 @@ async fn a_wrong_url_does_not_mix_two_clusters() {
 /// The leader reaches the follower, so the follower seems well, but its own URL for the leader is wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_forwards_nothing_to_another_cluster() {
-    let (mut own, mut other) = tokio::join!(Machines::founded(3), Machines::founded(3));
+    let (mut own, mut other) = tokio::join!(Machines::bootstrapped(3), Machines::bootstrapped(3));
     own.write(&[1, 2, 3], "own").await;
     other.write(&[1, 2, 3], "other").await;
     let leader = own.leader().await;
@@ -93,7 +93,7 @@ async fn a_follower_forwards_nothing_to_another_cluster() {
 /// New nodes, one of whose URLs leads to a cluster that exists.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_nodes_neither_found_nor_join_a_cluster_by_a_wrong_url() {
-    let mut existing = Machines::founded(3).await;
+    let mut existing = Machines::bootstrapped(3).await;
     existing.write(&[1, 2, 3], "existing").await;
     let before = existing.settled().await;
     let mut new = Machines::new(3).await;
@@ -123,7 +123,7 @@ async fn new_nodes_neither_found_nor_join_a_cluster_by_a_wrong_url() {
 /// Two machines with the same folder, as after copying a disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_of_a_folder_does_not_take_part() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.kill(2).await;
     let copy = machines.data(2).with_extension("copy");
@@ -154,7 +154,7 @@ async fn traitwire(arguments: &[&str]) {
 /// the old cluster still calls.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_from_the_data_of_an_old_one_does_not_mix_with_it() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "shared").await;
     let old = machines.settled().await[0].cluster_id.unwrap();
     let leader = machines.leader().await;

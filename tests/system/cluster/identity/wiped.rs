@@ -13,7 +13,7 @@ const BRIEFLY: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_node_rejoins_and_votes_once_it_has_caught_up() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let peers = machines.peers([1, 2, 3]);
     for id in [2, 1] {
@@ -78,7 +78,7 @@ async fn a_cluster_that_was_founded_by_mistake_is_reported_and_mixed_with_no_oth
 /// A candidate that may lack acknowledged entries asks the wiped node for its vote.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_wiped_while_the_leader_is_down_does_not_vote() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     let leader = machines.leader().await;
     let [wiped, behind] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     // One follower misses what the leader and the other one acknowledge.
@@ -106,7 +106,7 @@ async fn a_node_that_is_wiped_while_the_leader_is_down_does_not_vote() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_of_three_wiped_nodes_do_not_serve() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.kill_all().await;
     machines.wipe(1);
@@ -127,7 +127,7 @@ async fn two_of_three_wiped_nodes_do_not_serve() {
 /// The identity is there and the log is not: the votes and acknowledgements of the node are lost all the same.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_lost_its_log_alone_rejoins_as_another_one() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let before = machines.status_of(2).await;
     machines.kill(2).await;

@@ -194,7 +194,7 @@ fn names(folder: &Path, prefix: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_to_a_removed_segment_survives_a_crash() {
-    let mut machines = Machines::founded(1).await;
+    let mut machines = Machines::bootstrapped(1).await;
     machines.write(&[1], "before").await;
     machines.remove_files(1, "wal-");
     machines.write(&[1], "after").await;
@@ -204,7 +204,7 @@ async fn a_write_to_a_removed_segment_survives_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_in_the_log_is_repaired_and_ignored_once_a_snapshot_covers_it() {
-    let mut machines = Machines::founded(1).await;
+    let mut machines = Machines::bootstrapped(1).await;
     let (kv, folder) = (machines.client([1]), machines.data(1));
     for version in 0..10 {
         soon(kv.put("large", &"v".repeat(2 << 20), version)).await.unwrap();
@@ -224,7 +224,7 @@ async fn a_gap_in_the_log_is_repaired_and_ignored_once_a_snapshot_covers_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_its_identity_fetches_the_data() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     machines.kill(3).await;

@@ -115,7 +115,7 @@ async fn a_full_state_that_serde_saves_outlives_a_backup_and_a_crash() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: reads for ten seconds"]
 async fn slow_readers_outlast_callers_that_never_read() {
-    let machines = Machines::founded(1).await;
+    let machines = Machines::bootstrapped(1).await;
     for (key, bytes) in [("small", 600_000), ("large", 2_900_000)] {
         machines.client([1]).try_put(key, &"v".repeat(bytes), 0, PATIENCE).await.unwrap();
     }

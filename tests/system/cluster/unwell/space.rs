@@ -166,7 +166,7 @@ async fn deletes_free_the_space_of_the_last_snapshot() {
     let applied = machines.status_of(1).await.applied_index;
     machines.status_when(1, "a snapshot", |status| status.snapshot_index >= applied).await;
     machines.process(1).signal("TERM").await;
-    machines.ended(1).await;
+    machines.exited(1).await;
     let other = machines.data(1).join("other");
     std::fs::write(&other, vec![0; SMALL_DISK_BYTES]).unwrap_err();
     let other = std::fs::File::options().write(true).open(other).unwrap();

@@ -37,7 +37,7 @@ async fn a_follower_that_lists_no_members_does_not_vouch_for_its_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_cannot_reach_a_peer_is_ready_and_fails_a_strict_status() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.kill(3).await;
     let peers = format!("1={}/elsewhere,{}", machines.url(1), machines.peers([2, 3]));
     machines.start_with_peers(3, &peers, &["--election-timeout", "60s"]).await;

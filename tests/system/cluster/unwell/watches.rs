@@ -36,7 +36,7 @@ async fn refusal(url: &str, after: Option<u64>, initial: bool) -> Option<Code> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_removed_ends_its_watches_and_begins_none() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let removed = machines.leader().await % 3 + 1;
     let (url, other) = (machines.url(removed), machines.url(removed % 3 + 1));
@@ -55,7 +55,7 @@ async fn a_node_that_was_removed_ends_its_watches_and_begins_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_starts_alone_does_not_report_its_keys() {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.kill_all().await;
     machines.start_with_peers(2, &machines.peers(1..=3), &[]).await;
@@ -66,7 +66,7 @@ async fn a_node_that_starts_alone_does_not_report_its_keys() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watcher_of_quiet_keys_keeps_up_with_the_history_and_learns_where_its_node_stopped() {
-    let machines = Machines::founded(1).await;
+    let machines = Machines::bootstrapped(1).await;
     let kv = machines.client([1]).with_timeout(PATIENCE);
     let mut reports = watch_at(&machines.url(1), "quiet/").await;
     let began = soon(reports.next()).await.unwrap().unwrap().revision;

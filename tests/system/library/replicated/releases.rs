@@ -58,7 +58,7 @@ impl Hall {
 
     async fn stop(&mut self, id: u64) {
         self.machines.process(id).signal("TERM").await;
-        let (code, log) = self.machines.ended(id).await;
+        let (code, log) = self.machines.exited(id).await;
         assert_eq!(code, Some(0), "{log}");
     }
 
@@ -195,7 +195,7 @@ async fn a_changed_answer_without_a_version_is_never_silent() {
     hall.machines.kill(3).await;
     hall.machines.wipe(3);
     hall.machines.start_together(&[3], |_| vec!["--release=lowered".into()]).await;
-    let (code, said) = hall.machines.ended(3).await;
+    let (code, said) = hall.machines.exited(3).await;
     assert!(code == Some(1) && said.contains("a new `version` of its service"), "{code:?}: {said}");
     hall.start(3).await;
     assert_eq!(hall.close().await, [false, false, true]);

@@ -38,7 +38,7 @@ impl Holder {
     }
 
     /// Returns the exit code, and the rest of the output of all processes.
-    async fn ended(mut self) -> (Option<i32>, String) {
+    async fn exited(mut self) -> (Option<i32>, String) {
         let code = soon(self.lock.wait()).await.unwrap().code();
         let mut rest = String::new();
         soon(self.out.get_mut().read_to_string(&mut rest)).await.unwrap();
@@ -87,7 +87,7 @@ async fn a_timeout_applies_only_to_a_lock_that_is_held() {
     let (code, out, error) = traitwire(server.url(), &["lock", "l", "--timeout", "0", "--", "echo", "held"]).await;
     assert_eq!((code, out.as_str(), error.contains("is not free")), (125, "", true), "{error}");
     holder.signal("TERM").await;
-    assert_eq!(holder.ended().await.0, Some(128 + 15));
+    assert_eq!(holder.exited().await.0, Some(128 + 15));
     assert_free(server.url()).await;
 }
 
@@ -101,7 +101,7 @@ async fn signals_are_forwarded_and_release_the_lock() {
                 format!("S={name}; trap 'echo got; {returned}' {name}; echo ready; while :; do sleep 0.05; done");
             let holder = Holder::start(server.url(), &script).await;
             holder.signal(name).await;
-            assert_eq!(holder.ended().await, (Some(128 + number), "got\n".to_owned()), "{name}, {returned}");
+            assert_eq!(holder.exited().await, (Some(128 + number), "got\n".to_owned()), "{name}, {returned}");
             assert_free(server.url()).await;
         }
     }
@@ -122,7 +122,7 @@ async fn a_command_decides_itself_when_it_ends() {
     assert_eq!((code, error.contains("did not become free within 50ms")), (125, true), "{error}");
     holder.signal("TERM").await;
     // The first of the signals that ask to end.
-    assert_eq!(holder.ended().await, (Some(128 + 2), "term\n".to_owned()));
+    assert_eq!(holder.exited().await, (Some(128 + 2), "term\n".to_owned()));
     assert_free(server.url()).await;
 }
 
@@ -136,7 +136,7 @@ async fn grandchildren_get_the_signal() {
     );
     let holder = holder.await;
     holder.signal("TERM").await;
-    assert_eq!(holder.ended().await, (Some(128 + 15), "got\n".to_owned()));
+    assert_eq!(holder.exited().await, (Some(128 + 15), "got\n".to_owned()));
     assert_free(server.url()).await;
 }
 
@@ -156,7 +156,7 @@ async fn a_waiter_that_is_interrupted_leaves_the_lock_alone() {
         assert_eq!((ended.status.code(), ended.stdout.len()), (Some(128 + number), 0));
     }
     holder.signal("TERM").await;
-    assert_eq!(holder.ended().await.0, Some(128 + 15));
+    assert_eq!(holder.exited().await.0, Some(128 + 15));
     assert_free(server.url()).await;
 }
 
@@ -192,7 +192,7 @@ async fn an_ignored_hangup_stays_ignored() {
     let holder = Holder { lock, out };
     holder.signal("HUP").await;
     holder.signal("TERM").await;
-    assert_eq!(holder.ended().await.0, Some(128 + 15));
+    assert_eq!(holder.exited().await.0, Some(128 + 15));
 }
 
 /// If a lock is broken, its command is stopped with all its child processes, first with TERM.
@@ -203,7 +203,7 @@ async fn a_lost_lock_stops_the_command() {
         let holder = Holder::start(server.url(), script).await;
         let (code, _, error) = traitwire(server.url(), taken).await;
         assert_eq!(code, 0, "{error}");
-        assert_eq!(holder.ended().await, (Some(75), expected.to_owned()), "{script}");
+        assert_eq!(holder.exited().await, (Some(75), expected.to_owned()), "{script}");
     };
     let by_break = ["lock", "l", "--break"];
     let by_put = ["kv", "put", "l", "mine", "--version", "1"];
@@ -231,7 +231,7 @@ async fn a_lock_that_was_lost_at_the_end_is_reported() {
     let (code, ..) = traitwire(server.url(), &["lock", "l", "--timeout", "50ms", "--", "true"]).await;
     assert_eq!(code, 125, "the rival lost its lock");
     rival.signal("TERM").await;
-    assert_eq!(rival.ended().await.0, Some(128 + 15));
+    assert_eq!(rival.exited().await.0, Some(128 + 15));
 }
 
 /// Nobody is left to release the lock, and nobody has to break it.
@@ -292,5 +292,5 @@ async fn a_server_that_disappears_ends_the_wait() {
     server.kill().await;
     // `lock` tries to release the lock for a while.
     holder.signal("TERM").await;
-    assert_eq!(holder.ended().await, (Some(128 + 15), "got\n".to_owned()));
+    assert_eq!(holder.exited().await, (Some(128 + 15), "got\n".to_owned()));
 }

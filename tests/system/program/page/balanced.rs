@@ -20,7 +20,7 @@ async fn the_console_works_behind_a_balancer_and_names_dead_nodes() {
 }
 
 async fn balanced(browser: Arc<Browser>) {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     browser.open(&balancer([1, 2, 3].map(|id| machines.url(id)), &[]).await).await;
     browser.until(&shows("#health", "The cluster survives 1 failure.")).await;
     browser.until(&format!("{} && !{}", shows("#node", "Node 1Node 2Node 3"), shows("#members", "this one"))).await;
@@ -47,7 +47,7 @@ async fn the_console_names_the_cause_if_a_proxy_replaces_the_host() {
 }
 
 async fn refused(browser: Arc<Browser>) {
-    let machines = Machines::founded(1).await;
+    let machines = Machines::bootstrapped(1).await;
     // Without TLS, a browser sends `Sec-Fetch-Site` only to the local machine.
     let url = balancer([1; 3].map(|id| machines.url(id)), &["host", "sec-fetch-site"]).await;
     browser.open(&url).await;

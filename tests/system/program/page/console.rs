@@ -51,7 +51,7 @@ async fn queue(browser: Arc<Browser>) {
 }
 
 async fn cluster(browser: Arc<Browser>) {
-    let mut machines = Machines::founded(3).await;
+    let mut machines = Machines::bootstrapped(3).await;
     let leader = machines.leader().await;
     browser.open(&machines.url(leader)).await;
     browser.until(&shows("#health", "All 3 nodes serve")).await;

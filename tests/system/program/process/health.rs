@@ -111,7 +111,7 @@ async fn recovery_and_snapshots_are_logged() {
     let (_, metrics) = get(&url, "/metrics").await;
     assert!(metrics.contains(r#"traitwire_server_snapshots_taken_total{reason="log_size"}"#), "{metrics}");
     node.signal("KILL").await;
-    node.ended().await;
+    node.exited().await;
     let mut node = traitwire(arguments);
     node.url().await;
     node.logged(&["recovered the log", "term=", "last_index=", "snapshot_index="]).await;
@@ -143,7 +143,7 @@ async fn a_snapshot_that_is_sent_is_logged_on_both_sides() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs strace"]
 async fn a_leader_with_a_hung_disk_reports_it_and_hands_over() {
-    let mut machines = crate::common::machines::Machines::founded(3).await;
+    let mut machines = crate::common::machines::Machines::bootstrapped(3).await;
     let stalled = machines.leader().await;
     let mut strace = delay_syncs(&machines.process(stalled).pid().to_string(), HUNG).await;
     machines.write(&[1, 2, 3], "during").await;

@@ -19,7 +19,7 @@ async fn leaves_nobody(arguments: &[&str], servers: usize, signal: &str) -> Proc
     let mut command = start(new_command(program).args(arguments).current_dir(folder.path()));
     let servers = children(command.pid(), servers).await;
     command.signal(signal).await;
-    let status = command.ended().await;
+    let status = command.exited().await;
     for pid in servers {
         gone(pid).await;
     }
@@ -39,7 +39,7 @@ async fn a_cluster_takes_its_nodes_with_it() {
     for (signal, _) in SIGNALS {
         let port = free_ports(2).to_string();
         let mut cluster = leaves_nobody(&["cluster", "--nodes", "2", "--port", &port], 2, signal).await;
-        let code = cluster.ended().await.code();
+        let code = cluster.exited().await.code();
         // A signal is the usual way to stop a cluster, so the exit code is 0 once its nodes have started.
         assert!(matches!(code, None | Some(0 | 129..=143)), "{signal}: {code:?}");
     }
@@ -53,12 +53,12 @@ async fn a_demo_and_a_bench_take_their_servers_with_them() {
             (&["bench", "rpc", "--seconds", "600", "--concurrency", "1"], 1),
         ] {
             let mut command = leaves_nobody(arguments, servers, signal).await;
-            assert_eq!(command.ended().await.code(), code, "{arguments:?} {signal}");
+            assert_eq!(command.exited().await.code(), code, "{arguments:?} {signal}");
         }
     }
     for (signal, code) in [SIGNALS[2], SIGNALS[4]] {
         let mut demo = leaves_nobody(&["demo"], 3, signal).await;
-        assert_eq!(demo.ended().await.code(), code, "{signal}");
+        assert_eq!(demo.exited().await.code(), code, "{signal}");
     }
 }
 
@@ -74,7 +74,7 @@ async fn closing_standard_input_stops_what_asks_for_it() {
     cluster.logged(&["node 2", "listens at"]).await;
     let nodes = children(cluster.pid(), 2).await;
     cluster.close_stdin();
-    assert_eq!(cluster.ended().await.code(), Some(0));
+    assert_eq!(cluster.exited().await.code(), Some(0));
     for pid in nodes {
         gone(pid).await;
     }
@@ -83,5 +83,5 @@ async fn closing_standard_input_stops_what_asks_for_it() {
     node.logged(&["started"]).await;
     node.close_stdin();
     node.logged(&["stopping", "standard input was closed"]).await;
-    assert_eq!(node.ended().await.code(), Some(0));
+    assert_eq!(node.exited().await.code(), Some(0));
 }

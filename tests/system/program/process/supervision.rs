@@ -23,7 +23,7 @@ async fn every_signal_stops_a_node_in_order() {
         node.logged(&["started", "version=", "listen=127.0.0.1:", "data=", "peers="]).await;
         node.signal(name).await;
         node.logged(&["stopping", &format!("SIG{name}")]).await;
-        let status = node.ended().await;
+        let status = node.exited().await;
         let log = node.log.read_lines();
         assert_eq!(status.code(), Some(0), "{name}: {log:#?}");
         assert!(log.last().unwrap().contains("stopped"), "{log:#?}");
@@ -43,7 +43,7 @@ async fn a_second_signal_ends_a_node_at_once() {
         node.signal(second).await;
         node.signal("CONT").await;
         node.logged(&["ending at once", second]).await;
-        assert_eq!(node.ended().await.code(), Some(code), "{:#?}", node.log.read_lines());
+        assert_eq!(node.exited().await.code(), Some(code), "{:#?}", node.log.read_lines());
     }
 }
 
@@ -57,7 +57,7 @@ async fn nohup_keeps_a_node_alive() {
     node.logged(&["became leader"]).await;
     node.signal("HUP").await;
     node.signal("TERM").await;
-    assert_eq!(node.ended().await.code(), Some(0));
+    assert_eq!(node.exited().await.code(), Some(0));
     let log = node.log.read_lines();
     assert!(log.iter().any(|line| line.contains("SIGTERM")), "{log:#?}");
     assert!(!log.iter().any(|line| line.contains("SIGHUP")), "{log:#?}");
@@ -111,7 +111,7 @@ async fn a_node_that_dies_is_reported_and_started_again_while_the_cluster_goes_o
     cluster.logged(&["node 2 restarts in 2s"]).await;
     assert_eq!(kv.try_get("k", time).await.unwrap(), ("meanwhile".to_owned(), 2));
     cluster.signal("TERM").await;
-    assert_eq!(cluster.ended().await.code(), Some(0));
+    assert_eq!(cluster.exited().await.code(), Some(0));
     let other = std::fs::read_to_string(folder.path().join("node-1.log")).unwrap();
     assert!(other.contains("stopping") && other.contains("stopped"), "{other}");
 }
@@ -133,7 +133,7 @@ async fn without_restarts_a_dead_node_stays_down_until_none_is_left() {
             children(cluster.pid(), 1).await;
         }
     }
-    assert_eq!(cluster.ended().await.code(), Some(1));
+    assert_eq!(cluster.exited().await.code(), Some(1));
     let log = cluster.log.read_lines();
     assert!(log.last().unwrap().contains("all nodes have exited"), "{log:#?}");
 }
@@ -145,7 +145,7 @@ async fn a_node_that_cannot_start_says_why_and_leaves_nobody() {
     let taken = std::net::TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
     let data = folder.path().to_str().unwrap();
     let mut cluster = traitwire(["cluster", "--nodes", "2", "--port", &port.to_string(), "--data", data]);
-    assert_eq!(cluster.ended().await.code(), Some(1));
+    assert_eq!(cluster.exited().await.code(), Some(1));
     let log = cluster.log.read_lines().join("\n");
     assert!(log.contains("node 2:") && log.contains("exited with code 1"), "{log}");
     assert!(log.contains(&format!("cannot listen on 127.0.0.1:{}", taken.local_addr().unwrap().port())), "{log}");

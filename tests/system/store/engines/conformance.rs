@@ -33,7 +33,7 @@ async fn a_single_node_conforms() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_conforms() {
-    let machines = Machines::founded(3).await;
+    let machines = Machines::bootstrapped(3).await;
     conforms(&machines.client(machines.ids())).await;
 }
 

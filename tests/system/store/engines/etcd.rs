@@ -59,7 +59,7 @@ impl Etcd {
     /// Stops a member in an orderly way, and starts it again.
     pub(crate) async fn restart(&mut self, place: usize) {
         self.members[place].signal("TERM").await;
-        self.members[place].ended().await;
+        self.members[place].exited().await;
         self.members[place] = Process::start(&mut self.commands[place]).unwrap();
     }
 

@@ -47,7 +47,7 @@ async fn a_holder_that_was_stopped_writes_nothing() {
     }
     holder.signal("CONT").await;
     holder.close_stdin();
-    assert!(holder.ended().await.success(), "{}", holder.failure("a late write was not refused"));
+    assert!(holder.exited().await.success(), "{}", holder.failure("a late write was not refused"));
     for place in 0..LOCKS {
         assert_eq!(soon(rival.get(&key(place))).await, Ok(("the rival".to_owned(), 2)));
     }
