@@ -6,6 +6,7 @@
 pub(crate) mod burst;
 pub(crate) mod contention;
 pub(crate) mod credentials;
+pub(crate) mod exit;
 pub(crate) mod harness;
 pub(crate) mod history;
 pub(crate) mod kv_cluster;

@@ -11,6 +11,7 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KvStub, PutReply};
 use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 
+use crate::common::exit;
 use crate::common::kv_cluster::{Cluster, ELECTION_TIMEOUT};
 use crate::common::network::NetworkConfig;
 use crate::common::process::{ServerProcess, new_command};
@@ -129,7 +130,7 @@ async fn a_leader_hands_over_before_it_ends() {
     cluster.machines.running[&leader].signal("TERM").await;
     let ended = within(END_TIME_MAX, "the leader to end", cluster.machines.running.get_mut(&leader).unwrap().exited());
     let (code, answer) = tokio::join!(ended, soon(client.put("k", "w", 1)));
-    assert_eq!((code, answer), (Some(0), Ok(())));
+    assert_eq!((code, answer), (Some(exit::SUCCESS), Ok(())));
     cluster.leader_among(&cluster.others(leader)).await;
     assert_eq!(soon(client.get("k")).await, Ok(("w".to_owned(), 2)));
     cluster.restart(leader).await;
@@ -277,17 +278,17 @@ async fn a_folder_belongs_to_one_node() {
     let data = folder.path().to_str().unwrap();
     let mut server = ServerProcess::start(["--data", data]).await;
     let (code, error) = serve(&["--data", data]).await;
-    assert!(code == Some(1) && error.contains(data) && error.contains("in use"), "{code:?} {error}");
+    assert!(code == Some(exit::FAILED) && error.contains(data) && error.contains("in use"), "{code:?} {error}");
     server.kill().await;
     for (argument, other, says) in [("--id", "2", "node 1"), ("--cluster", "another", "`traitwire`")] {
         let (code, error) = serve(&["--data", data, argument, other]).await;
-        assert_eq!(code, Some(1), "{argument} {other}: {error}");
+        assert_eq!(code, Some(exit::FAILED), "{argument} {other}: {error}");
         for part in [data, "identity.json", says] {
             assert!(error.contains(part), "{part} is not in what is said of {argument} {other}: {error}");
         }
     }
     let (code, error) = serve(&["--data", data, "--peers", "2=http://127.0.0.1:9"]).await;
-    assert_eq!(code, Some(2), "{error}");
+    assert_eq!(code, Some(exit::USAGE), "{error}");
 }
 
 /// Clients that disconnect while their puts are under way leave nothing behind.

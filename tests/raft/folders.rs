@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use crate::common::exit;
 use crate::common::process::{ServerProcess, example, new_command};
 use crate::raft::cluster::node_arguments;
 use crate::raft::log_node::LogNode;
@@ -20,7 +21,7 @@ async fn does_not_start(id: u64, folder: &Path, says: &[&str]) {
     command.args(node_arguments(id, &[].into(), folder)).kill_on_drop(true);
     let output = tokio::time::timeout(END_TIMEOUT, command.output()).await.expect("it ends").unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert_eq!(output.status.code(), Some(exit::FAILED), "{error}");
     assert!(output.stdout.is_empty(), "it has said that it listens");
     for part in [&[folder.to_str().unwrap()], says].concat() {
         assert!(error.contains(part), "{part:?} is not in {error:?}");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use traitwire_raft::services::rsm::NodeRole;
 
 use super::jobs::{Load, connect, tables};
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::{example, new_command};
 use crate::common::wait::{soon, until};
@@ -143,7 +144,10 @@ async fn a_flipped_bit_in_each_kind_of_file_is_repaired() {
         }
         machines.process(id).signal("CONT").await;
         let (code, said) = machines.exited(id).await;
-        assert!(code == Some(1) && said.contains("rows cannot be read") && !said.contains("panicked"), "{said}");
+        assert!(
+            code == Some(exit::FAILED) && said.contains("rows cannot be read") && !said.contains("panicked"),
+            "{said}"
+        );
         bring_back(&mut machines, id).await;
     }
     load.check(&machines).await;
@@ -166,7 +170,7 @@ async fn the_only_node_reports_damaged_rows_and_never_takes_them_for_a_panic() {
     machines.problem(1, &["is damaged", "restore a backup"]).await;
     let taking = tokio::spawn(async move { jobs.take(60).await });
     let (code, said) = machines.exited(1).await;
-    assert!(code == Some(1) && !said.contains("panicked"), "{said}");
+    assert!(code == Some(exit::FAILED) && !said.contains("panicked"), "{said}");
     assert!(machines.fails_to_start(1, &[]).await.1.contains("rows cannot be read"));
     flip(&largest, &[]);
     machines.start(1, &[]).await;

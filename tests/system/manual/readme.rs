@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::expansion::{assert_is_generated, blocks};
 use super::guide::{assert_contains, read};
+use crate::common::exit;
 use crate::common::process::{Process, example, free_ports, new_command};
 use crate::common::script::{local_script, run_script};
 use crate::common::wait::soon;
@@ -80,7 +81,7 @@ async fn the_command_that_the_greeter_prints_reaches_it() {
     let reply = String::from_utf8(output.stdout).unwrap();
     assert!(reply.contains("Hello, "), "{curl}: {reply}{}", String::from_utf8_lossy(&output.stderr));
     greeter.signal("INT").await;
-    assert_eq!(greeter.exited().await.code(), Some(0));
+    assert_eq!(greeter.exited().await.code(), Some(exit::SUCCESS));
 }
 
 /// The `curl` command that the example `greeter` prints.

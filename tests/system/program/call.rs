@@ -3,6 +3,7 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::common::exit;
 use crate::common::machines::{Machines, Program};
 use crate::common::process::{Process, ServerProcess, example, new_command, refusing_url};
 use crate::common::wait::soon;
@@ -92,13 +93,13 @@ async fn arguments_that_do_not_fit_are_not_sent() {
     ] {
         // A busy machine may take long to write the first document.
         let (code, out, error) = traitwire(server.url(), &["call", method, arguments, "--timeout", "60"]).await;
-        assert_eq!((code, out.as_str()), (2, ""), "{method} {arguments}: {error}");
+        assert_eq!((code, out.as_str()), (exit::USAGE, ""), "{method} {arguments}: {error}");
         assert!(error.contains(said), "{method} {arguments}: {error}");
     }
     let (code, out, error) = traitwire(server.url(), &["call", "put", good]).await;
     assert_eq!(
         (code, error.as_str()),
-        (0, ""),
+        (exit::SUCCESS, ""),
         "something was written before, or the check refuses what is good: {out}"
     );
     assert_eq!(out, "{\n  \"version\": 1,\n  \"err\": null\n}\n");
@@ -106,11 +107,11 @@ async fn arguments_that_do_not_fit_are_not_sent() {
     // Without the check, the server decides, and it ignores fields that it does not know.
     let unchecked = |arguments| ["call", "--no-check", "put", arguments];
     let (code, _, error) = traitwire(server.url(), &unchecked(r#"{"key":"k","value":"v","version":-1}"#)).await;
-    assert!(code == 1 && error.contains("invalid_argument"), "{code} {error}");
+    assert!(code == exit::FAILED && error.contains("invalid_argument"), "{code} {error}");
     let more = r#"{"key":"k","value":"v","version":1,"x":1}"#;
-    assert_eq!(traitwire(server.url(), &unchecked(more)).await.0, 0);
+    assert_eq!(traitwire(server.url(), &unchecked(more)).await.0, exit::SUCCESS);
     let (code, _, error) = traitwire(server.url(), &["call", "--no-check", "gte"]).await;
-    assert!(code == 1 && error.contains("unimplemented"), "{code} {error}");
+    assert!(code == exit::FAILED && error.contains("unimplemented"), "{code} {error}");
 }
 
 #[tokio::test]
@@ -126,7 +127,7 @@ async fn arguments_come_from_standard_input_too() {
     input.write_all(br#"{"key":"k","value":"from a pipe","version":0}"#).await.unwrap();
     drop(input);
     let (code, out, error) = ended(soon(child.wait_with_output()).await.unwrap());
-    assert_eq!((code, out.contains("\"version\": 1")), (0, true), "{error}");
+    assert_eq!((code, out.contains("\"version\": 1")), (exit::SUCCESS, true), "{error}");
 }
 
 /// The schemas of a server may be missing or invalid. The call is made all the same.
@@ -153,14 +154,14 @@ async fn a_server_without_schemas_gets_the_call_all_the_same() {
         let before = called.load(Ordering::Relaxed);
         let url = foreign(documents.route("/echo", echo())).await;
         let (code, out, error) = traitwire(&url, &["call", "echo", r#"{"a":1}"#]).await;
-        assert_eq!((code, out.as_str()), (0, "{\n  \"a\": 1\n}\n"), "{error}");
+        assert_eq!((code, out.as_str()), (exit::SUCCESS, "{\n  \"a\": 1\n}\n"), "{error}");
         assert!(error.contains("the arguments are not checked") && error.contains(said), "{error}");
         assert_eq!(called.load(Ordering::Relaxed), before + 1);
     }
     let endless = r##"{"$ref":"#/$defs/A","$defs":{"A":{"$ref":"#/$defs/A"}}}"##;
     let routes = index(missing).route("/_schema/types/No.json", get(move || async move { endless }));
     let (code, _, error) = traitwire(&foreign(routes.route("/echo", echo())).await, &["call", "echo"]).await;
-    assert!(code == 0 && error.contains("too complex"), "{code} {error}");
+    assert!(code == exit::SUCCESS && error.contains("too complex"), "{code} {error}");
 }
 
 #[tokio::test]
@@ -168,16 +169,16 @@ async fn unreachable_nodes_are_skipped() {
     let (server, _folder) = server().await;
     let put = ["call", "put", r#"{"key":"k","value":"v","version":0}"#];
     let some = format!("{},{}", refusing_url(), server.url());
-    assert_eq!(traitwire(&some, &put).await.0, 0);
+    assert_eq!(traitwire(&some, &put).await.0, exit::SUCCESS);
     let (code, _, error) = traitwire(&format!("{},{}", refusing_url(), refusing_url()), &put).await;
-    assert!(code == 1 && error.matches("efused").count() == 2, "{code} {error}");
+    assert!(code == exit::FAILED && error.matches("efused").count() == 2, "{code} {error}");
     let (code, _, error) = traitwire(&refusing_url(), &["call", "--no-check", "get"]).await;
-    assert!(code == 1 && error.contains("efused"), "{code} {error}");
+    assert!(code == exit::FAILED && error.contains("efused"), "{code} {error}");
 
     // A node that answers with an error is not away, and a call that may have been executed is not repeated.
     let broken = Router::new().fallback(|| async { StatusCode::INTERNAL_SERVER_ERROR });
     let first_broken = format!("{},{}", foreign(broken).await, server.url());
-    assert_eq!(traitwire(&first_broken, &put).await.0, 5);
+    assert_eq!(traitwire(&first_broken, &put).await.0, exit::MAYBE);
 }
 
 #[tokio::test]
@@ -188,10 +189,14 @@ async fn the_items_of_a_stream_are_printed_line_by_line() {
     for check in [&["call"][..], &["call", "--no-check"]] {
         let follow = [check, &["--timeout", "5", "jobs.follow", r#"{"job":0,"after":1}"#]].concat();
         let (code, out, error) = traitwire(&url, &follow).await;
-        assert_eq!((code, out.as_str()), (0, "{\"step\":2,\"steps\":3}\n{\"step\":3,\"steps\":3}\n"), "{error}");
+        assert_eq!(
+            (code, out.as_str()),
+            (exit::SUCCESS, "{\"step\":2,\"steps\":3}\n{\"step\":3,\"steps\":3}\n"),
+            "{error}"
+        );
     }
     let (code, out, error) = traitwire(&url, &["call", "jobs.follow", r#"{"job":7}"#]).await;
-    assert!(code == 1 && out.is_empty() && error.contains("not_found"), "{error}");
+    assert!(code == exit::FAILED && out.is_empty() && error.contains("not_found"), "{error}");
 }
 
 #[tokio::test]
@@ -200,7 +205,7 @@ async fn events_and_live_queries_continue_at_another_node() {
     machines.start_all(&[]).await;
     let first = machines.leader().await % 3 + 1;
     let other = machines.url(first % 3 + 1);
-    let add = async |task| assert_eq!(traitwire(&other, &["call", "jobs.add", task]).await.0, 0);
+    let add = async |task| assert_eq!(traitwire(&other, &["call", "jobs.add", task]).await.0, exit::SUCCESS);
     let follow = |method| Process::start(&mut command(&format!("{},{other}", machines.url(first)), &["call", method]));
     let [mut events, mut open] = ["jobs.events", "jobs.open.live"].map(|method| follow(method).unwrap());
     assert!(soon(events.out.next()).await.unwrap().contains(r#""events":[]"#));
@@ -221,7 +226,7 @@ async fn methods_and_types_are_shown() {
     let (server, _folder) = server().await;
     for method in SERVICES.iter().flat_map(|service| service.methods) {
         let (code, text, error) = traitwire("", &["schema", "show", method.name]).await;
-        assert_eq!((code, error.as_str()), (0, ""));
+        assert_eq!((code, error.as_str()), (exit::SUCCESS, ""));
         assert!(text.contains(method.docs.lines().next().unwrap()), "{text}");
         let (_, curl) = text.rsplit_once("curl ").unwrap();
         let (_, body) = curl.trim_end().rsplit_once(" -d '").unwrap();
@@ -234,7 +239,7 @@ async fn methods_and_types_are_shown() {
             continue;
         }
         let (code, _, error) = traitwire(server.url(), &call).await;
-        assert!(code != 2 && !error.contains("not fit"), "{}: {error}", method.name);
+        assert!(code != exit::USAGE && !error.contains("not fit"), "{}: {error}", method.name);
     }
     let (_, text, _) = traitwire("", &["schema", "show", "raft.append_entries"]).await;
     for said in [
@@ -251,14 +256,14 @@ async fn methods_and_types_are_shown() {
     assert!(text.contains(r#"{"error":{"wrong_leader":"#), "{text}");
 
     let (code, text, _) = traitwire("", &["schema", "show", "KVError"]).await;
-    assert_eq!(code, 0);
+    assert_eq!(code, exit::SUCCESS);
     assert!(text.starts_with("KVError\n") && text.contains("\"NoKey\""), "{text}");
     assert!(text.contains("Used by:\n  get (reply)\n  put (reply)\n"), "{text}");
     for (name, near) in
         [("ptu", "did you mean `put`?"), ("KvPutArg", "did you mean `KvPutArgs`?"), ("x.y.z", "traitwire schema list")]
     {
         let (code, _, error) = traitwire("", &["schema", "show", name]).await;
-        assert!(code == 2 && error.contains(near), "{code} {error}");
+        assert!(code == exit::USAGE && error.contains(near), "{code} {error}");
     }
 }
 
@@ -267,7 +272,7 @@ async fn methods_and_types_are_shown() {
 async fn services_are_shown() {
     for service in SERVICES {
         let (code, text, error) = traitwire("", &["schema", "show", service.name]).await;
-        assert_eq!((code, error.as_str()), (0, ""));
+        assert_eq!((code, error.as_str()), (exit::SUCCESS, ""));
         assert!(text.starts_with(&format!("{} ({}:", service.name, service.file)), "{text}");
         assert!(text.contains(service.docs), "{text}");
         for method in service.methods {
@@ -277,7 +282,7 @@ async fn services_are_shown() {
     }
     for (name, service) in [("kv", "Kv ("), ("RSM", "Rsm ("), ("raft.", "Raft ("), ("member", "Members (")] {
         let (code, text, _) = traitwire("", &["schema", "show", name]).await;
-        assert!(code == 0 && text.starts_with(service), "{name}: {code} {text}");
+        assert!(code == exit::SUCCESS && text.starts_with(service), "{name}: {code} {text}");
     }
     for (name, hint) in [
         ("Rafft", "did you mean `Raft`?"),
@@ -287,7 +292,7 @@ async fn services_are_shown() {
         (".", "traitwire schema list"),
     ] {
         let (code, _, error) = traitwire("", &["schema", "show", name]).await;
-        assert!(code == 2 && error.contains(hint), "{name}: {code} {error}");
+        assert!(code == exit::USAGE && error.contains(hint), "{name}: {code} {error}");
     }
 }
 

@@ -2,6 +2,7 @@
 use std::path::PathBuf;
 use std::process::Output;
 
+use crate::common::exit;
 use crate::common::process::{ServerProcess, new_command, refusing_url};
 use crate::common::wait::soon;
 use serde_json::{Value, json};
@@ -75,7 +76,7 @@ async fn a_difference_is_reported_in_three_formats_and_by_the_exit_code() {
     let contracts = Contracts::new();
     let old = contracts.write("old.json", without_version);
     let (code, text, _) = schema(&["diff", &old, "self"]).await;
-    assert_eq!(code, 1, "{text}");
+    assert_eq!(code, exit::INCOMPATIBLE, "{text}");
     assert!(text.contains("error[R07] put.arguments.version\n"), "{text}");
     assert!(text.ends_with("\n1 breaking change\n"), "{text}");
     assert!(!text.contains('\u{1b}'), "no colours but on a terminal");
@@ -83,24 +84,24 @@ async fn a_difference_is_reported_in_three_formats_and_by_the_exit_code() {
     let line = lines.lines().find(|line| line.contains("R07")).unwrap();
     let place = SERVICES.iter().find(|service| service.name == "Kv").unwrap();
     let expected = format!("{}:{}: error[R07] put.arguments.version: ", place.file, place.line);
-    assert!(code == 1 && line.starts_with(&expected), "{lines}");
+    assert!(code == exit::INCOMPATIBLE && line.starts_with(&expected), "{lines}");
     let (code, document, _) = schema(&["diff", &old, "self", "--format", "json"]).await;
     let document: Value = serde_json::from_str(&document).unwrap();
-    assert_eq!((code, &document["compatible"], &document["errors"]), (1, &json!(false), &json!(1)));
+    assert_eq!((code, &document["compatible"], &document["errors"]), (exit::INCOMPATIBLE, &json!(false), &json!(1)));
     let finding = document["findings"].as_array().unwrap().iter().find(|it| it["rule"] == "R07").unwrap();
     assert_eq!(finding["breaks"], "B");
     // In the other direction the field is removed. Old nodes could not run such a command.
     let (code, text, _) = schema(&["diff", "self", &old]).await;
-    assert!(code == 1 && text.contains("error[R09] put.arguments.version\n"), "{text}");
+    assert!(code == exit::INCOMPATIBLE && text.contains("error[R09] put.arguments.version\n"), "{text}");
     // A query may lose a field, because clients that still send it are served.
     let without_key = contracts.write("new.json", |document| {
         document["types"]["KvGetArgs"]["properties"] = json!({});
         document["types"]["KvGetArgs"]["required"] = json!([]);
     });
-    assert_eq!(schema(&["diff", "self", &without_key]).await.0, 0);
+    assert_eq!(schema(&["diff", "self", &without_key]).await.0, exit::SUCCESS);
     assert_eq!(
         schema(&["diff", "self", "."]).await,
-        (0, "compatible: nothing relevant has changed\n".into(), String::new())
+        (exit::SUCCESS, "compatible: nothing relevant has changed\n".into(), String::new())
     );
 }
 
@@ -120,11 +121,11 @@ async fn unreadable_contracts_are_reported_with_code_2() {
         (&other, "it is not a contract"),
     ] {
         let (code, _, error) = schema(&["diff", old, "self"]).await;
-        assert!(code == 2 && error.contains(said), "{old}: {code} {error}");
+        assert!(code == exit::USAGE && error.contains(said), "{old}: {code} {error}");
     }
     let lock = contracts.path("none.json").to_str().unwrap().to_owned();
     let (code, _, error) = schema(&["check", "--lock", &lock]).await;
-    assert!(code == 2 && error.contains("schema bless"), "{error}");
+    assert!(code == exit::USAGE && error.contains("schema bless"), "{error}");
 }
 
 #[tokio::test]
@@ -140,7 +141,7 @@ async fn a_server_is_read_within_bounds() {
         while stream.write_all(&[b' '; 65_536]).await.is_ok() {}
     });
     let (code, _, error) = schema(&["probe", &url]).await;
-    assert!(code == 2 && error.contains("the limit for a document"), "{code} {error}");
+    assert!(code == exit::USAGE && error.contains("the limit for a document"), "{code} {error}");
     soon(flood).await.unwrap();
 }
 
@@ -149,36 +150,36 @@ async fn a_running_server_is_compared_with_this_binary() {
     let folder = tempfile::tempdir().unwrap();
     let server = ServerProcess::start(["--data".as_ref(), folder.path().as_os_str()]).await;
     let (code, text, _) = schema(&["probe", server.url()]).await;
-    assert_eq!((code, text.lines().count()), (0, 1), "{text}");
+    assert_eq!((code, text.lines().count()), (exit::SUCCESS, 1), "{text}");
     assert!(text.contains(&own().fingerprint), "{text}");
-    assert_eq!(schema(&["diff", server.url(), "self"]).await.0, 0);
+    assert_eq!(schema(&["diff", server.url(), "self"]).await.0, exit::SUCCESS);
     let contracts = Contracts::new();
     let old = contracts.write("old.json", without_version);
     let (code, text, _) = schema(&["diff", &old, server.url()]).await;
-    assert!(code == 1 && text.contains("R07"), "{text}");
+    assert!(code == exit::INCOMPATIBLE && text.contains("R07"), "{text}");
 }
 
 #[tokio::test]
 async fn a_break_is_blessed_with_its_reason_only() {
     let contracts = Contracts::new();
     let lock = contracts.path("lock.json").to_str().unwrap().to_owned();
-    assert_eq!(schema(&["bless", "--lock", &lock, "--allow", "R07:put", "--reason", "x"]).await.0, 2);
+    assert_eq!(schema(&["bless", "--lock", &lock, "--allow", "R07:put", "--reason", "x"]).await.0, exit::USAGE);
     assert!(!contracts.path("lock.json").exists());
-    assert_eq!(schema(&["bless", "--lock", &lock, "--release", "0.0.1"]).await.0, 0);
-    assert_eq!(schema(&["check", "--lock", &lock]).await.0, 0);
+    assert_eq!(schema(&["bless", "--lock", &lock, "--release", "0.0.1"]).await.0, exit::SUCCESS);
+    assert_eq!(schema(&["check", "--lock", &lock]).await.0, exit::SUCCESS);
 
     let mut document: Value = serde_json::from_slice(&std::fs::read(&lock).unwrap()).unwrap();
     without_version(&mut document["contract"]);
     std::fs::write(&lock, document.to_string()).unwrap();
     let (code, text, _) = schema(&["check", "--lock", &lock]).await;
-    assert!(code == 1 && text.contains("error[R07] put.arguments.version"), "{text}");
+    assert!(code == exit::INCOMPATIBLE && text.contains("error[R07] put.arguments.version"), "{text}");
     let (code, _, error) = schema(&["bless", "--lock", &lock]).await;
-    assert!(code == 1 && error.contains("--allow 'R07:put.arguments.version' --reason"), "{error}");
+    assert!(code == exit::INCOMPATIBLE && error.contains("--allow 'R07:put.arguments.version' --reason"), "{error}");
     let allow = ["bless", "--lock", &lock, "--allow", "R07:put.arguments.version"];
-    assert_eq!(schema(&allow).await.0, 2, "no reason");
+    assert_eq!(schema(&allow).await.0, exit::USAGE, "no reason");
     let (code, _, error) = schema(&[&allow[..], &["--reason", "first"]].concat()).await;
-    assert_eq!(code, 0, "{error}");
-    assert_eq!(schema(&["check", "--lock", &lock]).await.0, 0);
+    assert_eq!(code, exit::SUCCESS, "{error}");
+    assert_eq!(schema(&["check", "--lock", &lock]).await.0, exit::SUCCESS);
     let lock = ContractLock::from_json(&serde_json::from_slice(&std::fs::read(&lock).unwrap()).unwrap()).unwrap();
     assert_eq!(lock.accepted.len(), 1);
     assert_eq!((lock.accepted[0].reason.as_str(), lock.contract == own()), ("first", true));

@@ -10,6 +10,8 @@ use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
 use traitwire_kv::kv_raft::raft::storage::{Disk, Identity, RealDisk, Storage, Wal};
 use traitwire_kv::services::raft::{self, Entry, Membership, Payload, SnapshotMeta};
 
+use crate::common::exit;
+
 fn debug_wal(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
     let command =
         Command::new(env!("CARGO_BIN_EXE_traitwire")).args(["debug", "wal"]).arg(folder).args(arguments).output();
@@ -52,7 +54,7 @@ fn a_sound_log_is_printed_and_left_alone() {
     storage.idle().unwrap();
     let before = std::fs::read(log_file(&folder)).unwrap();
     let (code, out, error) = debug_wal(folder.path(), &["--json"]);
-    assert_eq!((code, error.as_str()), (0, ""));
+    assert_eq!((code, error.as_str()), (exit::SUCCESS, ""));
     let lines: Vec<Value> = out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let kinds: Vec<_> = lines.iter().map(|line| line["kind"].as_str().unwrap_or_default()).collect();
     assert_eq!(
@@ -65,7 +67,7 @@ fn a_sound_log_is_printed_and_left_alone() {
     assert_eq!(&before[place + 24..place + 27], b"\"v\"");
     assert_eq!(lines[10], serde_json::json!({"verdict": "sound", "last_index": 2, "last_term": 1, "unproven": false}));
     let (code, out, _) = debug_wal(folder.path(), &[]);
-    assert_eq!((code, out.lines().count()), (0, 12));
+    assert_eq!((code, out.lines().count()), (exit::SUCCESS, 12));
     assert_eq!(out.lines().nth(10), Some("last entry: term 1, index 2"));
     assert!(out.contains("command    index 2        term 1      27 bytes, crc ok\n"), "{out}");
     assert!(out.ends_with("intact: the node would start with the whole log\n"), "{out}");
@@ -85,7 +87,7 @@ fn a_torn_end_would_be_cut_and_damage_be_refused() {
     torn[end] = 0;
     std::fs::write(log_file(&folder), torn).unwrap();
     let (code, out, _) = debug_wal(folder.path(), &[]);
-    assert_eq!(code, 0);
+    assert_eq!(code, exit::SUCCESS);
     assert!(out.contains("membership") && !out.contains("truncate"), "{out}");
     assert!(out.contains("the node would cut segment 1 at byte "), "{out}");
 
@@ -94,13 +96,13 @@ fn a_torn_end_would_be_cut_and_damage_be_refused() {
     damaged[vote + 1] = b'w';
     std::fs::write(log_file(&folder), damaged).unwrap();
     let (code, out, _) = debug_wal(folder.path(), &["--json"]);
-    assert_eq!(code, 1);
+    assert_eq!(code, exit::FAILED);
     let verdict: Value = serde_json::from_str(out.lines().last().unwrap()).unwrap();
     assert_eq!(verdict["verdict"], "refused");
     assert_eq!(verdict["file"], log_file(&folder).display().to_string());
     let offset = verdict["offset"].as_u64().unwrap();
     let (code, out, _) = debug_wal(folder.path(), &[]);
-    assert_eq!(code, 1);
+    assert_eq!(code, exit::FAILED);
     assert!(out.contains(&format!("wal-0000000000000001.log: damaged at byte {offset}: frame 2 ")), "{out}");
 }
 
@@ -108,9 +110,9 @@ fn a_torn_end_would_be_cut_and_damage_be_refused() {
 fn a_folder_without_a_log_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let (code, out, error) = debug_wal(folder.path(), &[]);
-    assert_eq!((code, out.as_str(), error.contains("contains no log")), (1, "", true), "{error}");
+    assert_eq!((code, out.as_str(), error.contains("contains no log")), (exit::FAILED, "", true), "{error}");
     let (code, _, error) = debug_wal(&folder.path().join("nowhere"), &[]);
-    assert_eq!((code, error.contains("nowhere")), (1, true), "{error}");
+    assert_eq!((code, error.contains("nowhere")), (exit::FAILED, true), "{error}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 
@@ -130,11 +132,11 @@ fn a_huge_file_is_refused_at_once() {
         }
         let began = std::time::Instant::now();
         let (code, _, error) = debug_wal(folder.path(), &[]);
-        assert_eq!(code, 1);
+        assert_eq!(code, exit::FAILED);
         assert!(error.contains(name) && error.contains(&bytes.to_string()), "{error}");
         // Reading such a file would take minutes.
         assert!(began.elapsed() < crate::common::machines::PATIENCE, "{:?}", began.elapsed());
         file.set_len(before).unwrap();
     }
-    assert_eq!(debug_wal(folder.path(), &[]).0, 0);
+    assert_eq!(debug_wal(folder.path(), &[]).0, exit::SUCCESS);
 }

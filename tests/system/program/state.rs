@@ -10,6 +10,7 @@ use tokio::io::AsyncWriteExt;
 use traitwire::{CallOptions, RpcClient};
 use traitwire_raft::backup::{Reader, Writer};
 
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program, binary};
 use crate::common::process::new_command;
 use crate::common::wait::{until, within};
@@ -78,14 +79,14 @@ impl Example {
 
     async fn lines(&self, line: &str) -> Vec<Value> {
         let ran = self.run(line).await;
-        assert_eq!(ran.code, 0, "{line}: {ran:?}");
+        assert_eq!(ran.code, exit::SUCCESS, "{line}: {ran:?}");
         ran.lines()
     }
 
     /// Takes a backup, and returns its path and its bytes.
     async fn backup(&self) -> (PathBuf, Vec<u8>) {
         let file = self.machines.data(1).with_extension("backup");
-        assert_eq!(self.run(&format!("backup --force --out {}", file.display())).await.code, 0);
+        assert_eq!(self.run(&format!("backup --force --out {}", file.display())).await.code, exit::SUCCESS);
         let bytes = std::fs::read(&file).unwrap();
         (file, bytes)
     }
@@ -138,13 +139,13 @@ async fn an_operator_sees_rows_timers_events_and_keys() {
     assert_eq!([&used.lines()[0]["method"], &used.lines()[0]["reply"]], [&json!("jobs.add"), &json!(1)]);
 
     for (line, code, message) in [
-        ("state get opne 1", 2, "no table or field `opne`: it has `jobs.added`, `jobs.open`"),
-        ("state get open one", 2, "`one` is not a key of `jobs.open`"),
-        ("state get open", 2, "is a table: give a key"),
-        ("state get open 4", 3, "`jobs.open` has no row with the key `4`"),
-        ("state timers 2", 3, "no such timer"),
-        ("state key other", 3, "no command has used the key `other`"),
-        ("state export --table opne", 2, "no table or field `opne`"),
+        ("state get opne 1", exit::USAGE, "no table or field `opne`: it has `jobs.added`, `jobs.open`"),
+        ("state get open one", exit::USAGE, "`one` is not a key of `jobs.open`"),
+        ("state get open", exit::USAGE, "is a table: give a key"),
+        ("state get open 4", exit::NOT_FOUND, "`jobs.open` has no row with the key `4`"),
+        ("state timers 2", exit::NOT_FOUND, "no such timer"),
+        ("state key other", exit::NOT_FOUND, "no command has used the key `other`"),
+        ("state export --table opne", exit::USAGE, "no table or field `opne`"),
     ] {
         let ran = jobs.run(line).await;
         ran.assert_fails(code, message);
@@ -214,24 +215,24 @@ async fn an_export_says_whether_it_is_complete() {
     std::fs::write(&out, "earlier").unwrap();
     for cut in [&backup[..backup.len() / 2], &backup[..backup.len() - 1]] {
         let ran = export(cut, None).await;
-        ran.assert_fails(1, "the file is cut off");
+        ran.assert_fails(exit::FAILED, "the file is cut off");
         assert!(ran.lines().iter().all(|line| line.get("complete").is_none()));
-        export(cut, Some(&out)).await.assert_fails(1, "the file is cut off");
+        export(cut, Some(&out)).await.assert_fails(exit::FAILED, "the file is cut off");
         assert_eq!(std::fs::read_to_string(&out).unwrap(), "earlier");
     }
-    assert_eq!(export(&backup, Some(&out)).await.code, 0);
+    assert_eq!(export(&backup, Some(&out)).await.code, exit::SUCCESS);
     assert_eq!(std::fs::read_to_string(&out).unwrap().lines().count(), lines.len());
 
     for (options, message) in [
         (format!("--out {}", out.display()), "use --force"),
         (format!("--from {0} --out {0} --force", file.display()), "is the backup itself"),
     ] {
-        jobs.run(&format!("state export {options}")).await.assert_fails(2, message);
+        jobs.run(&format!("state export {options}")).await.assert_fails(exit::USAGE, message);
     }
 
     // The first job loses its field `attempt`. All other rows follow it.
     let ran = export(&rewritten(&backup, b"attempt", b"attemps"), None).await;
-    ran.assert_fails(1, "cannot read 1 of the rows and fields; in `jobs.open`, the stored row (1) is not");
+    ran.assert_fails(exit::FAILED, "cannot read 1 of the rows and fields; in `jobs.open`, the stored row (1) is not");
     let damaged = ran.lines();
     assert!(damaged[3]["error"].as_str().unwrap().contains("missing field `attempt`"), "{}", damaged[3]);
     assert_eq!((&damaged[4..8], &damaged[8]["complete"]), (&lines[4..8], &json!(false)));

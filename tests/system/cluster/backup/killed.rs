@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use super::{Desk, fs, put_all, single, soon};
+use crate::common::exit;
 use crate::common::machines::copy_directory;
 
 /// The system calls that change a folder.
@@ -36,7 +37,7 @@ async fn is_killed(desk: &Desk, call: &str, number: &mut usize, arguments: &[&st
     let last = traced.lines().rfind(|line| line.contains("pwrite64("));
     *number += if last.is_some_and(|line| line.contains(ZEROS_LENGTH)) { ZERO_WRITES } else { 1 };
     match output.status.code() {
-        Some(0) => false,
+        Some(exit::SUCCESS) => false,
         None => true,
         Some(code) => panic!("{arguments:?}: {code}: {traced}"),
     }
@@ -53,7 +54,7 @@ async fn keys(desk: &Desk, data: &Path) -> serde_json::Value {
 /// The error that `debug wal` reports for a folder; `None` if the folder can be opened.
 async fn refusal(desk: &Desk, data: &str) -> Option<String> {
     let (code, out, error) = desk.traitwire(&["debug", "wal", data]).await;
-    (code != 0).then_some(out + &error)
+    (code != exit::SUCCESS).then_some(out + &error)
 }
 
 async fn recovery_is_killed(desk: &Desk, call: &'static str) {
@@ -69,10 +70,10 @@ async fn recovery_is_killed(desk: &Desk, call: &'static str) {
             assert!(killed && refusal.contains(says), "{place}: {refusal}");
             // A restore would remove what the folder has.
             let (code, _, error) = desk.traitwire(&["restore", "b", "--data", &data]).await;
-            assert_eq!((code, error.contains("is not empty")), (1, true), "{place}: {error}");
+            assert_eq!((code, error.contains("is not empty")), (exit::FAILED, true), "{place}: {error}");
         }
         let (code, _, error) = desk.traitwire(&recover).await;
-        assert_eq!(code, 0, "{place}: {error}");
+        assert_eq!(code, exit::SUCCESS, "{place}: {error}");
         assert_eq!(keys(desk, &desk.path(&data)).await, KEYS, "{place}");
         assert_eq!(refusal(desk, &data).await, None, "{place}");
         if !killed {
@@ -92,7 +93,7 @@ async fn restore_is_killed(desk: &Desk, call: &'static str) {
         let (code, _, error) = desk.traitwire(&restore).await;
         // It may have been killed when all was done.
         let is_done = error.contains("is not empty");
-        assert!(code == 0 || code == 1 && is_done, "{place}: {error}");
+        assert!(code == exit::SUCCESS || code == exit::FAILED && is_done, "{place}: {error}");
         assert!(killed || is_done, "{place}: it was restored twice");
         assert_eq!(keys(desk, &desk.path(&data)).await, KEYS, "{place}");
         assert_eq!(refusal(desk, &data).await, None, "{place}");

@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use traitwire::KvClient;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 
+use crate::common::exit;
 use crate::common::kv_cluster::Cluster;
 use crate::common::machines::Machines;
 use crate::common::network::NetworkConfig;
@@ -65,7 +66,7 @@ impl Desk {
     /// Runs a command that must succeed, and reads the JSON object that it prints.
     async fn json(&self, arguments: &[&str]) -> Value {
         let (code, out, error) = self.traitwire(arguments).await;
-        assert_eq!(code, 0, "{arguments:?}: {error}");
+        assert_eq!(code, exit::SUCCESS, "{arguments:?}: {error}");
         serde_json::from_str(&out).unwrap()
     }
 
@@ -231,7 +232,7 @@ async fn a_restored_cluster_is_another_one_of_one_node() {
     put_all(&desk.endpoints, 0..30).await;
     let (code, _, error) =
         desk.shell("\"$TRAITWIRE\" backup --out - | \"$TRAITWIRE\" restore - --data new --id 7 --cluster other").await;
-    assert_eq!(code, 0, "{error}");
+    assert_eq!(code, exit::SUCCESS, "{error}");
     let snapshot = fs::read_dir(desk.path("new")).unwrap().map(|entry| entry.unwrap().path());
     let snapshot = snapshot.into_iter().find(|path| path.extension().is_some_and(|it| it == "snap")).unwrap();
     let shown = desk.json(&["debug", "snapshot", snapshot.to_str().unwrap(), "--json"]).await;
@@ -247,7 +248,7 @@ async fn a_restored_cluster_is_another_one_of_one_node() {
     for arguments in [["--id", "7", "--cluster", "traitwire"], ["--id", "1", "--cluster", "other"]] {
         let serve = ["serve", "--listen", "127.0.0.1:0", "--data", data.to_str().unwrap()];
         let (code, _, error) = desk.traitwire(&[&serve[..], &arguments].concat()).await;
-        assert_eq!((code, error.contains("belongs to node 7")), (1, true), "{error}");
+        assert_eq!((code, error.contains("belongs to node 7")), (exit::FAILED, true), "{error}");
     }
     let data = data.to_str().unwrap();
     let node = ServerProcess::start(["--id", "7", "--cluster", "other", "--data", data]).await;
@@ -274,16 +275,19 @@ async fn files_that_are_damaged_or_cut_off_are_refused_with_the_position_and_not
         for arguments in [&["debug", "snapshot", "bad"][..], &["restore", "bad", "--data", "data"]] {
             let (code, out, error) = desk.traitwire(arguments).await;
             let says_where = error.contains("at byte") || at < 8 && error.contains("signature");
-            assert!(code == 1 && out.is_empty() && says_where, "changed at {at}: {arguments:?}: {out}{error}");
+            assert!(
+                code == exit::FAILED && out.is_empty() && says_where,
+                "changed at {at}: {arguments:?}: {out}{error}"
+            );
         }
         assert!(!desk.path("data").exists(), "changed at {at}");
         // An empty folder that was there stays, and stays empty.
         fs::create_dir(desk.path("data")).unwrap();
-        assert_eq!(desk.traitwire(&["restore", "bad", "--data", "data"]).await.0, 1);
+        assert_eq!(desk.traitwire(&["restore", "bad", "--data", "data"]).await.0, exit::FAILED);
         fs::remove_dir(desk.path("data")).unwrap();
     }
     let (code, _, error) = desk.traitwire(&["restore", "good", "--data", "node"]).await;
-    assert_eq!((code, error.contains("is not empty")), (1, true), "{error}");
+    assert_eq!((code, error.contains("is not empty")), (exit::FAILED, true), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -294,28 +298,32 @@ async fn a_backup_that_fails_leaves_no_file() {
     // No file may grow beyond a kilobyte, as on a full disk.
     let limited = "trap '' XFSZ; ulimit -f 1; exec \"$TRAITWIRE\" ";
     let (code, _, error) = desk.shell(&format!("{limited} backup --out b")).await;
-    assert_eq!((code, error.contains("cannot write")), (1, true), "{error}");
+    assert_eq!((code, error.contains("cannot write")), (exit::FAILED, true), "{error}");
     assert_eq!(desk.files(), files);
     let (code, _, error) = desk.shell("exec \"$TRAITWIRE\" backup --out - > /dev/full").await;
-    assert_eq!((code, error.contains("No space left")), (1, true), "{error}");
+    assert_eq!((code, error.contains("No space left")), (exit::FAILED, true), "{error}");
 
     desk.json(&["backup", "--out", "b", "--json"]).await;
     let (code, _, error) = desk.shell(&format!("{limited} restore b --data data")).await;
-    assert_eq!((code, desk.path("data").exists()), (1, false), "{error}");
+    assert_eq!((code, desk.path("data").exists()), (exit::FAILED, false), "{error}");
 
     let before = fs::read(desk.path("b")).unwrap();
     for (out, reason) in [("b", "exists"), ("node", "not a regular file"), ("no/where", "cannot write")] {
         let (code, _, error) = desk.traitwire(&["backup", "--out", out]).await;
-        assert_eq!((code, error.contains(reason)), (1, true), "{error}");
+        assert_eq!((code, error.contains(reason)), (exit::FAILED, true), "{error}");
     }
     assert!(fs::read(desk.path("b")).unwrap() == before);
     put_all(&desk.endpoints, 30..31).await;
-    assert_eq!(desk.traitwire(&["backup", "--out", "b", "--force"]).await.0, 0);
+    assert_eq!(desk.traitwire(&["backup", "--out", "b", "--force"]).await.0, exit::SUCCESS);
     assert!(fs::read(desk.path("b")).unwrap() != before);
-    assert_eq!(desk.traitwire(&["backup", "--out", "-", "--json"]).await.0, 2);
+    assert_eq!(desk.traitwire(&["backup", "--out", "-", "--json"]).await.0, exit::USAGE);
     server.kill().await;
     let (code, _, error) = desk.traitwire(&["backup", "--out", "c"]).await;
-    assert_eq!((code, error.contains(&desk.endpoints), desk.path("c").exists()), (1, true, false), "{error}");
+    assert_eq!(
+        (code, error.contains(&desk.endpoints), desk.path("c").exists()),
+        (exit::FAILED, true, false),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -360,18 +368,18 @@ async fn a_restore_that_is_killed_leaves_a_folder_that_does_not_open_and_is_run_
     })
     .await;
     let (code, _, error) = desk.traitwire(&["restore", "b", "--data", "data"]).await;
-    assert_eq!((code, error.contains("in use by another process")), (1, true), "{error}");
+    assert_eq!((code, error.contains("in use by another process")), (exit::FAILED, true), "{error}");
     soon(child.kill()).await.unwrap();
 
     let serve = ["serve", "--listen", "127.0.0.1:0", "--data", "data", "--check"];
     for arguments in [&serve[..5], &serve, &["debug", "wal", "data"]] {
         let (code, out, error) = desk.traitwire(arguments).await;
         let says_why = (out + &error).contains("a restore into this directory has not finished");
-        assert!(code == 1 && says_why, "{arguments:?}: {error}");
+        assert!(code == exit::FAILED && says_why, "{arguments:?}: {error}");
     }
     let (code, _, error) = desk.traitwire(&["debug", "recover", "data", "--force-new-cluster"]).await;
-    assert_eq!((code, error.contains("run `traitwire restore` again")), (1, true), "{error}");
-    assert_eq!(desk.traitwire(&["restore", "b", "--data", "data"]).await.0, 0);
+    assert_eq!((code, error.contains("run `traitwire restore` again")), (exit::FAILED, true), "{error}");
+    assert_eq!(desk.traitwire(&["restore", "b", "--data", "data"]).await.0, exit::SUCCESS);
     let node = desk.serve("data", "1").await;
     assert_eq!(soon(client(node.url()).get("key 19")).await.unwrap().1, 1);
 }
@@ -388,14 +396,14 @@ async fn a_recovered_node_has_all_that_its_folder_had() {
     let data = cluster.data(leader);
     let recover = ["debug", "recover", data.to_str().unwrap(), "--force-new-cluster"];
     let (code, _, error) = desk.traitwire(&recover).await;
-    assert_eq!((code, error.contains("in use by another process")), (1, true), "{error}");
+    assert_eq!((code, error.contains("in use by another process")), (exit::FAILED, true), "{error}");
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
     for id in cluster.ids() {
         last.insert(id, cluster.status_of(id).await.last_log_index);
         cluster.kill(id).await;
     }
     let (code, _, error) = desk.traitwire(&recover[..3]).await;
-    assert_eq!((code, error.contains("add --force-new-cluster")), (2, true), "{error}");
+    assert_eq!((code, error.contains("add --force-new-cluster")), (exit::USAGE, true), "{error}");
     let report = desk.json(&[&recover[..], &["--json"]].concat()).await;
     assert!(report["last_index_before"].as_u64().unwrap() >= last[&leader], "{report}");
     // A second recovery finds what the first one has left.
@@ -412,6 +420,6 @@ async fn a_recovered_node_has_all_that_its_folder_had() {
         let folder = desk.path(folder);
         let (code, _, error) =
             desk.traitwire(&["debug", "recover", folder.to_str().unwrap(), "--force-new-cluster"]).await;
-        assert_eq!((code, error.contains(reason)), (1, true), "{error}");
+        assert_eq!((code, error.contains(reason)), (exit::FAILED, true), "{error}");
     }
 }

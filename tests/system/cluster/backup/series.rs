@@ -1,6 +1,7 @@
 //! No routine loses the last good backup: not an empty cluster, a full volume, or a copy to S3.
 
 use super::Desk;
+use crate::common::exit;
 use crate::common::machines::Machines;
 use crate::common::process::free_ports;
 use crate::common::script::shell_lines;
@@ -11,7 +12,7 @@ async fn the_backups_of_an_empty_cluster_spare_the_last_one_of_the_lost_cluster(
     let desk = Desk::new(machines.url(1));
     let backup = async || desk.traitwire(&["backup", "--out", ".", "--keep", "2"]).await;
     for _ in 0..2 {
-        assert_eq!(backup().await.0, 0);
+        assert_eq!(backup().await.0, exit::SUCCESS);
     }
     let last_real = desk.files().pop().unwrap();
 
@@ -20,10 +21,10 @@ async fn the_backups_of_an_empty_cluster_spare_the_last_one_of_the_lost_cluster(
     machines.start(1, &[]).await;
     machines.settled().await;
     for _ in 0..2 {
-        assert_eq!(backup().await.0, 0);
+        assert_eq!(backup().await.0, exit::SUCCESS);
     }
     let (code, _, error) = backup().await;
-    assert!(code == 0 && error.contains(&format!("{last_real} stays")), "{error}");
+    assert!(code == exit::SUCCESS && error.contains(&format!("{last_real} stays")), "{error}");
     assert_eq!((desk.files().len(), &desk.files()[0]), (3, &last_real));
     let (_, _, error) = desk.traitwire(&["restore", ".", "--data", "restored"]).await;
     assert!(error.contains(&format!("{last_real} is of another cluster")), "{error}");
@@ -44,7 +45,7 @@ async fn a_full_volume_gives_up_older_backups_but_never_the_last() {
         "$TRAITWIRE" backup --out volume --keep 7 || ls -A volume | wc -l
         "$TRAITWIRE" debug snapshot volume/* >&2"#;
     let (code, out, error) = desk.run("unshare", &["--map-root-user", "--mount", "sh", "-c", script]).await;
-    assert!(code == 0 && out == "3\n1\n" && error.contains("add space for one more"), "{out}{error}");
+    assert!(code == exit::SUCCESS && out == "3\n1\n" && error.contains("add space for one more"), "{out}{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,10 +73,10 @@ async fn the_recipe_for_s3_copies_only_whole_backups() {
         )
     };
     let (code, out, error) = desk.shell(&with_s3(save)).await;
-    assert!(code == 0 && out.ends_with("\n1\n"), "{out}{error}");
+    assert!(code == exit::SUCCESS && out.ends_with("\n1\n"), "{out}{error}");
 
     // The cluster is down, and the local copies are lost.
     machines.kill(1).await;
     let (code, out, error) = desk.shell(&with_s3(&format!("rm -r backups\n({save}) || true\n{fetch}"))).await;
-    assert!(code == 0 && out.contains("backup, intact") && out.ends_with("\n1\n"), "{out}{error}");
+    assert!(code == exit::SUCCESS && out.contains("backup, intact") && out.ends_with("\n1\n"), "{out}{error}");
 }

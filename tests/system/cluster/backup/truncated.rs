@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::single;
+use crate::common::exit;
 
 #[tokio::test]
 async fn a_damaged_log_is_kept_up_to_the_damage() {
@@ -25,10 +26,10 @@ async fn a_damaged_log_is_kept_up_to_the_damage() {
         (&recover[..4], "add --force-new-cluster"),
     ] {
         let (code, _, error) = desk.traitwire(arguments).await;
-        assert!(code != 0 && error.contains(advice) && fs::read(&path).unwrap() == bytes, "{error}");
+        assert!(code != exit::SUCCESS && error.contains(advice) && fs::read(&path).unwrap() == bytes, "{error}");
     }
     let (code, _, error) = desk.traitwire(&recover).await;
-    assert!(code == 0 && error.contains("dropped the log from byte"), "{error}");
+    assert!(code == exit::SUCCESS && error.contains("dropped the log from byte"), "{error}");
     let copies = error.split_whitespace().find(|word| word.contains("damaged-log-")).unwrap();
     assert!(fs::read(desk.path(copies).join(path.file_name().unwrap())).unwrap() == bytes);
     let node = desk.serve("node", "1").await;

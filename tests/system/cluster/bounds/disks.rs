@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::model::{Caller, Keys, Work};
 use crate::common::burst::{BURST_PATIENCE, TOO_MANY_MEGABYTES, catch_up, small_cluster};
+use crate::common::exit;
 use crate::common::http_client;
 use crate::common::machines::{Machines, PATIENCE, binary};
 use crate::common::process::{Process, new_command};
@@ -102,7 +103,7 @@ impl Fault {
             while !is_ready(machines, id).await || machines.status(id).await.is_none_or(|it| it.problem.is_some()) {
                 if !machines.running.get_mut(&id).unwrap().is_running() {
                     let (code, log) = machines.exited(id).await;
-                    promised!(code == Some(1) && !is_slow, "node {id} has ended with {code:?}:\n{log}");
+                    promised!(code == Some(exit::FAILED) && !is_slow, "node {id} has ended with {code:?}:\n{log}");
                     machines.start_together(&[id], |_| Vec::new()).await;
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;

@@ -2,6 +2,7 @@
 
 use traitwire_kv::services::rsm::NodeRole;
 
+use crate::common::exit;
 use crate::common::machines::Machines;
 
 /// A node that is started without peers must not lead alone on the log of its cluster.
@@ -85,7 +86,7 @@ async fn another_id_or_cluster_name_is_refused() {
     machines.kill(1).await;
     for arguments in [["--id", "2"], ["--cluster", "other"]] {
         let (code, error) = machines.fails_to_start(1, &arguments).await;
-        assert_eq!((code, error.contains("belongs to node 1 of cluster `traitwire`")), (1, true), "{error}");
+        assert_eq!((code, error.contains("belongs to node 1 of cluster `traitwire`")), (exit::FAILED, true), "{error}");
     }
     machines.start(1, &[]).await;
     machines.leader().await;
@@ -109,7 +110,7 @@ async fn a_damaged_or_missing_identity_is_refused() {
             None => std::fs::remove_file(&path).unwrap(),
         }
         let (code, error) = machines.fails_to_start(1, &[]).await;
-        assert_eq!(code, 1, "{error}");
+        assert_eq!(code, exit::FAILED, "{error}");
         for part in ["identity.json", says, "move the whole directory away"] {
             assert!(error.contains(part), "`{part}` is not in {error}");
         }

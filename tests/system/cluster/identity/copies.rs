@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::common::exit;
 use crate::common::history::Recorder;
 use crate::common::kv_cluster::{drained, load_at};
 use crate::common::machines::Machines;
@@ -18,7 +19,7 @@ const EVERY: Duration = Duration::from_millis(5);
 async fn ends(machines: &mut Machines, copy: u64, original: u64) {
     let url = machines.url(original);
     let (code, log) = machines.exited(copy).await;
-    assert_eq!(code, Some(1), "{log}");
+    assert_eq!(code, Some(exit::FAILED), "{log}");
     assert!(log.contains(&format!("{SAYS}{url}")), "{log}");
 }
 

@@ -8,6 +8,7 @@ use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
 use traitwire_kv::kv_raft::raft::storage::{Identity, RealDisk, Wal};
 use traitwire_kv::services::raft::{Entry, NodeId, Payload};
 
+use crate::common::exit;
 use crate::common::machines::Machines;
 
 /// A log as an earlier version has left it.
@@ -28,7 +29,7 @@ async fn folders_of_an_earlier_version_are_migrated_once() {
         written(&machines.data(id), id, 2);
     }
     let (code, error) = machines.fails_to_start(1, &[]).await;
-    assert_eq!((code, error.contains("belongs to a cluster with node 2")), (1, true), "{error}");
+    assert_eq!((code, error.contains("belongs to a cluster with node 2")), (exit::FAILED, true), "{error}");
     let peers = machines.peers([1, 2, 3]);
     // Two of them go on without the third, and without the id of a cluster.
     for id in [1, 2] {

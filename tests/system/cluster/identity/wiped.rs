@@ -6,6 +6,7 @@ use traitwire_kv::call::CallError;
 use traitwire_kv::services::rsm::NodeRole;
 
 use crate::cluster::member::operator::{done, join, member, voters};
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE};
 
 /// How long a client waits for an answer that cannot come.
@@ -64,7 +65,7 @@ async fn a_cluster_that_was_founded_by_mistake_is_reported_and_mixed_with_no_oth
     assert_eq!(client.try_get("before-0", PATIENCE).await, value);
     let mixed = machines.client([1, 2, 3]).try_get("before-0", BRIEFLY).await.unwrap_err();
     assert!(mixed.to_string().contains("the servers belong to different clusters"), "{mixed}");
-    assert_eq!(member(&machines, &[1, 2], &["remove", "3"]).await.code, 1, "it is refused");
+    assert_eq!(member(&machines, &[1, 2], &["remove", "3"]).await.code, exit::FAILED, "it is refused");
     assert_eq!(voters(&machines, &[2]).await, [1, 2, 3]);
     machines.problem(1, &["takes this node for its node 1", "move its data directory away", "`--id 1`"]).await;
     machines.kill(1).await;

@@ -4,6 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::cluster::member::operator::{done, join, member, voters};
+use crate::common::exit;
 use crate::common::machines::Machines;
 use crate::common::process::new_command;
 use crate::common::wait::soon;
@@ -14,7 +15,7 @@ async fn refused(machines: &Machines, at: &[u64], arguments: &[&str], code: &str
     let mut with_json = arguments.to_vec();
     with_json.push("--json");
     let refused = member(machines, at, &with_json).await;
-    assert_eq!(refused.code, 3, "{refused:?}");
+    assert_eq!(refused.code, exit::REFUSED, "{refused:?}");
     let error = &refused.json()["error"];
     assert_eq!((error["code"].as_str(), error["executed"].as_str()), (Some(code), Some("no")), "{refused:?}");
     for part in parts {
@@ -46,7 +47,7 @@ async fn nodes_that_cannot_become_members_are_refused() {
     // An id that is in use.
     let url = machines.url(1);
     let (code, error) = machines.fails_to_start(6, &["--id", "2", "--join", &url]).await;
-    assert!(code == 1 && error.contains("node 2 is already a member of the cluster"), "{error}");
+    assert!(code == exit::FAILED && error.contains("node 2 is already a member of the cluster"), "{error}");
     let double = machines.url(6);
     // No node of a cluster at all.
     let memory = crate::common::process::ServerProcess::start(["--memory"]).await;
@@ -89,7 +90,7 @@ async fn interrupted(machines: &Machines, arguments: &[&str]) -> String {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         assert!(new_command("kill").args(["-INT", &pid]).status().await.unwrap().success());
         let output = soon(waiting.wait_with_output()).await.unwrap();
-        if output.status.code() == Some(130) {
+        if output.status.code() == Some(exit::AFTER_SIGINT) {
             return String::from_utf8(output.stderr).unwrap();
         }
     }
@@ -114,14 +115,14 @@ async fn a_second_change_is_refused() {
         let mut command = crate::cluster::member::operator::command(&machines, &[1], &["add", &url, "--timeout", "10"]);
         machines.process(4).signal("STOP").await;
         let unreachable = command.output().await.unwrap();
-        assert_eq!(unreachable.status.code(), Some(3), "{unreachable:?}");
+        assert_eq!(unreachable.status.code(), Some(exit::REFUSED), "{unreachable:?}");
         machines.process(4).signal("CONT").await;
         done(member(&machines, &[1], &["add", &url, "--learner"]).await);
         machines.process(4).signal("STOP").await;
         machines.write(&[1, 2, 3], "while-4-stands-still").await;
         member(&machines, &[1], &["promote", "4", "--timeout", "1", "--json"]).await
     };
-    assert_eq!((adding.code, &adding.json()["error"]["code"]), (1, &"incomplete".into()), "{adding:?}");
+    assert_eq!((adding.code, &adding.json()["error"]["code"]), (exit::FAILED, &"incomplete".into()), "{adding:?}");
     assert!(interrupted(&machines, &["promote", "4"]).await.contains("the change goes on"));
     let other = machines.url(5);
     refused(&machines, &[2], &["add", &other], "in_progress", &["node 4", "catches up"]).await;

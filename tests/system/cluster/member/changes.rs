@@ -3,6 +3,7 @@
 use traitwire_kv::services::rsm::NodeRole;
 
 use crate::cluster::member::operator::{done, join, list, member, voters};
+use crate::common::exit;
 use crate::common::machines::Machines;
 
 /// One node becomes three, and three become five; clients and commands need to know one of them.
@@ -191,7 +192,7 @@ async fn a_leader_removes_itself() {
     }
     let last = machines.ids_running()[0];
     let refused = member(&machines, &[last], &["remove", &last.to_string(), "--json"]).await;
-    assert_eq!((refused.code, &refused.json()["error"]["code"]), (3, &"last_voter".into()));
+    assert_eq!((refused.code, &refused.json()["error"]["code"]), (exit::REFUSED, &"last_voter".into()));
     machines.check(&[last]).await;
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::cluster::member::operator::{command, done, join, member, voters};
+use crate::common::exit;
 use crate::common::machines::Machines;
 
 /// The process that is killed.
@@ -38,7 +39,7 @@ async fn check(victim: Victim, after: Duration) {
     // The same command completes what was begun, whatever the first one has come to.
     let case = format!("{victim:?} killed after {after:?}");
     let again = member(&machines, &rest, &replace).await;
-    assert_eq!(again.code, 0, "{case}: {again:?}");
+    assert_eq!(again.code, exit::SUCCESS, "{case}: {again:?}");
     let mut expected = rest.clone();
     expected.push(4);
     assert_eq!(voters(&machines, &[4]).await, expected, "{case}");
@@ -65,7 +66,7 @@ async fn the_same_change_is_made_twice_at_the_same_time() {
     let replace = ["replace", "3", &url];
     let call = || member(&machines, &[1, 2], &replace);
     let (first, second) = tokio::join!(call(), call());
-    assert_eq!((first.code, second.code), (0, 0), "{first:?} {second:?}");
+    assert_eq!((first.code, second.code), (exit::SUCCESS, exit::SUCCESS), "{first:?} {second:?}");
     assert_eq!(voters(&machines, &[4]).await, [1, 2, 4]);
 }
 

@@ -5,6 +5,7 @@ use std::process::{Output, Stdio};
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::common::exit;
 use crate::common::machines::Machines;
 use crate::common::process::new_command;
 use crate::common::wait::soon;
@@ -47,7 +48,7 @@ pub(crate) async fn member(machines: &Machines, at: &[u64], arguments: &[&str]) 
 /// The same, which succeeds.
 #[track_caller]
 pub(crate) fn done(done: Done) -> Done {
-    assert_eq!(done.code, 0, "{done:?}");
+    assert_eq!(done.code, exit::SUCCESS, "{done:?}");
     done
 }
 

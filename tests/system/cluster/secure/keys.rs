@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use traitwire::{CallOptions, Code};
 
 use super::Secured;
+use crate::common::exit;
 use crate::common::wait::{PATIENCE, until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,20 +30,23 @@ async fn an_admin_sees_the_holders_of_keys_and_drops_those_of_one() {
     assert!(!status_with("bob", &["--json"], "limit_bytes").await.contains("\"ada\""));
 
     let (code, refused) = secured.run("bob", &["debug", "keys", "drop", "ada"]).await;
-    assert!(code == Some(1) && refused.contains("only admins may"), "{refused}");
+    assert!(code == Some(exit::FAILED) && refused.contains("only admins may"), "{refused}");
     for unclear in [&["debug", "keys", "drop"][..], &["debug", "keys", "drop", "ada", "--anonymous"]] {
-        assert_eq!(secured.run("grace", unclear).await.0, Some(2));
+        assert_eq!(secured.run("grace", unclear).await.0, Some(exit::USAGE));
     }
     let unclear = secured.rpc("grace").try_call::<_, ()>("rsm.drop_keys", &json!({})).await;
     assert_eq!(unclear.unwrap_err().code(), Code::InvalidArgument);
     for nobody in ["--anonymous", "adda"] {
         let (code, said) = secured.run("grace", &["debug", "keys", "drop", nobody]).await;
-        assert!(code == Some(0) && said.contains("had no keys"), "{said}");
+        assert!(code == Some(exit::SUCCESS) && said.contains("had no keys"), "{said}");
     }
     assert_eq!(grant("ada", "a").await, of_ada);
 
     let (code, warning) = secured.run("grace", &["debug", "keys", "drop", "ada"]).await;
-    assert!(code == Some(0) && warning.contains("keys dropped: 2,") && warning.contains("will run again"), "{warning}");
+    assert!(
+        code == Some(exit::SUCCESS) && warning.contains("keys dropped: 2,") && warning.contains("will run again"),
+        "{warning}"
+    );
     assert_ne!(grant("ada", "a").await, of_ada);
     assert_eq!(grant("bob", "a").await, of_bob);
 }
@@ -60,7 +64,7 @@ async fn a_caller_keeps_its_keys_through_the_rotation_of_its_token() {
     let refusal = async |arguments: &[&str]| {
         let (code, said) =
             secured.run("", &[&["token"], arguments, &["--file", file.to_str().unwrap()]].concat()).await;
-        assert_eq!(code, Some(1), "{said}");
+        assert_eq!(code, Some(exit::FAILED), "{said}");
         said
     };
     let old = secured.add_token("shop", &["--command"]).await;

@@ -23,6 +23,7 @@ use traitwire_raft::client::ClusterTransport;
 use traitwire_raft::replicated::Consistency;
 
 use crate::common::credentials::Credentials;
+use crate::common::exit;
 use crate::common::machines::Machines;
 use crate::common::process::new_command;
 use crate::common::wait::{PATIENCE, soon, until, within};
@@ -100,12 +101,12 @@ async fn callers_may_do_what_their_certificates_say() {
     secured.credentials.cert(&["client", "grace", "--admin"]).await;
     secured.kv("ada").try_put("colour", "blue", 0, PATIENCE).await.unwrap();
     let (code, found) = secured.run("ada", &["kv", "get", "colour"]).await;
-    assert_eq!((code, found.starts_with("blue")), (Some(0), true), "{found}");
+    assert_eq!((code, found.starts_with("blue")), (Some(exit::SUCCESS), true), "{found}");
     let (code, refused) = secured.run("ada", &["member", "remove", "3"]).await;
-    assert_ne!(code, Some(0));
+    assert_ne!(code, Some(exit::SUCCESS));
     assert!(refused.contains("client `ada` may not call `member."), "{refused}");
     let (code, removed) = secured.run("grace", &["member", "remove", "3"]).await;
-    assert_eq!(code, Some(0), "{removed}");
+    assert_eq!(code, Some(exit::SUCCESS), "{removed}");
 
     // Not even an admin can pass for a node, and a node cannot pass for another one.
     let depose = async |name: &str| {

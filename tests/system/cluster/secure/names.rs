@@ -1,5 +1,6 @@
 //! Host names in the URLs of members, and members that others cannot reach at theirs.
 
+use crate::common::exit;
 use crate::common::process::free_ports;
 use crate::common::script::run_script;
 
@@ -32,7 +33,7 @@ async fn a_check_compares_the_own_url_with_the_certificate() {
         (node 1 --check --listen 127.0.0.1:$ONE)
         fails node 2 --check --peers 2=https://localhost:$TWO
     ";
-    check(script, &["the certificate is not valid for localhost", "exit 2"]).await;
+    check(script, &["the certificate is not valid for localhost", &format!("exit {}", exit::USAGE)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,5 +51,5 @@ async fn a_cluster_grows_once_its_first_node_is_recorded_by_the_name_in_its_cert
         traitwire member add https://127.0.0.1:$TWO
     ";
     let refusal = "cannot reach node 1 at https://127.0.0.1:$ONE: invalid peer certificate";
-    check(script, &[refusal, "exit 3", "2   non-member", "node 2 votes"]).await;
+    check(script, &[refusal, &format!("exit {}", exit::REFUSED), "2   non-member", "node 2 votes"]).await;
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType, date_time_ymd};
 
 use super::Secured;
+use crate::common::exit;
 use crate::common::wait::{PATIENCE, until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,7 +48,7 @@ async fn an_expired_certificate_is_a_problem_of_its_node_until_it_is_renewed() {
     secured.credentials.cert(&["client", "grace", "--admin"]).await;
     until(PATIENCE, "a node without problems", async || {
         let (code, _) = secured.run("grace", &["status", "--strict", "--timeout", "10"]).await;
-        (code == Some(0)).then_some(())
+        (code == Some(exit::SUCCESS)).then_some(())
     })
     .await;
 }

@@ -11,6 +11,7 @@ use traitwire_kv::services::rsm::{Rsm as _, RsmStub};
 
 use super::{Secured, in_use};
 use crate::common::credentials::Credentials;
+use crate::common::exit;
 use crate::common::machines::Machines;
 use crate::common::wait::{PATIENCE, soon, until};
 
@@ -179,6 +180,6 @@ async fn revocations_hold_while_the_authority_is_replaced() {
     let folder = both.parent().unwrap().to_str().unwrap();
     for (file, reason) in [(&new.file("node-1.pem"), "another CA"), (&both, "cannot be revoked")] {
         let (code, said) = secured.run("node-1", &["cert", "revoke", file.to_str().unwrap(), "--dir", folder]).await;
-        assert!(code == Some(1) && said.contains(reason), "{said}");
+        assert!(code == Some(exit::FAILED) && said.contains(reason), "{said}");
     }
 }

@@ -8,6 +8,7 @@ use traitwire_kv::services::kv::KvStub;
 
 use super::Secured;
 use crate::common::credentials::Credentials;
+use crate::common::exit;
 use crate::common::machines::Machines;
 use crate::common::process::free_ports;
 use crate::common::script::run_script;
@@ -70,7 +71,7 @@ async fn a_failed_start_names_the_file_the_problem_and_the_remedy() {
         let arguments: Vec<_> = valid.replace(part, replacement).split(' ').map(located).collect();
         let arguments: Vec<_> = arguments.iter().map(|argument| argument.to_str().unwrap()).collect();
         let (code, said) = machines.fails_to_start(1, &arguments).await;
-        assert!(code == 2 && expected.iter().all(|part| said.contains(part)), "{replacement}: {code} {said}");
+        assert!(code == exit::USAGE && expected.iter().all(|part| said.contains(part)), "{replacement}: {code} {said}");
     }
 }
 

@@ -8,6 +8,7 @@ use traitwire_raft::storage::wal::{Line, inspect};
 use traitwire_raft::storage::{Disk, RealDisk};
 
 use super::run;
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, SMALL_DISK_BYTES};
 use crate::common::wait::{soon, until};
 
@@ -106,7 +107,10 @@ async fn nodes_that_have_all_lost_the_same_entry_stop_and_keep_their_files() {
     machines.ids().into_iter().for_each(|id| flip(&machines.data(id), Place::LastEntry));
     let start = |id| machines.fails_to_start(id, &[]);
     for (code, said) in <[_; 3]>::from(tokio::join!(start(1), start(2), start(3))) {
-        assert!(code == 1 && said.contains("damaged at byte") && said.contains("have no leader"), "{code}: {said}");
+        assert!(
+            code == exit::FAILED && said.contains("damaged at byte") && said.contains("have no leader"),
+            "{code}: {said}"
+        );
     }
     assert!(machines.ids().into_iter().all(|id| find(&machines.data(id), Place::Snapshot).is_some()));
 }
@@ -163,7 +167,7 @@ async fn either_of_the_only_two_copies_is_repaired_while_a_follower_is_behind() 
         }
         machines.write(&[1, 2], &format!("after {harm:?} {is_leader}")).await;
         until(4 * PATIENCE, "sound files", async || {
-            let is_sound = run("", &["debug", "wal", folder.to_str().unwrap()]).await.0 == 0;
+            let is_sound = run("", &["debug", "wal", folder.to_str().unwrap()]).await.0 == exit::SUCCESS;
             names(&folder, harm.unwrap_or_default()).pop().filter(|_| is_sound)
         })
         .await;
@@ -229,7 +233,7 @@ async fn a_node_without_its_identity_fetches_the_data() {
     machines.settled().await;
     machines.kill(3).await;
     machines.remove_files(3, "identity.json");
-    assert_eq!(run("", &["debug", "wal", machines.data(3).to_str().unwrap()]).await.0, 1);
+    assert_eq!(run("", &["debug", "wal", machines.data(3).to_str().unwrap()]).await.0, exit::FAILED);
     machines.start(3, &[]).await;
     machines.settled().await;
     machines.check(&[3]).await;
@@ -241,7 +245,7 @@ async fn debug_wal_finds_damage_in_the_snapshot() {
     machines.kill(1).await;
     flip(&machines.data(1), Place::Snapshot);
     let (code, verdict) = run("", &["debug", "wal", machines.data(1).to_str().unwrap()]).await;
-    assert!(code == 1 && verdict["file"].as_str().unwrap().ends_with(".snap"), "{code}: {verdict}");
+    assert!(code == exit::FAILED && verdict["file"].as_str().unwrap().ends_with(".snap"), "{code}: {verdict}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,7 +266,7 @@ async fn a_damaged_node_keeps_the_second_of_two_copies() {
     flip(&machines.data(damaged), Place::Identity);
     let before = names(&machines.data(damaged), "wal-");
     let (code, said) = machines.fails_to_start(damaged, &[]).await;
-    assert!(code == 1 && said.contains("can commit without this one"), "{code}: {said}");
+    assert!(code == exit::FAILED && said.contains("can commit without this one"), "{code}: {said}");
     assert_eq!(names(&machines.data(damaged), "wal-"), before);
 }
 

@@ -9,6 +9,7 @@ use traitwire_kv::services::kv::{Operation, Txn};
 use traitwire_kv::services::watch::KvWatch as _;
 
 use super::{run, status};
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE};
 use crate::common::process::{ServerProcess, new_command, traitwire};
 use crate::common::wait::soon;
@@ -25,7 +26,7 @@ async fn no_revision_repeats_after_two_restores_of_one_backup_and_a_recovery() {
     let backup = folder.path().join("backup").display().to_string();
     machines.start_cluster(1).await;
     machines.write(&[1], "before").await;
-    assert_eq!(run(&machines.url(1), &["backup", "--out", &backup]).await.0, 0);
+    assert_eq!(run(&machines.url(1), &["backup", "--out", &backup]).await.0, exit::SUCCESS);
     let mut given = vec![next_number(&machines.client([1]).with_timeout(PATIENCE)).await];
     machines.kill(1).await;
     for id in [2, 3, 1] {
@@ -34,7 +35,7 @@ async fn no_revision_repeats_after_two_restores_of_one_backup_and_a_recovery() {
             1 => ["debug", "recover", &data, "--force-new-cluster"],
             _ => ["restore", &backup, "--data", &data],
         };
-        assert_eq!(run("http://127.0.0.1:1", &command).await.0, 0);
+        assert_eq!(run("http://127.0.0.1:1", &command).await.0, exit::SUCCESS);
         machines.start(id, &[]).await;
         machines.check(&[id]).await;
         let kv = machines.client([id]).with_timeout(PATIENCE);
@@ -48,10 +49,10 @@ async fn no_revision_repeats_after_two_restores_of_one_backup_and_a_recovery() {
             given.push(number);
         }
     }
-    assert_eq!(status(&machines.urls()[..3].join(","), &[]).await, (1, Some("several_clusters".to_owned())));
+    assert_eq!(status(&machines.urls()[..3].join(","), &[]).await, (exit::FAILED, Some("several_clusters".to_owned())));
     // A new node accepts the snapshot, although it is so far ahead.
     machines.start(4, &["--join", &machines.url(2)]).await;
-    assert_eq!(run(&machines.url(2), &["member", "add", &machines.url(4)]).await.0, 0);
+    assert_eq!(run(&machines.url(2), &["member", "add", &machines.url(4)]).await.0, exit::SUCCESS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,12 +66,15 @@ async fn a_revision_does_not_fit_a_key_that_was_created_again() {
     assert_eq!(kv.put_if_revision("k", "late", first).await, Ok(None));
     assert_eq!(kv.put_if_revision("k", "late", 0).await, Ok(None));
     let old = first.to_string();
-    assert_eq!(run(server.url(), &["kv", "delete", "k", "--revision", &old]).await.0, 4);
-    assert_eq!(run(server.url(), &["kv", "put", "k", "late", "--revision", &old]).await.0, 4);
+    assert_eq!(run(server.url(), &["kv", "delete", "k", "--revision", &old]).await.0, exit::CONFLICT);
+    assert_eq!(run(server.url(), &["kv", "put", "k", "late", "--revision", &old]).await.0, exit::CONFLICT);
     let (_, found) = run(server.url(), &["kv", "get", "k", "--with-revision"]).await;
     assert_eq!((&found["value"], &found["version"]), (&"theirs".into(), &1.into()));
     let (_, put) = run(server.url(), &["kv", "put", "k", "seen", "--revision", &found["revision"].to_string()]).await;
-    assert_eq!(run(server.url(), &["kv", "delete", "k", "--revision", &put["revision"].to_string()]).await.0, 0);
+    assert_eq!(
+        run(server.url(), &["kv", "delete", "k", "--revision", &put["revision"].to_string()]).await.0,
+        exit::SUCCESS
+    );
     assert_eq!(kv.entry("k").await, Ok(None));
 }
 

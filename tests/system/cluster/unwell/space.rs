@@ -14,6 +14,7 @@ use traitwire_raft::services::rsm::{Rsm as _, RsmStub, SubmitArgs, Ticket};
 
 use super::status;
 use crate::common::delay_syncs;
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program, SMALL_DISK_BYTES};
 use crate::common::process::traitwire;
 use crate::common::wait::until;
@@ -36,7 +37,9 @@ async fn fill(machines: &Machines, bytes: usize, count_max: usize) -> (usize, Rp
     while count < count_max {
         match create(machines, &format!("k{count}"), bytes).await {
             Ok(()) => count += 1,
-            Err(error) if status(&machines.urls().join(","), &[]).await == (1, Some("no_space".to_owned())) => {
+            Err(error)
+                if status(&machines.urls().join(","), &[]).await == (exit::FAILED, Some("no_space".to_owned())) =>
+            {
                 assert_eq!(error.executed(), Executed::No);
                 return (count, error);
             }
@@ -90,7 +93,7 @@ async fn the_lowest_quota_of_all_members_refuses_growth_and_allows_deletes() {
     let (count, refusal) = fills_and_recovers(&mut machines, 90_000, 40).await;
     assert_eq!(count, 11);
     assert!(refusal.message().contains("its quota of 1000000 bytes"), "{refusal}");
-    assert_eq!(status(&machines.url(1), &["--strict"]).await, (0, None));
+    assert_eq!(status(&machines.url(1), &["--strict"]).await, (exit::SUCCESS, None));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,7 +102,7 @@ async fn a_command_above_the_quota_fails_alone_and_a_repeated_one_gets_its_reply
     machines.start(1, &["--quota-bytes", "100000"]).await;
     let refusal = create(&machines, "huge", 120_000).await.unwrap_err();
     assert!(refusal.message().contains("this command is larger"), "{refusal}");
-    assert_eq!(status(&machines.url(1), &["--strict"]).await, (0, None));
+    assert_eq!(status(&machines.url(1), &["--strict"]).await, (exit::SUCCESS, None));
 
     let rsm = RsmStub::new(RpcClient::new(machines.url(1), 0));
     let session = until(PATIENCE, "a session", async || rsm.open_session().await.ok()).await.session;

@@ -7,6 +7,7 @@ use traitwire_kv::kv_raft::rsm::NodeConfig;
 use traitwire_kv::kv_raft::server;
 
 use super::status;
+use crate::common::exit;
 use crate::common::machines::Machines;
 use crate::common::wait::{PATIENCE, until};
 
@@ -32,7 +33,10 @@ async fn a_follower_that_lists_no_members_does_not_vouch_for_its_cluster() {
     machines.status_when(3, "one with a leader", |status| status.leader.is_some()).await;
     let (code, error) = status(&machines.url(3), &[]).await;
     // Between two leaders, it knows none.
-    assert!(code == 1 && matches!(error.as_deref(), Some("leader_unreachable" | "no_leader")), "{code}: {error:?}");
+    assert!(
+        code == exit::FAILED && matches!(error.as_deref(), Some("leader_unreachable" | "no_leader")),
+        "{code}: {error:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,8 +46,8 @@ async fn a_follower_that_cannot_reach_a_peer_is_ready_and_fails_a_strict_status(
     let peers = format!("1={}/elsewhere,{}", machines.url(1), machines.peers([2, 3]));
     machines.start_with_peers(3, &peers, &["--election-timeout", "60s"]).await;
     until(PATIENCE, "a ready node", async || (machines.readiness(3).await.0 == 200).then_some(())).await;
-    assert_eq!(status(&machines.url(2), &[]).await, (0, None));
-    assert_eq!(status(&machines.url(2), &["--strict"]).await, (1, Some("problem".to_owned())));
+    assert_eq!(status(&machines.url(2), &[]).await, (exit::SUCCESS, None));
+    assert_eq!(status(&machines.url(2), &["--strict"]).await, (exit::FAILED, Some("problem".to_owned())));
 
     let (relay, args) = (RpcClient::builder(machines.url(2)).build(), json!({ "id": 3, "probe_ms": 5_000 }));
     let overview: Value = relay.try_call("rsm.overview", &args).await.unwrap();

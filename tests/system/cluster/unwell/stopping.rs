@@ -1,5 +1,6 @@
 //! With `--keep-quorum`, a node that is asked to stop serves on while the cluster needs it.
 
+use crate::common::exit;
 use crate::common::machines::Machines;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -13,7 +14,7 @@ async fn a_node_waits_to_stop_until_the_dead_one_is_back() {
     machines.write(&[2, 3], "meanwhile").await;
 
     machines.start_with_peers(1, &machines.peers([1, 2, 3]), &["--keep-quorum"]).await;
-    assert_eq!(machines.exited(3).await.0, Some(0));
+    assert_eq!(machines.exited(3).await.0, Some(exit::SUCCESS));
     machines.leader().await;
     machines.check(&[1, 2]).await;
 
@@ -22,6 +23,6 @@ async fn a_node_waits_to_stop_until_the_dead_one_is_back() {
         machines.process(id).signal("TERM").await;
     }
     for id in [1, 2] {
-        assert_eq!(machines.exited(id).await.0, Some(0));
+        assert_eq!(machines.exited(id).await.0, Some(exit::SUCCESS));
     }
 }

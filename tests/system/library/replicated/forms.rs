@@ -12,6 +12,7 @@ use traitwire::{Code, Executed, HttpServer, RpcClient, RpcError, RpcResult, Serv
 use traitwire_raft::rsm::NodeConfig;
 use traitwire_testkit::wait::soon;
 
+use crate::common::exit;
 use crate::common::http_client;
 
 type Amount = u64;
@@ -167,6 +168,7 @@ async fn a_node_of_the_same_program_passes_the_probe() {
     static SAME: &[&ServiceDescriptor] = &[&TALLY_SERVICE];
     static OTHER: &[&ServiceDescriptor] = &[&WIRES_SERVICE];
     let codes = tokio::task::spawn_blocking(move || [SAME, OTHER].map(probe)).await.unwrap();
-    assert_eq!(codes, [ExitCode::SUCCESS, ExitCode::from(1)]);
+    let expected = [exit::SUCCESS, exit::INCOMPATIBLE].map(|code| ExitCode::from(u8::try_from(code).unwrap()));
+    assert_eq!(codes, expected);
     node.stop().await;
 }

@@ -11,6 +11,7 @@ use traitwire_raft::services::rsm::{Agreement, Rsm as _, RsmStub, StateCheck};
 use traitwire_testkit::wait::{soon, until};
 
 use super::seats::first::{BookError, SeatsStub};
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program};
 
 /// The seats that each worker asks for: allowed by all rules, only by version 1, and by none.
@@ -59,7 +60,7 @@ impl Hall {
     async fn stop(&mut self, id: u64) {
         self.machines.process(id).signal("TERM").await;
         let (code, log) = self.machines.exited(id).await;
-        assert_eq!(code, Some(0), "{log}");
+        assert_eq!(code, Some(exit::SUCCESS), "{log}");
     }
 
     async fn kill_leader(&mut self) {
@@ -109,7 +110,7 @@ impl Hall {
         let arguments = [vec![id.to_string()], self.machines.urls(), vec![format!("--release={release}")]].concat();
         let (code, said) =
             self.machines.fails_to_start(id, &arguments.iter().map(String::as_str).collect::<Vec<_>>()).await;
-        assert_eq!(code, 1, "{said}");
+        assert_eq!(code, exit::FAILED, "{said}");
         self.start(id).await;
         said
     }
@@ -196,7 +197,7 @@ async fn a_changed_answer_without_a_version_is_never_silent() {
     hall.machines.wipe(3);
     hall.machines.start_together(&[3], |_| vec!["--release=lowered".into()]).await;
     let (code, said) = hall.machines.exited(3).await;
-    assert!(code == Some(1) && said.contains("a new `version` of its service"), "{code:?}: {said}");
+    assert!(code == Some(exit::FAILED) && said.contains("a new `version` of its service"), "{code:?}: {said}");
     hall.start(3).await;
     assert_eq!(hall.close().await, [false, false, true]);
 }

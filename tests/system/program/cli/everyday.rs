@@ -10,6 +10,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{command, server, traitwire};
+use crate::common::exit;
 use crate::common::process::ServerProcess;
 use crate::common::wait::{PATIENCE, soon, until};
 
@@ -41,19 +42,19 @@ async fn keys_are_changed_without_their_versions() {
     let server = ServerProcess::start(["--memory"]).await;
     let url = server.url();
     let many = lines((0..300).map(|number| (format!("many/{number:03}"), String::new())));
-    assert_eq!(import(url, many.as_bytes()).await, (0, "imported 300 keys\n".to_owned()));
+    assert_eq!(import(url, many.as_bytes()).await, (exit::SUCCESS, "imported 300 keys\n".to_owned()));
     for (line, code, out) in [
-        ("kv put many v --force --json", 0, "{\"version\":1}\n"),
-        ("kv put many w --force --json", 0, "{\"version\":2}\n"),
-        ("kv list many/ --count", 0, "300\n"),
-        ("kv list many --count --limit 7 --json", 0, "{\"count\":7}\n"),
-        ("kv list many --limit 2 --keys-only", 0, "many\t2\nmany/000\t1\n"),
-        ("kv delete many/ --prefix --fence l=1", 1, ""),
-        ("kv delete many/ --prefix --json", 0, "{\"deleted\":300}\n"),
-        ("kv list", 0, "many\t2\tw\n"),
-        ("kv delete many", 2, ""),
-        ("kv delete many --force", 0, ""),
-        ("kv delete many --force", 3, ""),
+        ("kv put many v --force --json", exit::SUCCESS, "{\"version\":1}\n"),
+        ("kv put many w --force --json", exit::SUCCESS, "{\"version\":2}\n"),
+        ("kv list many/ --count", exit::SUCCESS, "300\n"),
+        ("kv list many --count --limit 7 --json", exit::SUCCESS, "{\"count\":7}\n"),
+        ("kv list many --limit 2 --keys-only", exit::SUCCESS, "many\t2\nmany/000\t1\n"),
+        ("kv delete many/ --prefix --fence l=1", exit::FAILED, ""),
+        ("kv delete many/ --prefix --json", exit::SUCCESS, "{\"deleted\":300}\n"),
+        ("kv list", exit::SUCCESS, "many\t2\tw\n"),
+        ("kv delete many", exit::USAGE, ""),
+        ("kv delete many --force", exit::SUCCESS, ""),
+        ("kv delete many --force", exit::NOT_FOUND, ""),
     ] {
         let (ended, printed, error) = run(url, line).await;
         assert_eq!((ended, printed.as_str()), (code, out), "{line}: {error}");
@@ -70,11 +71,12 @@ async fn a_key_lasts_as_long_as_its_lease_is_kept_alive() {
     let (_, written, _) = run(url, "kv put kept v --ttl 4s --json").await;
     let lease = serde_json::from_str::<serde_json::Value>(&written).unwrap()["lease"].to_string();
     let mut keeper = command(url, &["lease", "keep-alive", &lease]).stderr(Stdio::null()).spawn().unwrap();
-    assert_eq!(run(url, "kv put brief v --ttl 4500ms").await.0, 0);
-    until(PATIENCE, "the end of a lease", async || (run(url, "kv get brief").await.0 == 3).then_some(())).await;
+    assert_eq!(run(url, "kv put brief v --ttl 4500ms").await.0, exit::SUCCESS);
+    until(PATIENCE, "the end of a lease", async || (run(url, "kv get brief").await.0 == exit::NOT_FOUND).then_some(()))
+        .await;
     assert_eq!(run(url, "kv get kept").await.1, "v");
-    assert_eq!(run(url, &format!("lease revoke {lease}")).await.0, 0);
-    assert_eq!(soon(keeper.wait()).await.unwrap().code(), Some(1));
+    assert_eq!(run(url, &format!("lease revoke {lease}")).await.0, exit::SUCCESS);
+    assert_eq!(soon(keeper.wait()).await.unwrap().code(), Some(exit::FAILED));
 }
 
 #[tokio::test]
@@ -89,11 +91,11 @@ async fn an_export_is_imported_byte_for_byte() {
     // The later line counts, however far apart the two are.
     let outdated = lines(entries.iter().rev().take(200).map(|(key, _)| (key.clone(), "outdated".to_owned())));
     let saved = format!("\u{feff}{outdated}\n{expected}").replace('\n', "\r\n");
-    assert_eq!(import(from.url(), saved.as_bytes()).await.0, 0);
-    assert_eq!(run(from.url(), "kv put leased v --ttl 1h").await.0, 0);
+    assert_eq!(import(from.url(), saved.as_bytes()).await.0, exit::SUCCESS);
+    assert_eq!(run(from.url(), "kv put leased v --ttl 1h").await.0, exit::SUCCESS);
     let (code, exported, summary) = run(from.url(), "kv export").await;
     assert!(
-        code == 0 && sorted(&exported) == sorted(&expected) && summary.contains("left out 1 with a lease"),
+        code == exit::SUCCESS && sorted(&exported) == sorted(&expected) && summary.contains("left out 1 with a lease"),
         "{summary}"
     );
 
@@ -107,11 +109,11 @@ async fn an_export_is_imported_byte_for_byte() {
     ] {
         std::fs::write(&path, format!("{exported}{bad}")).unwrap();
         let (code, _, error) = run(to.url(), &line).await;
-        assert!(code == 2 && error.contains("line 1505") && error.contains(reason), "{error}");
+        assert!(code == exit::USAGE && error.contains("line 1505") && error.contains(reason), "{error}");
     }
     assert_eq!(run(to.url(), "kv list --count").await.1, "0\n");
     std::fs::write(&path, &exported).unwrap();
-    assert_eq!(run(to.url(), &line).await.0, 0);
+    assert_eq!(run(to.url(), &line).await.0, exit::SUCCESS);
     assert!(sorted(&run(to.url(), "kv export").await.1) == sorted(&expected));
 }
 
@@ -120,15 +122,19 @@ async fn imports_take_arrays_lists_and_exports_of_consul() {
     let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
     let path = folder.path().join("keys");
     for (text, code, says) in [
-        (&b"[\n\t{\n\t\t\"key\": \"a\",\n\t\t\"flags\": 4,\n\t\t\"value\": \"w7w=\"\n\t}\n]"[..], 0, "Consul flags: 1"),
-        (br#"[{"key":"b","value":"w7w="},{"key":"c","value":"\"}\\"}]"#, 0, "imported 2 keys"),
-        (br#"{"key":"x","value":"","version":1,"revision":2,"lease":1}"#, 0, "have a lease: 1"),
-        (br#"{"key":"b","value":"w7w=","lease":0}"#, 0, "imported 1 key"),
-        (b"[]", 0, "imported 0 keys"),
-        (b"[{\"key\":\"x\",\n\"value\":\"\"},\n", 2, "line 3: the array has no `]`"),
-        (br#"[{"key":"x","flags":null,"value":"/w=="}]"#, 2, "`x`: the value is not UTF-8"),
-        (b"\x1f\x8b\x08\0", 2, "gzip -dc"),
-        (b"\r\n", 2, "is empty"),
+        (
+            &b"[\n\t{\n\t\t\"key\": \"a\",\n\t\t\"flags\": 4,\n\t\t\"value\": \"w7w=\"\n\t}\n]"[..],
+            exit::SUCCESS,
+            "Consul flags: 1",
+        ),
+        (br#"[{"key":"b","value":"w7w="},{"key":"c","value":"\"}\\"}]"#, exit::SUCCESS, "imported 2 keys"),
+        (br#"{"key":"x","value":"","version":1,"revision":2,"lease":1}"#, exit::SUCCESS, "have a lease: 1"),
+        (br#"{"key":"b","value":"w7w=","lease":0}"#, exit::SUCCESS, "imported 1 key"),
+        (b"[]", exit::SUCCESS, "imported 0 keys"),
+        (b"[{\"key\":\"x\",\n\"value\":\"\"},\n", exit::USAGE, "line 3: the array has no `]`"),
+        (br#"[{"key":"x","flags":null,"value":"/w=="}]"#, exit::USAGE, "`x`: the value is not UTF-8"),
+        (b"\x1f\x8b\x08\0", exit::USAGE, "gzip -dc"),
+        (b"\r\n", exit::USAGE, "is empty"),
     ] {
         std::fs::write(&path, text).unwrap();
         let (ended, _, error) = run(server.url(), &format!("kv import {}", path.display())).await;
@@ -136,7 +142,7 @@ async fn imports_take_arrays_lists_and_exports_of_consul() {
     }
     let expected = lines([("a", "ü"), ("b", "w7w="), ("c", "\"}\\")].map(|(key, value)| (key.into(), value.into())));
     assert_eq!(sorted(&run(server.url(), "kv export").await.1), sorted(&expected));
-    assert_eq!(import(server.url(), b"").await.0, 0);
+    assert_eq!(import(server.url(), b"").await.0, exit::SUCCESS);
 }
 
 #[tokio::test]
@@ -145,7 +151,7 @@ async fn a_value_that_only_a_plain_put_can_write_is_imported() {
     let (server, _folder) = server().await;
     let value = "x".repeat(3_145_588);
     let input = lines([("k".into(), "old".into()), ("k".into(), value.clone())]);
-    assert_eq!(import(server.url(), input.as_bytes()).await, (0, "imported 2 keys\n".to_owned()));
+    assert_eq!(import(server.url(), input.as_bytes()).await, (exit::SUCCESS, "imported 2 keys\n".to_owned()));
     assert!(run(server.url(), "kv get k").await.1 == value);
 }
 
@@ -185,18 +191,18 @@ async fn a_write_whose_answer_is_lost_exits_with_5() {
     let lose_answer = async |(line, code): (&str, i32)| {
         let line = format!("{line} --timeout 3");
         let (ended, _, error) = run(&relay(server.url()).await, &line).await;
-        assert_eq!((ended, error.contains("may or may not")), (code, code == 5), "{line}: {error}");
+        assert_eq!((ended, error.contains("may or may not")), (code, code == exit::MAYBE), "{line}: {error}");
         // Where nothing listens, nothing was applied.
-        assert_eq!(run("http://127.0.0.1:1", &line).await.0, 1, "{line}");
+        assert_eq!(run("http://127.0.0.1:1", &line).await.0, exit::FAILED, "{line}");
     };
     let lines = [
-        ("kv put doubt v", 5),
-        ("kv put doubt v --force", 5),
-        ("kv delete doubt --version 1", 5),
-        (r#"kv txn {"then":[{"delete":{"key":"doubt"}}]}"#, 5),
-        (r#"call put {"key":"doubt","value":"v","version":0}"#, 5),
-        (r#"call get {"key":"doubt"}"#, 1),
-        ("kv get doubt", 1),
+        ("kv put doubt v", exit::MAYBE),
+        ("kv put doubt v --force", exit::MAYBE),
+        ("kv delete doubt --version 1", exit::MAYBE),
+        (r#"kv txn {"then":[{"delete":{"key":"doubt"}}]}"#, exit::MAYBE),
+        (r#"call put {"key":"doubt","value":"v","version":0}"#, exit::MAYBE),
+        (r#"call get {"key":"doubt"}"#, exit::FAILED),
+        ("kv get doubt", exit::FAILED),
     ];
     futures_util::future::join_all(lines.map(lose_answer)).await;
 }

@@ -1,5 +1,6 @@
 //! The help texts of all commands.
 
+use crate::common::exit;
 use crate::program::cli::traitwire;
 
 /// Each command, with parts of its long help text.
@@ -98,7 +99,7 @@ async fn every_command_shows_its_long_text() {
         let help = async |option| {
             let arguments: Vec<_> = command.iter().copied().chain([option]).collect();
             let (code, out, _) = traitwire("http://127.0.0.1:1", &arguments).await;
-            assert_eq!(code, 0, "{arguments:?}");
+            assert_eq!(code, exit::SUCCESS, "{arguments:?}");
             // The line breaks depend on the terminal.
             out.split_whitespace().collect::<Vec<_>>().join(" ")
         };

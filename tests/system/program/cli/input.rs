@@ -6,6 +6,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use super::{command, traitwire};
+use crate::common::exit;
 use crate::common::process::ServerProcess;
 use crate::common::wait::soon;
 
@@ -75,8 +76,8 @@ async fn misspelt_guards_and_filters_are_refused() {
 
     let txn = |guard: &str| format!(r#"{{"if":[{{"key":"k",{guard}}}],"then":[{{"delete":{{"key":"k"}}}}]}}"#);
     let (code, _, error) = traitwire(url, &["kv", "txn", &txn(r#""revision":null"#)]).await;
-    assert!(code == 2 && error.contains("`if[0].revision` is null"), "{error}");
-    assert_eq!(traitwire(url, &["kv", "txn", &txn(r#""revision":null,"version":1.0"#)]).await.0, 0);
+    assert!(code == exit::USAGE && error.contains("`if[0].revision` is null"), "{error}");
+    assert_eq!(traitwire(url, &["kv", "txn", &txn(r#""revision":null,"version":1.0"#)]).await.0, exit::SUCCESS);
 }
 
 #[tokio::test]
@@ -84,21 +85,21 @@ async fn settings_that_would_found_the_wrong_cluster_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let peers = "1=http://127.0.0.1:1, 2=http://127.0.0.1:2,";
     for (variable, value, more, code, expected) in [
-        ("TRAITWIRE_PEER", peers, &[][..], 2, "TRAITWIRE_PEER is unknown; did you mean TRAITWIRE_PEERS?"),
-        ("TRAITWIRE_PEER", peers, &["--peers", peers], 0, "did you mean TRAITWIRE_PEERS?"),
-        ("TRAITWIRE_DATA_DIR", "d", &[], 2, "did you mean TRAITWIRE_DATA?"),
-        ("TRAITWIRE_DATA_DIR", "d", &["--data", "d"], 0, "TRAITWIRE_DATA_DIR is unknown"),
-        ("TRAITWIRE_DATA", "here\r", &[], 0, "here\""),
-        ("TRAITWIRE_CLUSTER", "a\r", &["--cluster", "b"], 0, "\"cluster\": \"b\""),
-        ("TRAITWIRE_DATA", "\r", &[], 2, "TRAITWIRE_DATA"),
-        ("TRAITWIRE_INSECURE", "true\r", &["--listen", "0.0.0.0:0"], 0, "\"id\": 1"),
-        ("TRAITWIRE_INSECURE", "false\r", &["--listen", "0.0.0.0:0"], 2, "--insecure"),
-        ("TRAITWIRE_DATA", "~/d", &[], 2, "only a shell expands"),
-        ("TRAITWIRE_DATA", "d # the data", &[], 2, "a comment"),
-        ("TRAITWIRE_CLUSTER", "a\u{1b}b", &[], 2, "control character"),
-        ("TRAITWIRE_QUOTA_BYTES", "64MB", &[], 0, "\"quota_bytes\": 64000000"),
-        ("TRAITWIRE_ELECTION_TIMEOUT", "0.5s", &[], 0, "\"election_timeout_ms\": 500"),
-        ("TRAITWIRE_LOG_LEVEL", "INFO", &[], 0, "\"id\": 1"),
+        ("TRAITWIRE_PEER", peers, &[][..], exit::USAGE, "TRAITWIRE_PEER is unknown; did you mean TRAITWIRE_PEERS?"),
+        ("TRAITWIRE_PEER", peers, &["--peers", peers], exit::SUCCESS, "did you mean TRAITWIRE_PEERS?"),
+        ("TRAITWIRE_DATA_DIR", "d", &[], exit::USAGE, "did you mean TRAITWIRE_DATA?"),
+        ("TRAITWIRE_DATA_DIR", "d", &["--data", "d"], exit::SUCCESS, "TRAITWIRE_DATA_DIR is unknown"),
+        ("TRAITWIRE_DATA", "here\r", &[], exit::SUCCESS, "here\""),
+        ("TRAITWIRE_CLUSTER", "a\r", &["--cluster", "b"], exit::SUCCESS, "\"cluster\": \"b\""),
+        ("TRAITWIRE_DATA", "\r", &[], exit::USAGE, "TRAITWIRE_DATA"),
+        ("TRAITWIRE_INSECURE", "true\r", &["--listen", "0.0.0.0:0"], exit::SUCCESS, "\"id\": 1"),
+        ("TRAITWIRE_INSECURE", "false\r", &["--listen", "0.0.0.0:0"], exit::USAGE, "--insecure"),
+        ("TRAITWIRE_DATA", "~/d", &[], exit::USAGE, "only a shell expands"),
+        ("TRAITWIRE_DATA", "d # the data", &[], exit::USAGE, "a comment"),
+        ("TRAITWIRE_CLUSTER", "a\u{1b}b", &[], exit::USAGE, "control character"),
+        ("TRAITWIRE_QUOTA_BYTES", "64MB", &[], exit::SUCCESS, "\"quota_bytes\": 64000000"),
+        ("TRAITWIRE_ELECTION_TIMEOUT", "0.5s", &[], exit::SUCCESS, "\"election_timeout_ms\": 500"),
+        ("TRAITWIRE_LOG_LEVEL", "INFO", &[], exit::SUCCESS, "\"id\": 1"),
     ] {
         let (ended, said) = run_in(folder.path(), &[(variable, value)], &[&["serve", "--check"], more].concat()).await;
         assert!(ended == code && said.contains(expected), "{variable}={value:?}: {ended} {said}");
@@ -109,7 +110,7 @@ async fn settings_that_would_found_the_wrong_cluster_are_refused() {
 async fn a_certificate_is_for_the_cluster_of_its_authority() {
     let folder = tempfile::tempdir().unwrap();
     for line in ["cert ca --dir . --cluster harbour", "cert node 1 --dir . --host localhost,"] {
-        assert_eq!(run_in(folder.path(), &[], &line.split(' ').collect::<Vec<_>>()).await.0, 0);
+        assert_eq!(run_in(folder.path(), &[], &line.split(' ').collect::<Vec<_>>()).await.0, exit::SUCCESS);
     }
     let check = ["serve", "--check", "--ca", "ca.pem", "--cert", "node-1.pem", "--key", "node-1.key"];
     let (_, said) = run_in(folder.path(), &[], &check).await;
@@ -120,7 +121,7 @@ async fn a_certificate_is_for_the_cluster_of_its_authority() {
 async fn control_characters_never_reach_a_terminal() {
     let server = ServerProcess::start(["--memory"]).await;
     let (key, value) = ("a\u{202e}b", "\u{9d}0;title\u{7f}\u{1b}[2J");
-    assert_eq!(traitwire(server.url(), &["kv", "put", key, value]).await.0, 0);
+    assert_eq!(traitwire(server.url(), &["kv", "put", key, value]).await.0, exit::SUCCESS);
     let (_, listed, _) = traitwire(server.url(), &["kv", "list"]).await;
     assert_eq!(listed, "\"a\\u202eb\"\t1\t\"\\u009d0;title\\u007f\\u001b[2J\"\n");
     for arguments in [&["kv", "list", "--json"][..], &["kv", "export"]] {

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::common::exit;
 use crate::common::process::refusing_url;
 use crate::program::cli::{server, traitwire};
 
@@ -21,24 +22,24 @@ async fn failures_are_json_where_the_output_is() {
     let (server, _folder) = server().await;
     for version in 0..3 {
         let version = version.to_string();
-        assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v", "--version", &version]).await.0, 0);
+        assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v", "--version", &version]).await.0, exit::SUCCESS);
     }
     let nobody = refusing_url();
     let (here, gone) = (server.url(), nobody.as_str());
     for (url, arguments, code, name) in [
-        (here, &["kv", "get", "missing", "--json"][..], 3, "no_key"),
-        (here, &["kv", "put", "missing", "v", "--version", "7", "--json"], 3, "no_key"),
-        (here, &["kv", "put", "k", "v", "--json"], 4, "version"),
-        (here, &["kv", "get", "--json"], 2, "usage"),
-        (here, &["kv", "put", "k", "--json"], 2, "usage"),
-        (here, &["kv", "get", "", "--json"], 2, "usage"),
-        (here, &["kv", "get", "k", "--json", "--endpoints", "ftp://h"], 2, "usage"),
-        (gone, &["kv", "get", "k", "--json", "--timeout", "300ms"], 1, "unavailable"),
-        (gone, &["kv", "put", "k", "v", "--json", "--timeout", "300ms"], 1, "unavailable"),
-        (gone, &["status", "--json"], 1, "no_leader"),
-        (gone, &["schema", "diff", "no-such-file", "self", "--format", "json"], 2, "usage"),
-        (gone, &["schema", "probe", gone, "--format=json"], 2, "usage"),
-        (gone, &["debug", "wal", "no-such-folder", "--json"], 1, "failed"),
+        (here, &["kv", "get", "missing", "--json"][..], exit::NOT_FOUND, "no_key"),
+        (here, &["kv", "put", "missing", "v", "--version", "7", "--json"], exit::NOT_FOUND, "no_key"),
+        (here, &["kv", "put", "k", "v", "--json"], exit::CONFLICT, "version"),
+        (here, &["kv", "get", "--json"], exit::USAGE, "usage"),
+        (here, &["kv", "put", "k", "--json"], exit::USAGE, "usage"),
+        (here, &["kv", "get", "", "--json"], exit::USAGE, "usage"),
+        (here, &["kv", "get", "k", "--json", "--endpoints", "ftp://h"], exit::USAGE, "usage"),
+        (gone, &["kv", "get", "k", "--json", "--timeout", "300ms"], exit::FAILED, "unavailable"),
+        (gone, &["kv", "put", "k", "v", "--json", "--timeout", "300ms"], exit::FAILED, "unavailable"),
+        (gone, &["status", "--json"], exit::FAILED, "no_leader"),
+        (gone, &["schema", "diff", "no-such-file", "self", "--format", "json"], exit::USAGE, "usage"),
+        (gone, &["schema", "probe", gone, "--format=json"], exit::USAGE, "usage"),
+        (gone, &["debug", "wal", "no-such-folder", "--json"], exit::FAILED, "failed"),
     ] {
         let (found, error) = failure(url, arguments).await;
         assert_eq!((found, error["code"].as_str()), (code, Some(name)), "{arguments:?}: {error}");
@@ -53,10 +54,10 @@ async fn failures_are_json_where_the_output_is() {
 #[tokio::test]
 async fn messages_say_what_is_wrong() {
     let (server, _folder) = server().await;
-    assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v"]).await.0, 0);
-    assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v", "--version", "1"]).await.0, 0);
+    assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v"]).await.0, exit::SUCCESS);
+    assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v", "--version", "1"]).await.0, exit::SUCCESS);
     let (code, out, error) = traitwire(server.url(), &["kv", "put", "k", "v"]).await;
-    assert_eq!((code, out.as_str()), (4, ""));
+    assert_eq!((code, out.as_str()), (exit::CONFLICT, ""));
     assert_eq!(error, "traitwire: the key has another version: 2; to change it anyway, use --version 2 or --force\n");
     let nobody = refusing_url();
     for arguments in [&["kv", "get", "k", "--timeout", "300ms"][..], &["lock", "l", "--timeout", "300ms", "--", "true"]]
@@ -72,7 +73,7 @@ async fn messages_say_what_is_wrong() {
     let alone = crate::program::cli::ServerProcess::start(["--data", folder, "--peers", &peers]).await;
     for arguments in [&["kv", "get", "k", "--timeout", "1"][..], &["kv", "put", "k", "v", "--timeout", "1"]] {
         let (code, _, error) = traitwire(alone.url(), arguments).await;
-        assert_eq!((code, error.contains("no leader is known")), (1, true), "{error}");
+        assert_eq!((code, error.contains("no leader is known")), (exit::FAILED, true), "{error}");
     }
 }
 
@@ -91,7 +92,11 @@ async fn wrong_usage_has_one_exit_code() {
     for url in urls {
         for command in commands {
             let (code, _, error) = traitwire(url, command).await;
-            assert_eq!((code, error.contains("is not a valid server URL")), (2, true), "{url} {command:?}: {error}");
+            assert_eq!(
+                (code, error.contains("is not a valid server URL")),
+                (exit::USAGE, true),
+                "{url} {command:?}: {error}"
+            );
         }
     }
     for arguments in [
@@ -103,7 +108,7 @@ async fn wrong_usage_has_one_exit_code() {
         &["call", "get", "{}", "--timeout", "soon"],
         &["status", "--timeout", "1x"],
     ] {
-        assert_eq!(traitwire("http://127.0.0.1:1", arguments).await.0, 2, "{arguments:?}");
+        assert_eq!(traitwire("http://127.0.0.1:1", arguments).await.0, exit::USAGE, "{arguments:?}");
     }
 }
 
@@ -113,14 +118,14 @@ async fn timeouts_hold_for_every_command() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
     for (arguments, expected) in [
-        (&["kv", "get", "k"][..], 1),
-        (&["kv", "put", "k", "v"], 1),
-        (&["call", "get", "{\"key\":\"k\"}"], 1),
-        (&["call", "get", "{\"key\":\"k\"}", "--no-check"], 1),
-        (&["status"], 1),
-        (&["schema", "probe", &url], 2),
-        (&["schema", "diff", &url, "self"], 2),
-        (&["lock", "l", "--break"], 125),
+        (&["kv", "get", "k"][..], exit::FAILED),
+        (&["kv", "put", "k", "v"], exit::FAILED),
+        (&["call", "get", "{\"key\":\"k\"}"], exit::FAILED),
+        (&["call", "get", "{\"key\":\"k\"}", "--no-check"], exit::FAILED),
+        (&["status"], exit::FAILED),
+        (&["schema", "probe", &url], exit::USAGE),
+        (&["schema", "diff", &url, "self"], exit::USAGE),
+        (&["lock", "l", "--break"], exit::LOCK_FAILED),
     ] {
         let arguments: Vec<_> = arguments.iter().copied().chain(["--timeout", "300ms"]).collect();
         let began = std::time::Instant::now();

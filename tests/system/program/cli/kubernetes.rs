@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::traitwire;
+use crate::common::exit;
 
 async fn run(arguments: &[&str]) -> (i32, String, String) {
     traitwire("http://127.0.0.1:1", arguments).await
@@ -16,15 +17,15 @@ async fn generate(options: &[&str]) -> (i32, String, String) {
 #[tokio::test]
 async fn keys_are_printed_only_on_request_and_never_that_of_the_ca() {
     let (code, out, _) = generate(&["--name=shop", "--namespace=test"]).await;
-    assert!(code == 0 && !out.contains("kind: Secret"), "{out}");
+    assert!(code == exit::SUCCESS && !out.contains("kind: Secret"), "{out}");
     assert!(out.contains(",3=https://shop-2.shop-peers.test.svc:7101\""), "{out}");
 
     let directory = tempfile::tempdir().unwrap();
     let certs = directory.path().to_str().unwrap();
     // A new CA would lock out the clients of a running cluster.
     let (code, out, error) = generate(&["--certs", certs]).await;
-    assert!(code == 1 && out.is_empty() && error.contains("cert ca"), "{error}");
-    assert_eq!(run(&["cert", "ca", "--dir", certs]).await.0, 0);
+    assert!(code == exit::FAILED && out.is_empty() && error.contains("cert ca"), "{error}");
+    assert_eq!(run(&["cert", "ca", "--dir", certs]).await.0, exit::SUCCESS);
     let (_, out, _) = generate(&["--certs", certs]).await;
     let is_printed = |file| out.contains(&STANDARD.encode(std::fs::read(directory.path().join(file)).unwrap()));
     assert_eq!(["node-1-2-3.key", "traitwire-backup.key", "ca.key"].map(is_printed), [true, true, false]);
@@ -37,7 +38,7 @@ async fn values_that_would_break_the_manifests_are_refused() {
     for option in ["image", "name", "namespace", "memory", "storage", "storage-class", "backup-schedule", "restore"] {
         for value in ["", "a\"b", "a\\b", "a\nb", "$(A)"] {
             let (code, _, error) = run(&["generate", "kubernetes", &format!("--{option}={value}")]).await;
-            assert!(code == 2 && error.contains("invalid value"), "--{option}={value}: {error}");
+            assert!(code == exit::USAGE && error.contains("invalid value"), "--{option}={value}: {error}");
         }
     }
     for option in [
@@ -52,7 +53,7 @@ async fn values_that_would_break_the_manifests_are_refused() {
         "--restore=../a",
         "--storage-class=Fast_SSD",
     ] {
-        assert_eq!(generate(&[option]).await.0, 2, "{option}");
+        assert_eq!(generate(&[option]).await.0, exit::USAGE, "{option}");
     }
 }
 
@@ -62,13 +63,13 @@ async fn the_file_of_settings_forgets_no_option() {
     let file = directory.path().join("shop.json");
     let settings = format!("--settings={}", file.display());
     let (code, out, error) = generate(&[&settings]).await;
-    assert!(code == 2 && out.is_empty() && error.contains("No such file"), "{error}");
+    assert!(code == exit::USAGE && out.is_empty() && error.contains("No such file"), "{error}");
 
     std::fs::write(&file, "\u{feff}{ \"machines\": 4 }\r\n").unwrap();
-    assert_eq!(generate(&[&settings, "--nodes=5", "-n", "prod", "--pull-secret=registry"]).await.0, 0);
+    assert_eq!(generate(&[&settings, "--nodes=5", "-n", "prod", "--pull-secret=registry"]).await.0, exit::SUCCESS);
     let (_, out, _) = run(&["generate", "kubernetes", &settings, "--image=shop:2"]).await;
     for part in ["replicas: 5", "minDomains: 4", r#"namespace: "prod""#, r#""shop:2""#, r#"[{ name: "registry" }]"#] {
         assert!(out.contains(part), "{part} is not in {out}");
     }
-    assert_eq!(run(&["generate", "kubernetes", &settings]).await, (0, out, String::new()));
+    assert_eq!(run(&["generate", "kubernetes", &settings]).await, (exit::SUCCESS, out, String::new()));
 }

@@ -6,9 +6,18 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
+use crate::common::exit;
 use crate::common::process::{ServerProcess, new_command, signal};
 use crate::common::wait::within;
 use crate::program::cli::{command, server, traitwire};
+
+/// The signals that stop `lock`, and its exit code after each.
+const SIGNALS: [(&str, i32); 4] = [
+    ("HUP", exit::AFTER_SIGHUP),
+    ("INT", exit::AFTER_SIGINT),
+    ("QUIT", exit::AFTER_SIGQUIT),
+    ("TERM", exit::AFTER_SIGTERM),
+];
 
 /// Everything here takes less time.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -53,7 +62,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 /// Asserts that the lock is free.
 async fn assert_free(url: &str) {
     let (code, _, error) = traitwire(url, &["lock", "l", "--timeout", "5", "--", "true"]).await;
-    assert_eq!(code, 0, "{error}");
+    assert_eq!(code, exit::SUCCESS, "{error}");
 }
 
 #[tokio::test]
@@ -65,12 +74,12 @@ async fn it_passes_exit_codes_on_and_tokens_rise() {
     assert_eq!(code, 7);
     let (_, second, _) = run(&["lock", "l", "--", "sh", "-c", "echo $TRAITWIRE_LOCK_TOKEN"]).await;
     assert!(token(second) > token(first), "tokens rise strictly");
-    assert_eq!(run(&["lock", "l", "--", "sh", "-c", "kill -TERM $$"]).await.0, 128 + 15);
-    assert_eq!(run(&["lock", "l", "--", "no-such-command"]).await.0, 127);
-    assert_eq!(run(&["lock", "l", "--", "/"]).await.0, 126);
-    assert_eq!(run(&["lock", "l", "--", "/dev/null"]).await.0, 126);
+    assert_eq!(run(&["lock", "l", "--", "sh", "-c", "kill -TERM $$"]).await.0, exit::AFTER_SIGTERM);
+    assert_eq!(run(&["lock", "l", "--", "no-such-command"]).await.0, exit::COMMAND_NOT_FOUND);
+    assert_eq!(run(&["lock", "l", "--", "/"]).await.0, exit::COMMAND_NOT_EXECUTABLE);
+    assert_eq!(run(&["lock", "l", "--", "/dev/null"]).await.0, exit::COMMAND_NOT_EXECUTABLE);
     for usage in [&["lock", "", "--", "true"][..], &["lock", "l"], &["lock", "l", "--timeout", "x", "--", "true"]] {
-        assert_eq!(traitwire(server.url(), usage).await.0, 2, "{usage:?}");
+        assert_eq!(traitwire(server.url(), usage).await.0, exit::USAGE, "{usage:?}");
     }
     assert_free(server.url()).await;
 }
@@ -81,13 +90,13 @@ async fn a_timeout_applies_only_to_a_lock_that_is_held() {
     let (server, _folder) = server().await;
     for time in ["0", "0s", "0.0ms", "0.001ms"] {
         let (code, out, error) = traitwire(server.url(), &["lock", "l", "--timeout", time, "--", "echo", "held"]).await;
-        assert_eq!((code, out.as_str()), (0, "held\n"), "{time}: {error}");
+        assert_eq!((code, out.as_str()), (exit::SUCCESS, "held\n"), "{time}: {error}");
     }
     let holder = Holder::start(server.url(), "echo ready; while :; do sleep 0.05; done").await;
     let (code, out, error) = traitwire(server.url(), &["lock", "l", "--timeout", "0", "--", "echo", "held"]).await;
-    assert_eq!((code, out.as_str(), error.contains("is not free")), (125, "", true), "{error}");
+    assert_eq!((code, out.as_str(), error.contains("is not free")), (exit::LOCK_FAILED, "", true), "{error}");
     holder.signal("TERM").await;
-    assert_eq!(holder.exited().await.0, Some(128 + 15));
+    assert_eq!(holder.exited().await.0, Some(exit::AFTER_SIGTERM));
     assert_free(server.url()).await;
 }
 
@@ -95,13 +104,13 @@ async fn a_timeout_applies_only_to_a_lock_that_is_held() {
 #[tokio::test]
 async fn signals_are_forwarded_and_release_the_lock() {
     let (server, _folder) = server().await;
-    for (name, number) in [("HUP", 1), ("INT", 2), ("QUIT", 3), ("TERM", 15)] {
+    for (name, expected) in SIGNALS {
         for returned in ["exit 3", "exit 0", "trap - $S; kill -$S $$"] {
             let script =
                 format!("S={name}; trap 'echo got; {returned}' {name}; echo ready; while :; do sleep 0.05; done");
             let holder = Holder::start(server.url(), &script).await;
             holder.signal(name).await;
-            assert_eq!(holder.exited().await, (Some(128 + number), "got\n".to_owned()), "{name}, {returned}");
+            assert_eq!(holder.exited().await, (Some(expected), "got\n".to_owned()), "{name}, {returned}");
             assert_free(server.url()).await;
         }
     }
@@ -119,10 +128,10 @@ async fn a_command_decides_itself_when_it_ends() {
         assert_eq!(holder.next_line().await, Some(name.to_lowercase()));
     }
     let (code, _, error) = traitwire(server.url(), &["lock", "l", "--timeout", "50ms", "--", "true"]).await;
-    assert_eq!((code, error.contains("did not become free within 50ms")), (125, true), "{error}");
+    assert_eq!((code, error.contains("did not become free within 50ms")), (exit::LOCK_FAILED, true), "{error}");
     holder.signal("TERM").await;
     // The first of the signals that ask to end.
-    assert_eq!(holder.exited().await, (Some(128 + 2), "term\n".to_owned()));
+    assert_eq!(holder.exited().await, (Some(exit::AFTER_SIGINT), "term\n".to_owned()));
     assert_free(server.url()).await;
 }
 
@@ -136,7 +145,7 @@ async fn grandchildren_get_the_signal() {
     );
     let holder = holder.await;
     holder.signal("TERM").await;
-    assert_eq!(holder.exited().await, (Some(128 + 15), "got\n".to_owned()));
+    assert_eq!(holder.exited().await, (Some(exit::AFTER_SIGTERM), "got\n".to_owned()));
     assert_free(server.url()).await;
 }
 
@@ -144,19 +153,18 @@ async fn grandchildren_get_the_signal() {
 async fn a_waiter_that_is_interrupted_leaves_the_lock_alone() {
     let (server, _folder) = server().await;
     let holder = Holder::start(server.url(), "echo ready; while :; do sleep 0.05; done").await;
-    let names = [("HUP", 1), ("INT", 2), ("QUIT", 3), ("TERM", 15)];
-    let waiters = names.map(|(name, number)| {
+    let waiters = SIGNALS.map(|(name, expected)| {
         let waiter = command(server.url(), &["lock", "l", "--", "echo", "held"]).stdout(Stdio::piped()).spawn();
-        (name, number, waiter.unwrap())
+        (name, expected, waiter.unwrap())
     });
-    for (name, number, waiter) in waiters {
+    for (name, expected, waiter) in waiters {
         handles_signals(waiter.id().unwrap()).await;
         signal(waiter.id().unwrap(), name).await;
         let ended = soon(waiter.wait_with_output()).await.unwrap();
-        assert_eq!((ended.status.code(), ended.stdout.len()), (Some(128 + number), 0));
+        assert_eq!((ended.status.code(), ended.stdout.len()), (Some(expected), 0));
     }
     holder.signal("TERM").await;
-    assert_eq!(holder.exited().await.0, Some(128 + 15));
+    assert_eq!(holder.exited().await.0, Some(exit::AFTER_SIGTERM));
     assert_free(server.url()).await;
 }
 
@@ -192,7 +200,7 @@ async fn an_ignored_hangup_stays_ignored() {
     let holder = Holder { lock, out };
     holder.signal("HUP").await;
     holder.signal("TERM").await;
-    assert_eq!(holder.exited().await.0, Some(128 + 15));
+    assert_eq!(holder.exited().await.0, Some(exit::AFTER_SIGTERM));
 }
 
 /// If a lock is broken, its command is stopped with all its child processes, first with TERM.
@@ -202,8 +210,8 @@ async fn a_lost_lock_stops_the_command() {
         let (server, _folder) = server().await;
         let holder = Holder::start(server.url(), script).await;
         let (code, _, error) = traitwire(server.url(), taken).await;
-        assert_eq!(code, 0, "{error}");
-        assert_eq!(holder.exited().await, (Some(75), expected.to_owned()), "{script}");
+        assert_eq!(code, exit::SUCCESS, "{error}");
+        assert_eq!(holder.exited().await, (Some(exit::LOCK_LOST), expected.to_owned()), "{script}");
     };
     let by_break = ["lock", "l", "--break"];
     let by_put = ["kv", "put", "l", "mine", "--version", "1"];
@@ -223,15 +231,15 @@ async fn a_lock_that_was_lost_at_the_end_is_reported() {
     let mut lock = holder.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut out = BufReader::new(lock.stdout.take().unwrap()).lines();
     assert_eq!(soon(out.next_line()).await.unwrap().as_deref(), Some("ready"));
-    assert_eq!(traitwire(server.url(), &["lock", "l", "--break"]).await.0, 0);
+    assert_eq!(traitwire(server.url(), &["lock", "l", "--break"]).await.0, exit::SUCCESS);
     // Another process has the lock now, and keeps it.
     let rival = Holder::start(server.url(), "echo ready; while :; do sleep 0.05; done").await;
     drop(lock.stdin.take());
-    assert_eq!(soon(lock.wait()).await.unwrap().code(), Some(75));
+    assert_eq!(soon(lock.wait()).await.unwrap().code(), Some(exit::LOCK_LOST));
     let (code, ..) = traitwire(server.url(), &["lock", "l", "--timeout", "50ms", "--", "true"]).await;
-    assert_eq!(code, 125, "the rival lost its lock");
+    assert_eq!(code, exit::LOCK_FAILED, "the rival lost its lock");
     rival.signal("TERM").await;
-    assert_eq!(rival.exited().await.0, Some(128 + 15));
+    assert_eq!(rival.exited().await.0, Some(exit::AFTER_SIGTERM));
 }
 
 /// Nobody is left to release the lock, and nobody has to break it.
@@ -244,10 +252,10 @@ async fn a_lock_is_free_when_its_process_was_killed() {
     assert_eq!(soon(out.next_line()).await.unwrap().as_deref(), Some("ready"));
     lock.kill().await.unwrap();
     let (code, _, error) = traitwire(server.url(), &["lock", "l", "--timeout", "0", "--", "true"]).await;
-    assert_eq!(code, 125, "the lease still lasts: {error}");
+    assert_eq!(code, exit::LOCK_FAILED, "the lease still lasts: {error}");
     let (code, _, error) = traitwire(server.url(), &["lock", "l", "--timeout", "15", "--", "true"]).await;
-    assert_eq!(code, 0, "{error}");
-    assert_eq!(traitwire(server.url(), &["lock", "l", "--ttl", "9", "--", "true"]).await.0, 2);
+    assert_eq!(code, exit::SUCCESS, "{error}");
+    assert_eq!(traitwire(server.url(), &["lock", "l", "--ttl", "9", "--", "true"]).await.0, exit::USAGE);
 }
 
 /// Ordinary keys are not locks: they are neither broken nor locked, and stay as they are.
@@ -257,34 +265,35 @@ async fn ordinary_keys_are_left_alone() {
     let values = ["production", "{\"a\":1}", "0123456789abcdef0123456789abcdef", "traitwire-lock:7", "lock", ""];
     for (place, value) in values.into_iter().enumerate() {
         let key = format!("app/{place}");
-        assert_eq!(traitwire(server.url(), &["kv", "put", &key, value]).await.0, 0);
+        assert_eq!(traitwire(server.url(), &["kv", "put", &key, value]).await.0, exit::SUCCESS);
         let (code, _, error) = traitwire(server.url(), &["lock", &key, "--break"]).await;
         // A key with an empty value is not a lock that somebody holds.
-        let (expected, says) = if value.is_empty() { (0, "nobody holds") } else { (125, "ordinary value") };
+        let (expected, says) =
+            if value.is_empty() { (exit::SUCCESS, "nobody holds") } else { (exit::LOCK_FAILED, "ordinary value") };
         assert_eq!((code, error.contains(&key) && error.contains(says)), (expected, true), "{error}");
         let is_older = value.len() == 32;
         let (code, out, error) =
             traitwire(server.url(), &["lock", &key, "--timeout", "100ms", "--", "echo", "held"]).await;
         let says = if value.is_empty() { "an empty value" } else { "an ordinary value" };
-        assert_eq!((code, out.as_str(), error.contains(says)), (125, "", !is_older), "{error}");
+        assert_eq!((code, out.as_str(), error.contains(says)), (exit::LOCK_FAILED, "", !is_older), "{error}");
         let (code, out, _) = traitwire(server.url(), &["kv", "get", &key, "--json"]).await;
         let expected = format!("{}\n", serde_json::json!({ "value": value, "version": 1 }));
-        assert_eq!((code, out), (0, expected));
+        assert_eq!((code, out), (exit::SUCCESS, expected));
     }
     // A value below the name of a lock is not somebody who waits for it.
-    assert_eq!(traitwire(server.url(), &["kv", "put", "l/waiting/1", "mine"]).await.0, 0);
-    assert_eq!(traitwire(server.url(), &["lock", "l", "--timeout", "5", "--", "true"]).await.0, 0);
+    assert_eq!(traitwire(server.url(), &["kv", "put", "l/waiting/1", "mine"]).await.0, exit::SUCCESS);
+    assert_eq!(traitwire(server.url(), &["lock", "l", "--timeout", "5", "--", "true"]).await.0, exit::SUCCESS);
     for key in ["never", "l"] {
-        assert_eq!(traitwire(server.url(), &["lock", key, "--break"]).await.0, 0);
+        assert_eq!(traitwire(server.url(), &["lock", key, "--break"]).await.0, exit::SUCCESS);
     }
-    assert_eq!(traitwire(server.url(), &["kv", "get", "never"]).await.0, 3);
+    assert_eq!(traitwire(server.url(), &["kv", "get", "never"]).await.0, exit::NOT_FOUND);
 }
 
 /// `lock` does not wait forever for a server that is not running.
 #[tokio::test]
 async fn a_server_that_disappears_ends_the_wait() {
     let (code, _, error) = traitwire("http://127.0.0.1:1", &["lock", "l", "--timeout", "1", "--", "true"]).await;
-    assert_eq!((code, error.matches("unavailable").count()), (125, 1), "{error}");
+    assert_eq!((code, error.matches("unavailable").count()), (exit::LOCK_FAILED, 1), "{error}");
 
     let mut server = ServerProcess::start(["--memory"]).await;
     let holder = Holder::start(server.url(), "trap 'echo got; exit 0' TERM; echo ready; while :; do sleep 0.05; done");
@@ -292,5 +301,5 @@ async fn a_server_that_disappears_ends_the_wait() {
     server.kill().await;
     // `lock` tries to release the lock for a while.
     holder.signal("TERM").await;
-    assert_eq!(holder.exited().await, (Some(128 + 15), "got\n".to_owned()));
+    assert_eq!(holder.exited().await, (Some(exit::AFTER_SIGTERM), "got\n".to_owned()));
 }

@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 
 use super::{command, traitwire};
+use crate::common::exit;
 use crate::common::process::{ServerProcess, new_command, signal};
 use crate::common::wait::{PATIENCE, soon, until};
 
@@ -75,13 +76,13 @@ async fn a_lost_lock_ends_all_processes_of_a_command_in_a_terminal() {
     let mut shell = Shell::start(server.url(), folder.path()).await;
     let inner = r#"sh -c "echo \$\$ > pid; echo began; exec sleep 60"; echo done"#;
     shell.enter(&format!("tw lock l -- sh -c '{inner}'; echo code $?\n"), "began").await;
-    assert_eq!(traitwire(server.url(), &["lock", "l", "--break"]).await.0, 0);
-    shell.enter("", "code 75").await;
+    assert_eq!(traitwire(server.url(), &["lock", "l", "--break"]).await.0, exit::SUCCESS);
+    shell.enter("", &format!("code {}", exit::LOCK_LOST)).await;
     assert_eq!(state(&folder.path().join("pid")), None);
 
     shell.enter("tw lock l -- sh -c 'echo began; exec sleep 60'\n", "began").await;
     shell.enter("\u{3}", "\n").await;
-    shell.enter("echo code $?\n", "code 130").await;
+    shell.enter("echo code $?\n", &format!("code {}", exit::AFTER_SIGINT)).await;
     // In a pipeline, the terminal stays with those who read it.
     let pipeline = "tw lock l -- sh -c 'echo a; until [ -e end ]; do sleep 0.1; done' | \
                     sh -c 'read a; echo asks; read b < /dev/tty; touch end; echo got $a$b'\n";
@@ -102,7 +103,7 @@ async fn a_command_is_suspended_and_continued_with_its_lock() {
     shell.enter("\u{1a}", "Stopped").await;
     is_stopped(true).await;
     shell.enter("fg; echo code $?\ntwo\n", "got two").await;
-    shell.enter("", "code 0").await;
+    shell.enter("", &format!("code {}", exit::SUCCESS)).await;
 
     shell.enter("tw lock l -- sh -c 'kill -STOP $$; echo went\\ on'\n", "Stopped").await;
     shell.enter("fg > /dev/null\n", "went on\r\n").await;
@@ -121,8 +122,8 @@ async fn a_command_is_suspended_and_continued_with_its_lock() {
     until(PATIENCE, "the job to have the terminal", in_front).await;
     shell.enter("\u{1a}", "Stopped").await;
     is_stopped(true).await;
-    assert_eq!(traitwire(server.url(), &["lock", "l", "--break"]).await.0, 0);
-    shell.enter("fg; echo code $?\n", "code 75").await;
+    assert_eq!(traitwire(server.url(), &["lock", "l", "--break"]).await.0, exit::SUCCESS);
+    shell.enter("fg; echo code $?\n", &format!("code {}", exit::LOCK_LOST)).await;
     assert_eq!(state(&pid), None);
 }
 
@@ -139,10 +140,10 @@ async fn the_next_holder_waits_for_the_last_process() {
     let mut second = start(&["lock", "l", "--", "sh", "-c", "echo second >> log"]);
     let listed = until_listed(url, |out| out.starts_with("l\t") && !out.contains('-')).await;
     signal(first.id().unwrap(), "TERM").await;
-    assert_eq!(traitwire(url, &["lock", "l", "--timeout", "1", "--", "true"]).await.0, 125);
+    assert_eq!(traitwire(url, &["lock", "l", "--timeout", "1", "--", "true"]).await.0, exit::LOCK_FAILED);
     assert_eq!(until_listed(url, |_| true).await, listed);
     std::fs::write(file("go"), "").unwrap();
-    assert_eq!(soon(first.wait()).await.unwrap().code(), Some(128 + 15));
+    assert_eq!(soon(first.wait()).await.unwrap().code(), Some(exit::AFTER_SIGTERM));
     assert!(soon(second.wait()).await.unwrap().success());
     assert_eq!(std::fs::read_to_string(file("log")).unwrap(), "first\nsecond\n");
 }
@@ -152,10 +153,14 @@ async fn a_void_token_stops_the_command_and_names_do_not_block_each_other() {
     let server = ServerProcess::start(["--memory"]).await;
     let (url, program) = (server.url(), env!("CARGO_BIN_EXE_traitwire"));
     let put_again = r#""$0" kv put l "$("$0" kv get l)" --force; exec sleep 60"#;
-    assert_eq!(traitwire(url, &["lock", "l", "--", "sh", "-c", put_again, program]).await.0, 75);
-    assert_eq!(traitwire(url, &["kv", "get", "l"]).await.0, 3, "the key has lost its lease, and would stay");
+    assert_eq!(traitwire(url, &["lock", "l", "--", "sh", "-c", put_again, program]).await.0, exit::LOCK_LOST);
+    assert_eq!(
+        traitwire(url, &["kv", "get", "l"]).await.0,
+        exit::NOT_FOUND,
+        "the key has lost its lease, and would stay"
+    );
     let nested = ["lock", "a/waiting/7", "--", program, "lock", "a", "--timeout", "0", "--", program, "lock", "--list"];
     let (code, out, error) = traitwire(url, &nested).await;
     let names: Vec<_> = out.lines().map(|line| (line.split('\t').next().unwrap(), line.ends_with("\t-"))).collect();
-    assert_eq!((code, names), (0, vec![("a", true), ("a/waiting/7", true)]), "{error}");
+    assert_eq!((code, names), (exit::SUCCESS, vec![("a", true), ("a/waiting/7", true)]), "{error}");
 }

@@ -13,6 +13,7 @@ mod version;
 
 use std::process::{Output, Stdio};
 
+use crate::common::exit;
 use crate::common::permit::Permit;
 use crate::common::process::{ServerProcess, new_command, refusing_url};
 use crate::common::wait::soon;
@@ -41,18 +42,18 @@ async fn server() -> (ServerProcess, tempfile::TempDir) {
 async fn keys_have_exit_codes() {
     let (server, _folder) = server().await;
     let run = |arguments: &'static [&'static str]| traitwire(server.url(), arguments);
-    assert_eq!(run(&["kv", "get", "k"]).await.0, 3);
-    assert_eq!(run(&["kv", "put", "k", "v", "--version", "7"]).await.0, 3);
-    assert_eq!(run(&["kv", "put", "k", "v", "--version", "0"]).await.0, 0);
-    assert_eq!(run(&["kv", "put", "k", "w", "--version", "0"]).await.0, 4);
+    assert_eq!(run(&["kv", "get", "k"]).await.0, exit::NOT_FOUND);
+    assert_eq!(run(&["kv", "put", "k", "v", "--version", "7"]).await.0, exit::NOT_FOUND);
+    assert_eq!(run(&["kv", "put", "k", "v", "--version", "0"]).await.0, exit::SUCCESS);
+    assert_eq!(run(&["kv", "put", "k", "w", "--version", "0"]).await.0, exit::CONFLICT);
     let (code, out, _) = run(&["kv", "get", "k", "--json"]).await;
-    assert_eq!((code, out.as_str()), (0, "{\"value\":\"v\",\"version\":1}\n"));
-    assert_eq!(run(&["kv", "put", "k"]).await.0, 2);
+    assert_eq!((code, out.as_str()), (exit::SUCCESS, "{\"value\":\"v\",\"version\":1}\n"));
+    assert_eq!(run(&["kv", "put", "k"]).await.0, exit::USAGE);
     let longest = [u64::MAX.to_string(), (i64::MAX / 2).to_string()];
     for time in &longest {
-        assert_eq!(traitwire(server.url(), &["kv", "get", "k", "--timeout", time]).await.0, 0);
+        assert_eq!(traitwire(server.url(), &["kv", "get", "k", "--timeout", time]).await.0, exit::SUCCESS);
         let put = ["kv", "put", "k", "v", "--version", "0", "--timeout", time];
-        assert_eq!(traitwire(server.url(), &put).await.0, 4);
+        assert_eq!(traitwire(server.url(), &put).await.0, exit::CONFLICT);
     }
 }
 
@@ -68,29 +69,29 @@ async fn keys_are_listed_deleted_watched_and_changed_together() {
     let mut watch = command(server.url(), &watch).stdout(Stdio::piped()).spawn().unwrap();
     let mut changes = BufReader::new(watch.stdout.take().unwrap()).lines();
     for (key, value) in [("a/1", "one"), ("a/2", "two\nlines"), ("b", "")] {
-        assert_eq!(run(&["kv", "put", key, value]).await.0, 0);
+        assert_eq!(run(&["kv", "put", key, value]).await.0, exit::SUCCESS);
     }
     assert_eq!(run(&["kv", "list"]).await.1, "a/1\t1\tone\na/2\t1\t\"two\\nlines\"\nb\t1\t\"\"\n");
     assert_eq!(run(&["kv", "list", "a/", "--keys-only"]).await.1, "a/1\t1\na/2\t1\n");
-    assert_eq!(run(&["kv", "delete", "a/1", "--version", "2"]).await.0, 4);
-    assert_eq!(run(&["kv", "delete", "a/1", "--version", "1"]).await.0, 0);
-    assert_eq!(run(&["kv", "delete", "a/1", "--version", "1"]).await.0, 3);
+    assert_eq!(run(&["kv", "delete", "a/1", "--version", "2"]).await.0, exit::CONFLICT);
+    assert_eq!(run(&["kv", "delete", "a/1", "--version", "1"]).await.0, exit::SUCCESS);
+    assert_eq!(run(&["kv", "delete", "a/1", "--version", "1"]).await.0, exit::NOT_FOUND);
 
     let file = folder.path().join("txn.json");
     std::fs::write(&file, r#"{"if":[{"key":"a/2","version":1}],"then":[{"delete":{"key":"a/2"}}]}"#).unwrap();
     let file = file.to_str().unwrap();
     let (code, out, error) = run(&["kv", "txn", file]).await;
-    assert!(code == 0 && out.contains(r#""results":[{"delete":{"version":1}}]"#), "{out}{error}");
-    assert_eq!(run(&["kv", "txn", file]).await.0, 4);
+    assert!(code == exit::SUCCESS && out.contains(r#""results":[{"delete":{"version":1}}]"#), "{out}{error}");
+    assert_eq!(run(&["kv", "txn", file]).await.0, exit::CONFLICT);
     // A mistake must not drop a condition.
     let unconditional = r#"{"fi":[{"key":"b","version":9}],"then":[{"delete":{"key":"b"}}]}"#;
     std::fs::write(file, unconditional).unwrap();
     let (code, _, error) = run(&["kv", "txn", file]).await;
-    assert!(code == 2 && error.contains("`fi` is an unknown field"), "{code} {error}");
+    assert!(code == exit::USAGE && error.contains("`fi` is an unknown field"), "{code} {error}");
     let two_in_one = r#"{"then":[{"put":{"key":"b","value":""},"delete":{"key":"b"}}]}"#;
     std::fs::write(file, two_in_one).unwrap();
     let (code, _, error) = run(&["kv", "txn", file]).await;
-    assert!(code == 2 && error.contains("`then[0]`"), "{code} {error}");
+    assert!(code == exit::USAGE && error.contains("`then[0]`"), "{code} {error}");
 
     let mut seen = Vec::new();
     while seen.len() < 4 {
@@ -110,19 +111,19 @@ async fn a_fence_refuses_a_late_holder() {
     let script = r#"echo $TRAITWIRE_LOCK_TOKEN && "$0" kv put k v --fence job=$TRAITWIRE_LOCK_TOKEN"#;
     let locked = ["lock", "job", "--", "sh", "-c", script, env!("CARGO_BIN_EXE_traitwire")];
     let (code, token, error) = traitwire(url, &locked).await;
-    assert_eq!(code, 0, "{error}");
+    assert_eq!(code, exit::SUCCESS, "{error}");
     let fence = format!("job={}", token.trim());
     let options = ["--version", "1", "--fence", fence.as_str()];
     for late in [&["kv", "put", "k", "w"][..], &["kv", "delete", "k"][..]] {
         let (code, _, error) = traitwire(url, &[late, &options[..]].concat()).await;
-        assert!(code == 1 && error.contains("is no longer held"), "{code} {error}");
+        assert!(code == exit::FAILED && error.contains("is no longer held"), "{code} {error}");
     }
     let file = folder.path().join("txn.json");
     std::fs::write(&file, r#"{"then":[{"delete":{"key":"k"}}]}"#).unwrap();
     let (code, _, error) = traitwire(url, &["kv", "txn", file.to_str().unwrap(), "--fence", fence.as_str()]).await;
-    assert!(code == 1 && error.contains("is no longer held"), "{code} {error}");
+    assert!(code == exit::FAILED && error.contains("is no longer held"), "{code} {error}");
     assert_eq!(traitwire(url, &["kv", "get", "k"]).await.1, "v");
-    assert_eq!(traitwire(url, &["kv", "put", "k", "w", "--fence", "job="]).await.0, 2);
+    assert_eq!(traitwire(url, &["kv", "put", "k", "w", "--fence", "job="]).await.0, exit::USAGE);
 }
 
 #[tokio::test]
@@ -130,12 +131,12 @@ async fn calls_show_the_reply_or_what_is_wrong() {
     let (server, _folder) = server().await;
     let run = |arguments: &'static [&'static str]| traitwire(server.url(), arguments);
     let (code, out, _) = run(&["call", "put", r#"{"key":"k","value":"v","version":0}"#]).await;
-    assert_eq!((code, out.contains("\"version\": 1")), (0, true), "{out}");
+    assert_eq!((code, out.contains("\"version\": 1")), (exit::SUCCESS, true), "{out}");
     let (code, _, error) = run(&["call", "put", r#"{"key":"k","value":"v","version":-1}"#]).await;
-    assert_eq!((code, error.contains("`version`")), (2, true), "{error}");
-    assert_eq!(run(&["call", "put", "{"]).await.0, 2);
+    assert_eq!((code, error.contains("`version`")), (exit::USAGE, true), "{error}");
+    assert_eq!(run(&["call", "put", "{"]).await.0, exit::USAGE);
     let (code, out, _) = run(&["schema", "list"]).await;
-    assert_eq!((code, out.contains("get") && out.contains("src/services/kv.rs")), (0, true), "{out}");
+    assert_eq!((code, out.contains("get") && out.contains("src/services/kv.rs")), (exit::SUCCESS, true), "{out}");
 }
 
 /// `demo` succeeds, and a missing server has an exit code of its own.
@@ -143,9 +144,9 @@ async fn calls_show_the_reply_or_what_is_wrong() {
 async fn the_demo_succeeds_and_an_absent_server_is_reported() {
     let _permit = Permit::for_nodes(3).await;
     let (code, out, error) = traitwire("", &["demo"]).await;
-    assert_eq!((code, out.ends_with("all steps succeeded\n")), (0, true), "{out}{error}");
+    assert_eq!((code, out.ends_with("all steps succeeded\n")), (exit::SUCCESS, true), "{out}{error}");
     let (code, _, error) = traitwire(&refusing_url(), &["kv", "get", "k", "--timeout", "1"]).await;
-    assert_eq!((code, error.contains("refused")), (1, true), "{error}");
+    assert_eq!((code, error.contains("refused")), (exit::FAILED, true), "{error}");
 }
 
 /// `serve --check` refuses what `serve` would refuse, and changes nothing.
@@ -159,15 +160,15 @@ async fn settings_are_checked_without_a_start() {
         traitwire("http://127.0.0.1:1", &arguments).await
     };
     let (code, out, err) = check(&["--election-timeout", "1s"]).await;
-    assert_eq!(code, 0, "{err}");
+    assert_eq!(code, exit::SUCCESS, "{err}");
     let settings: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!((&settings["id"], &settings["options"]["election_timeout_ms"]), (&1.into(), &1_000.into()));
     for (more, code, reason) in [
-        (&["--id", "2"][..], 1, "belongs to node 1"),
-        (&["--listen", "0.0.0.0:7101"], 2, "other machines can reach"),
-        (&["--metrics-listen", "127.0.0.1:7101"], 2, "must differ"),
-        (&["--heartbeat", "150ms"], 2, "--heartbeat"),
-        (&["--tokens", "tokens.json"], 2, "--cert"),
+        (&["--id", "2"][..], exit::FAILED, "belongs to node 1"),
+        (&["--listen", "0.0.0.0:7101"], exit::USAGE, "other machines can reach"),
+        (&["--metrics-listen", "127.0.0.1:7101"], exit::USAGE, "must differ"),
+        (&["--heartbeat", "150ms"], exit::USAGE, "--heartbeat"),
+        (&["--tokens", "tokens.json"], exit::USAGE, "--cert"),
     ] {
         let (ended, out, err) = check(more).await;
         assert!(ended == code && err.contains(reason) && out.is_empty(), "{more:?}: {ended} {out} {err}");
@@ -183,11 +184,15 @@ async fn a_check_finds_a_data_folder_that_cannot_be_created() {
     let folder = tempfile::tempdir().unwrap();
     // Permissions would not stop root.
     std::os::unix::fs::symlink(folder.path().join("unmounted"), folder.path().join("link")).unwrap();
-    for (name, expected) in [("new/data", 0), ("link/data", 1)] {
+    for (name, expected) in [("new/data", exit::SUCCESS), ("link/data", exit::FAILED)] {
         let data = folder.path().join(name);
         let arguments = ["serve", "--check", "--data", data.to_str().unwrap()];
         let (code, _, error) = traitwire("http://127.0.0.1:1", &arguments).await;
-        assert_eq!((code, error.contains("cannot create files")), (expected, expected == 1), "{name}: {error}");
+        assert_eq!(
+            (code, error.contains("cannot create files")),
+            (expected, expected == exit::FAILED),
+            "{name}: {error}"
+        );
     }
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "a check creates nothing");
 }
@@ -196,14 +201,17 @@ async fn a_check_finds_a_data_folder_that_cannot_be_created() {
 async fn commands_for_nodes_refuse_etcd_and_keep_its_password() {
     for arguments in [&["status"][..], &["member", "list"][..], &["call", "get", "{}"][..]] {
         let (code, out, error) = traitwire("etcd://ada:sesame@127.0.0.1:1", arguments).await;
-        assert!(code == 2 && !format!("{out}{error}").contains("sesame"), "{arguments:?}: {code} {out} {error}");
+        assert!(
+            code == exit::USAGE && !format!("{out}{error}").contains("sesame"),
+            "{arguments:?}: {code} {out} {error}"
+        );
     }
 }
 
 #[tokio::test]
 async fn neither_an_invalid_url_nor_the_help_shows_a_password() {
     for url in ["etcd://ada:sesame@a:x", "etcd://ada:sesame/@a", "etcd://ada:sesame,1@a", "ectd://ada:sesame@a"] {
-        for (last, expected) in [("k", 2), ("--help", 0)] {
+        for (last, expected) in [("k", exit::USAGE), ("--help", exit::SUCCESS)] {
             let (code, out, error) = traitwire(url, &["kv", "get", last]).await;
             assert!(code == expected && !format!("{out}{error}").contains("sesame"), "{url}: {code} {out} {error}");
         }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::process::{Output, Stdio};
 
+use crate::common::exit;
 use crate::common::wait::soon;
 use crate::program::cli::{command, server};
 
@@ -78,13 +79,13 @@ async fn check(stdout: fn() -> Stdio, expected: &[i32], says: &str) {
 
 #[tokio::test]
 async fn a_closed_pipe_ends_a_command_silently() {
-    // 4 is the exit code of a failure whose message could not be written.
-    check(closed, &[141, 4], "").await;
+    // A conflict keeps its own exit code, even if its message cannot be written.
+    check(closed, &[exit::CLOSED_PIPE, exit::CONFLICT], "").await;
 }
 
 #[tokio::test]
 async fn a_full_device_is_reported() {
-    check(full, &[1, 4], "").await;
+    check(full, &[exit::FAILED, exit::CONFLICT], "").await;
     let (server, _folder) = server().await;
     let listed = command(server.url(), &["schema", "list"]).stdout(full()).stderr(Stdio::piped()).spawn();
     let listed = soon(listed.unwrap().wait_with_output()).await.unwrap();
@@ -99,17 +100,17 @@ async fn standard_error_does_not_matter() {
     for (place, stderr) in [closed as fn() -> Stdio, full].into_iter().enumerate() {
         let key = &*format!("key-{place}");
         for (arguments, expected) in [
-            (&["kv", "put", key, "value"][..], 0),
-            (&["kv", "put", key, "value"], 4),
-            (&["kv", "get", key], 0),
-            (&["kv", "get", "missing"], 3),
-            (&["kv", "get"], 2),
-            (&["no-such-command"], 2),
-            (&["call", "get", "{"], 2),
+            (&["kv", "put", key, "value"][..], exit::SUCCESS),
+            (&["kv", "put", key, "value"], exit::CONFLICT),
+            (&["kv", "get", key], exit::SUCCESS),
+            (&["kv", "get", "missing"], exit::NOT_FOUND),
+            (&["kv", "get"], exit::USAGE),
+            (&["no-such-command"], exit::USAGE),
+            (&["call", "get", "{"], exit::USAGE),
             (&["lock", "l", "--", "sh", "-c", "exit 7"], 7),
-            (&["lock", key, "--", "true"], 125),
-            (&["lock", key, "--break"], 125),
-            (&["lock", "free", "--break"], 0),
+            (&["lock", key, "--", "true"], exit::LOCK_FAILED),
+            (&["lock", key, "--break"], exit::LOCK_FAILED),
+            (&["lock", "free", "--break"], exit::SUCCESS),
         ] {
             let status = command(server.url(), arguments).stdout(Stdio::null()).stderr(stderr()).status();
             assert_eq!(soon(status).await.unwrap().code(), Some(expected), "{arguments:?}");

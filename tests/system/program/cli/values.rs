@@ -4,6 +4,7 @@ use std::process::{Output, Stdio};
 
 use tokio::io::AsyncWriteExt;
 
+use crate::common::exit;
 use crate::common::wait::soon;
 use crate::program::cli::{command, server, traitwire};
 
@@ -39,12 +40,12 @@ async fn a_value_comes_back_exactly() {
         let file = folder.path().join("value");
         std::fs::write(&file, value).unwrap();
         let (piped, filed) = (format!("piped-{place}"), format!("filed-{place}"));
-        assert_eq!(with_input(server.url(), &["kv", "put", &piped, "-"], value).await.0, 0);
+        assert_eq!(with_input(server.url(), &["kv", "put", &piped, "-"], value).await.0, exit::SUCCESS);
         let put = ["kv", "put", &filed, "--file", file.to_str().unwrap()];
-        assert_eq!(with_input(server.url(), &put, b"").await.0, 0);
+        assert_eq!(with_input(server.url(), &put, b"").await.0, exit::SUCCESS);
         for key in [&piped, &filed] {
             let (code, out, error) = with_input(server.url(), &["kv", "get", key], b"").await;
-            assert_eq!((code, out.as_slice(), error.as_str()), (0, value, "version 1\n"), "{key}");
+            assert_eq!((code, out.as_slice(), error.as_str()), (exit::SUCCESS, value, "version 1\n"), "{key}");
         }
     }
 }
@@ -59,7 +60,7 @@ async fn arguments_after_two_hyphens_are_literal() {
         (&["kv", "put", "d", "@file"], "d", "@file"),
     ] {
         let (code, _, error) = with_input(server.url(), arguments, b"from standard input").await;
-        assert_eq!(code, 0, "{arguments:?}: {error}");
+        assert_eq!(code, exit::SUCCESS, "{arguments:?}: {error}");
         let (_, out, _) = traitwire(server.url(), &["kv", "get", "--", key]).await;
         assert_eq!(out, value);
     }
@@ -72,7 +73,7 @@ async fn arguments_after_two_hyphens_are_literal() {
         &["kv", "put", "--", ""],
         &["kv", "put", "--", "", "v"],
     ] {
-        assert_eq!(traitwire(server.url(), arguments).await.0, 2, "{arguments:?}");
+        assert_eq!(traitwire(server.url(), arguments).await.0, exit::USAGE, "{arguments:?}");
     }
 }
 
@@ -89,17 +90,17 @@ async fn invalid_values_are_refused_with_the_reason() {
         (&escaped, "as JSON"),
     ] {
         let (code, _, error) = with_input(server.url(), &["kv", "put", "k", "-"], input).await;
-        assert_eq!((code, error.contains(says)), (2, true), "{error}");
+        assert_eq!((code, error.contains(says)), (exit::USAGE, true), "{error}");
     }
     let too_long = vec![b'x'; (3 << 20) - 130];
     let (code, _, error) = with_input(server.url(), &["kv", "put", "k", "-"], &too_long).await;
-    assert_eq!((code, error.contains("the limit is 3145600")), (2, true), "{error}");
+    assert_eq!((code, error.contains("the limit is 3145600")), (exit::USAGE, true), "{error}");
     let longest = vec![b'x'; (3 << 20) - 256];
     let (code, _, error) = with_input(server.url(), &["kv", "put", "longest", "-"], &longest).await;
-    assert_eq!(code, 0, "{error}");
+    assert_eq!(code, exit::SUCCESS, "{error}");
     for file in [folder.path().to_str().unwrap(), "no-such-file"] {
         let (code, _, error) = traitwire(server.url(), &["kv", "put", "k", "--file", file]).await;
-        assert_eq!((code, error.contains(file)), (1, true), "{error}");
+        assert_eq!((code, error.contains(file)), (exit::FAILED, true), "{error}");
     }
-    assert_eq!(traitwire(server.url(), &["kv", "get", "k"]).await.0, 3);
+    assert_eq!(traitwire(server.url(), &["kv", "get", "k"]).await.0, exit::NOT_FOUND);
 }

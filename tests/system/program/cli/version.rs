@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::traitwire;
+use crate::common::exit;
 use crate::common::process::{Process, new_command};
 
 /// Whether the binary was built together with the simulator, as by `cargo test`, and not by `cargo test -p`.
@@ -17,7 +18,7 @@ fn has_notice(text: &str) -> bool {
 async fn the_version_names_a_test_build() {
     for argument in ["version", "--version", "-V"] {
         let (code, text, _) = traitwire("http://localhost", &[argument]).await;
-        assert_eq!((code, text.lines().count()), (0, 1), "{text}");
+        assert_eq!((code, text.lines().count()), (exit::SUCCESS, 1), "{text}");
         assert_eq!(has_notice(&text), IS_TEST_BUILD, "{text}");
         // The packaging takes the second word.
         assert_eq!(text.split_whitespace().nth(1), Some(env!("CARGO_PKG_VERSION")));

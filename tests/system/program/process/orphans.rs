@@ -2,14 +2,20 @@
 
 use std::os::unix::process::ExitStatusExt;
 
+use crate::common::exit;
 use crate::common::permit::Permit;
 use crate::common::process::{Process, free_ports, new_command};
 use crate::program::process::relatives::{children, gone};
 use crate::program::process::{start, traitwire};
 
 /// The signals, and the exit codes of `demo` and `bench` after them.
-const SIGNALS: [(&str, Option<i32>); 5] =
-    [("TERM", Some(143)), ("INT", Some(130)), ("HUP", Some(129)), ("QUIT", Some(131)), ("KILL", None)];
+const SIGNALS: [(&str, Option<i32>); 5] = [
+    ("TERM", Some(exit::AFTER_SIGTERM)),
+    ("INT", Some(exit::AFTER_SIGINT)),
+    ("HUP", Some(exit::AFTER_SIGHUP)),
+    ("QUIT", Some(exit::AFTER_SIGQUIT)),
+    ("KILL", None),
+];
 
 /// Starts a command, waits for its servers, sends it the signal, and waits until all of them have ended.
 async fn leaves_nobody(arguments: &[&str], servers: usize, signal: &str) -> Process {
@@ -41,7 +47,10 @@ async fn a_cluster_takes_its_nodes_with_it() {
         let mut cluster = leaves_nobody(&["cluster", "--nodes", "2", "--port", &port], 2, signal).await;
         let code = cluster.exited().await.code();
         // A signal is the usual way to stop a cluster, so the exit code is 0 once its nodes have started.
-        assert!(matches!(code, None | Some(0 | 129..=143)), "{signal}: {code:?}");
+        assert!(
+            matches!(code, None | Some(exit::SUCCESS | exit::AFTER_SIGHUP..=exit::AFTER_SIGTERM)),
+            "{signal}: {code:?}"
+        );
     }
 }
 
@@ -74,7 +83,7 @@ async fn closing_standard_input_stops_what_asks_for_it() {
     cluster.logged(&["node 2", "listens at"]).await;
     let nodes = children(cluster.pid(), 2).await;
     cluster.close_stdin();
-    assert_eq!(cluster.exited().await.code(), Some(0));
+    assert_eq!(cluster.exited().await.code(), Some(exit::SUCCESS));
     for pid in nodes {
         gone(pid).await;
     }
@@ -83,5 +92,5 @@ async fn closing_standard_input_stops_what_asks_for_it() {
     node.logged(&["started"]).await;
     node.close_stdin();
     node.logged(&["stopping", "standard input was closed"]).await;
-    assert_eq!(node.exited().await.code(), Some(0));
+    assert_eq!(node.exited().await.code(), Some(exit::SUCCESS));
 }

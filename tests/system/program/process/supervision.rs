@@ -2,6 +2,7 @@
 
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 
+use crate::common::exit;
 use crate::common::permit::Permit;
 use crate::common::process::{Process, free_ports, new_command, signal};
 use crate::common::wait::{PATIENCE, until};
@@ -25,7 +26,7 @@ async fn every_signal_stops_a_node_in_order() {
         node.logged(&["stopping", &format!("SIG{name}")]).await;
         let status = node.exited().await;
         let log = node.log.read_lines();
-        assert_eq!(status.code(), Some(0), "{name}: {log:#?}");
+        assert_eq!(status.code(), Some(exit::SUCCESS), "{name}: {log:#?}");
         assert!(log.last().unwrap().contains("stopped"), "{log:#?}");
     }
 }
@@ -33,7 +34,7 @@ async fn every_signal_stops_a_node_in_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_ends_a_node_at_once() {
     let folder = tempfile::tempdir().unwrap();
-    for (second, code) in [("INT", 130), ("QUIT", 131), ("HUP", 129)] {
+    for (second, code) in [("INT", exit::AFTER_SIGINT), ("QUIT", exit::AFTER_SIGQUIT), ("HUP", exit::AFTER_SIGHUP)] {
         let mut node = serve(folder.path()).await;
         node.logged(&["became leader"]).await;
         // Both are there when the node looks, so that it cannot be done with stopping before.
@@ -57,7 +58,7 @@ async fn nohup_keeps_a_node_alive() {
     node.logged(&["became leader"]).await;
     node.signal("HUP").await;
     node.signal("TERM").await;
-    assert_eq!(node.exited().await.code(), Some(0));
+    assert_eq!(node.exited().await.code(), Some(exit::SUCCESS));
     let log = node.log.read_lines();
     assert!(log.iter().any(|line| line.contains("SIGTERM")), "{log:#?}");
     assert!(!log.iter().any(|line| line.contains("SIGHUP")), "{log:#?}");
@@ -111,7 +112,7 @@ async fn a_node_that_dies_is_reported_and_started_again_while_the_cluster_goes_o
     cluster.logged(&["node 2 restarts in 2s"]).await;
     assert_eq!(kv.try_get("k", time).await.unwrap(), ("meanwhile".to_owned(), 2));
     cluster.signal("TERM").await;
-    assert_eq!(cluster.exited().await.code(), Some(0));
+    assert_eq!(cluster.exited().await.code(), Some(exit::SUCCESS));
     let other = std::fs::read_to_string(folder.path().join("node-1.log")).unwrap();
     assert!(other.contains("stopping") && other.contains("stopped"), "{other}");
 }
@@ -133,7 +134,7 @@ async fn without_restarts_a_dead_node_stays_down_until_none_is_left() {
             children(cluster.pid(), 1).await;
         }
     }
-    assert_eq!(cluster.exited().await.code(), Some(1));
+    assert_eq!(cluster.exited().await.code(), Some(exit::FAILED));
     let log = cluster.log.read_lines();
     assert!(log.last().unwrap().contains("all nodes have exited"), "{log:#?}");
 }
@@ -145,9 +146,9 @@ async fn a_node_that_cannot_start_says_why_and_leaves_nobody() {
     let taken = std::net::TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
     let data = folder.path().to_str().unwrap();
     let mut cluster = traitwire(["cluster", "--nodes", "2", "--port", &port.to_string(), "--data", data]);
-    assert_eq!(cluster.exited().await.code(), Some(1));
+    assert_eq!(cluster.exited().await.code(), Some(exit::FAILED));
     let log = cluster.log.read_lines().join("\n");
-    assert!(log.contains("node 2:") && log.contains("exited with code 1"), "{log}");
+    assert!(log.contains("node 2:") && log.contains(&format!("exited with code {}", exit::FAILED)), "{log}");
     assert!(log.contains(&format!("cannot listen on 127.0.0.1:{}", taken.local_addr().unwrap().port())), "{log}");
     assert!(!folder.path().join("node-2").exists(), "a taken address is noticed before the data is touched");
     std::net::TcpListener::bind(("127.0.0.1", port)).expect("node 1 has gone");

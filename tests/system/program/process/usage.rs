@@ -2,6 +2,7 @@
 
 use std::process::Output;
 
+use crate::common::exit;
 use crate::common::process::new_command;
 use crate::common::wait::soon;
 use crate::program::process::start;
@@ -51,7 +52,7 @@ async fn wrong_arguments_are_usage_errors_that_touch_nothing() {
         (&["cluster", "--nodes", "16"], "16"),
     ] {
         let (code, error) = run(arguments, folder.path()).await;
-        assert_eq!((code, error.contains(reason)), (Some(2), true), "{arguments:?}: {error}");
+        assert_eq!((code, error.contains(reason)), (Some(exit::USAGE), true), "{arguments:?}: {error}");
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "{arguments:?} has made something");
     }
 }

@@ -8,6 +8,7 @@ use traitwire::{Code, Tls, TlsFiles};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 
 use super::etcd::{Etcd, programs};
+use crate::common::exit;
 use crate::common::process::new_command;
 use crate::common::wait::{PATIENCE, until, within};
 
@@ -27,7 +28,7 @@ async fn users_log_in_to_etcd_over_tls() {
         let certificates = folder.path().join("traitwire-certs");
         for arguments in [&["cert", "ca"][..], &["cert", "node", "1", "--host", "127.0.0.1"]] {
             let (code, said) = traitwire(arguments, folder.path(), "").await;
-            assert_eq!(code, Some(0), "{said}");
+            assert_eq!(code, Some(exit::SUCCESS), "{said}");
         }
         let file = |name: &str| certificates.join(name).to_str().unwrap().to_owned();
         let (ca, cert, key) = (file("ca.pem"), file("node-1.pem"), file("node-1.key"));
@@ -54,7 +55,7 @@ async fn users_log_in_to_etcd_over_tls() {
         let endpoint = url.replace("https://", "etcd://root:s3cret%2F%25@");
         let get = ["kv", "get", "colour", "--ca", &ca];
         let (code, found) = traitwire(&get, folder.path(), &endpoint).await;
-        assert!(code == Some(0) && found.starts_with("blue"), "{found}");
+        assert!(code == Some(exit::SUCCESS) && found.starts_with("blue"), "{found}");
         let wrong = url.replace("https://", "https://root:wrong@");
         let error = ClusterKvClient::etcd_through([wrong], Some(&http)).stub().get("colour").await.unwrap_err();
         assert_ne!(error.code(), Code::Unavailable, "{error}");
