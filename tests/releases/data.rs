@@ -9,10 +9,14 @@ use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::traitwire;
 use crate::common::wait::promised;
 use crate::recorded::{Contents, Kind, Recorded};
+use crate::services::repeat_calls;
 use crate::{program, releases, releases_with, succeed, unpack};
 
 /// The frozen logs have more than this number of entries after their snapshots.
 const REPLAYED_ENTRIES_MIN: u64 = 40;
+
+/// The name that `freeze.py` gives to the calls with the second token of `writer`.
+const ROTATED_WRITER: &str = "writer with the new token";
 
 #[tokio::test]
 async fn the_folder_of_one_node_opens_whole() {
@@ -52,6 +56,46 @@ async fn tokens_have_exactly_their_rights() {
             contents.compare(call, status, &if status == 200 { json!({}) } else { reply });
         }
     }
+}
+
+/// The logs have commands that only the stored limits have refused. With the node's own limits, all of them would run.
+#[tokio::test]
+async fn the_stored_limits_refuse_the_same_commands() {
+    for name in ["limits-in-snapshot", "limits-in-log"] {
+        for release in releases_with(&format!("{name}.tar.gz")) {
+            let mut machines = Machines::with_program(1, Program::Store(traitwire())).await;
+            unpack(&release, name, machines.data(1).parent().unwrap()).await;
+            machines.start(1, &[]).await;
+            repeat_calls(&machines, &release, name).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_rotation_that_a_release_has_begun_is_finished() {
+    let mut rotations = 0;
+    for release in releases_with("tokens.tar.gz") {
+        let mut contents = Contents::read(&release, "tokens");
+        if !contents.calls.iter().any(|call| call.caller.as_deref() == Some(ROTATED_WRITER)) {
+            continue;
+        }
+        rotations += 1;
+        let credentials = Credentials::create(1).await;
+        let tokens = credentials.file("tokens.json");
+        unpack(&release, "tokens", tokens.parent().unwrap()).await;
+        succeed(program().args(["token", "remove", "writer", "--old", "--file"]).arg(&tokens)).await;
+
+        let mut machines = Machines::with_program(1, Program::Store(traitwire())).await.with_certificates();
+        machines.start_together(&[1], |id| credentials.arguments(id)).await;
+        contents.http = credentials.tls(None).http_client();
+        for (caller, expected) in [(ROTATED_WRITER, 200), ("writer", 401)] {
+            let is_allowed_call = |call: &&Recorded| call.caller.as_deref() == Some(caller) && call.status == 200;
+            let call = contents.calls.iter().find(is_allowed_call).unwrap();
+            let (status, reply) = contents.send(call, async || machines.url(1)).await;
+            promised!(status == expected, "`{caller}` of {} gets {status} {reply}", release.display());
+        }
+    }
+    assert!(rotations > 0, "no release has a token file in a rotation");
 }
 
 async fn open_folders(release: &Path, name: &str, count: u64) {

@@ -35,6 +35,29 @@ JOB_EVENTS = 2 * 7 + 2
 STAGES = ["older file", "newer file", "checkpoint", "log"]
 # The size of the log at which its node takes a checkpoint. All stages together write less.
 CHECKPOINT_BYTES = 100_000
+# The same for `freeze_chunks`. A node subtracts up to a quarter, and no stage writes the remaining 1.875 MB.
+LARGE_CHECKPOINT_BYTES = 2_500_000
+# Rows above this size are stored in chunks of it.
+CHUNK_BYTES = 256 << 10
+# Idempotency keys may take a quarter of the quota, so a few replies with the document fill their space.
+SMALL_QUOTA_BYTES = 400_000
+DOCUMENT_BYTES = 30_000
+# No value is the default, so each one changes the manifests.
+KUBERNETES_OPTIONS = [
+    "--image=example.com/shop:1",
+    "--pull-secret=shop-pull",
+    "--name=shop",
+    "--namespace=sales",
+    "--nodes=5",
+    "--machines=4",
+    "--memory=2Gi",
+    "--storage=30Gi",
+    "--storage-class=fast",
+    "--token-secret=shop-tokens",
+    "--backup-schedule=15 4 * * 0",
+    "--backup-keep=12",
+    "--backup-storage=50Gi",
+]
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("TRAITWIRE_")}
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=TLS))
@@ -144,6 +167,11 @@ class Release:
         """Whether this is b6070811 or later, with idempotency keys and tables."""
         return "rsm.forward" in self.methods
 
+    @property
+    def has_limits(self) -> bool:
+        """Whether this is 011d50b8 or later, with limits in the log, chunks, exports and a Python client."""
+        return "rsm.drop_keys" in self.methods
+
     def example(self, name: str) -> "Release":
         # The name of the file is the name of the cluster.
         program = shutil.copy(build(self.out.name, name)[0], self.work / f"bin/{name}")
@@ -195,6 +223,16 @@ class Release:
 
     def log(self, name: str, node: int) -> bytes:
         return b"".join(path.read_bytes() for path in (self.work / name / str(node)).glob("wal-*"))
+
+    def replayed_log(self, name: str) -> list[Any]:
+        """The entries that the only node of `name` runs at its next start, as `debug wal` shows them."""
+        snapshots = (self.work / name / "1").glob("snap*")
+        indexes = [json.loads(self.run("debug", "snapshot", str(path), "--json"))["revision"] for path in snapshots]
+        records = map(json.loads, self.run("debug", "wal", f"{name}/1", "--json").splitlines())
+        return [record for record in records if "action" in record and record["index"] > max(indexes, default=0)]
+
+    def export(self, backup: Path, out: Path) -> None:
+        out.write_text(self.run("state", "export", f"--from={backup}"), encoding="utf-8")
 
     def pack_contract(self, name: str) -> None:
         (self.work / name).mkdir()
@@ -378,6 +416,10 @@ def freeze_tokens(release: Release) -> None:
     tokens: dict[str, str | None] = {"nobody": None}
     tokens.update(release.add_tokens("tokens", rights | {"removed": ["--admin"]}))
     release.run("token", "remove", "removed", "--file", "tokens/tokens.json")
+    if release.has_limits:
+        rotated = release.run("token", "rotate", "writer", "--json", "--file", "tokens/tokens.json")
+        tokens["writer with the new token"] = json.loads(rotated)["token"]
+        assert json.loads((release.work / "tokens/tokens.json").read_text())["format"] >= 3
     release.pack("tokens")
 
     calls: list[Call] = [("member.list", {}), ("backup.begin", {}), ("lease.grant", {"ttl_ms": DAY_MS})]
@@ -481,11 +523,11 @@ def table_file_bytes(url: str) -> int:
     return int(ask(url, "rsm.space").get("tables", {}).get("file_bytes", 0))
 
 
-def take_checkpoint(url: str) -> None:
+def take_checkpoint(url: str, log_bytes: int = CHECKPOINT_BYTES) -> None:
     """Causes exactly one checkpoint with a large command that fails, and waits until its rows are in the files."""
     end = ask(url, "rsm.status")["last_log_index"]
     before = table_file_bytes(url)
-    assert send(url, ("jobs.finish", {"number": 0, "attempt": 0, "result": " " * CHECKPOINT_BYTES}))[0] == 404
+    assert send(url, ("jobs.finish", {"number": 0, "attempt": 0, "result": " " * log_bytes}))[0] == 404
     until("a checkpoint", lambda: ask(url, "rsm.status")["snapshot_index"] > end)
     until("its rows", lambda: table_file_bytes(url) > before)
 
@@ -541,6 +583,138 @@ def record_rows(path: Path, url: str, keyed: list[Call]) -> None:
     record(path, url, totals)
 
 
+def large_text(name: str, chunks: int) -> str:
+    """A text that needs this many chunks. Its period is odd, so no two are equal, and yet it compresses well."""
+    period = f"{name}: größe 🦀 "
+    if len(period.encode()) % 2 == 0:
+        period += " "
+    size = (chunks - 1) * CHUNK_BYTES + 1000
+    return period * (size // len(period.encode()))
+
+
+def freeze_chunks(jobs: Release) -> None:
+    """Writes large rows to the files of the engine. A newer file and the log replace or remove some of them."""
+    tasks = [large_text("replaced", 3), large_text("removed", 2), large_text("taken", 2), large_text("kept", 3)]
+    copies = jobs.work / "chunks-copies"
+    copies.mkdir()
+    with jobs.nodes("chunks", 1, f"--snapshot-log-bytes={LARGE_CHECKPOINT_BYTES}", "--snapshot-ratio=0") as urls:
+        url = leader(urls)
+        wait_for_newest_versions(url)
+        for task in tasks:
+            ask(url, "jobs.add", task=task)
+        take_checkpoint(url, LARGE_CHECKPOINT_BYTES)
+
+        for _ in range(2):
+            ask(url, "jobs.take", seconds=DAY_MS // 1000)
+        ask(url, "jobs.finish", number=2, attempt=1, result=large_text("result", 2))
+        ask(url, "jobs.add", task="small")
+        take_checkpoint(url, LARGE_CHECKPOINT_BYTES)
+
+        ask(url, "jobs.take", seconds=DAY_MS // 1000)
+        ask(url, "jobs.add", task=large_text("logged", 2))
+        end = ask(url, "rsm.status")["last_log_index"]
+        until("a comparison", lambda: ask(url, "rsm.status").get("state_check", {}).get("index", 0) > end)
+        jobs.run("backup", "--endpoints", url, f"--out={copies}/backup")
+
+    files = b"".join(path.read_bytes() for path in (jobs.work / "chunks/1").glob("tables-*/**/*") if path.is_file())
+    kept = tasks[-1].encode()
+    assert kept[: CHUNK_BYTES // 2] in files and kept not in files, "the row is not stored in chunks"
+    assert b'"rows":{"agreed"' in jobs.log("chunks", 1), "no comparison has the rows"
+    jobs.pack("chunks")
+    jobs.export(copies / "backup", copies / "export")
+    jobs.pack("chunks-copies")
+
+
+def fill_key_space(url: str, prefix: str) -> dict[str, bool]:
+    """Sends more commands with keys and large replies than fit. Returns whether each has created its entry."""
+    created: dict[str, bool] = {}
+    for number in range(8):
+        name = f"{prefix}/{number}"
+        then = [{"get": {"key": "document"}}, {"put": {"key": name, "value": ""}}]
+        status, reply = send(url, ("txn", {"then": then}, name))
+        assert status == 200 or reply["code"] == "resource_exhausted", reply
+        created[name] = status == 200
+    return created
+
+
+def record_limits(release: Release, name: str, bursts: list[dict[str, bool]]) -> None:
+    """Checks that the log has accepted and refused commands of each burst, and records which entries exist."""
+    log = json.dumps(release.replayed_log(name))
+    created: dict[str, bool] = {}
+    for burst in bursts:
+        outcomes_in_log = {is_created for key, is_created in burst.items() if f'"{key}"' in log}
+        assert outcomes_in_log == {True, False}, f"the limit has not divided the log of {burst}"
+        created |= burst
+    release.pack(name)
+    # Without its small quota, the node gets the same results only from the limits in its files.
+    with release.nodes(name, 1) as urls:
+        url = leader(urls)
+        assert created == {key: ask(url, "get", key=key)["version"] == 1 for key in created}
+        record(release.out / f"{name}.jsonl", url, [("get", {"key": key}) for key in [*created, "deleted"]])
+
+
+def freeze_limits_in_snapshot(release: Release) -> None:
+    """Writes a log with commands that are refused by limits which only the snapshot has."""
+    name = "limits-in-snapshot"
+    quota = f"--quota-bytes={SMALL_QUOTA_BYTES}"
+    with release.nodes(name, 1, quota, "--snapshot-log-bytes=2000") as urls:
+        url = leader(urls)
+        ask(url, "put", key="document", value="d" * DOCUMENT_BYTES, version=0)
+        until("a snapshot", lambda: ask(url, "rsm.status")["snapshot_index"] > 0)
+    with release.nodes(name, 1, quota, "--snapshot-log-bytes=0") as urls:
+        burst = fill_key_space(leader(urls), "snapshot")
+    snapshots = b"".join(path.read_bytes() for path in (release.work / name / "1").glob("snap*"))
+    assert b'"limits":{"bytes":{"key_bytes":%d,' % (SMALL_QUOTA_BYTES // 4) in snapshots
+    assert not actions(release, name) & {"bootstrap", "set_limits"}
+    record_limits(release, name, [burst])
+
+
+def freeze_limits_in_log(release: Release) -> None:
+    """Writes a log without a snapshot. Its first limits, higher ones, and dropped keys each let more commands pass."""
+    name = "limits-in-log"
+    with release.nodes(name, 1, f"--quota-bytes={SMALL_QUOTA_BYTES}", "--snapshot-log-bytes=0") as urls:
+        url = leader(urls)
+        ask(url, "put", key="document", value="d" * DOCUMENT_BYTES, version=0)
+        bursts = [fill_key_space(url, "first")]
+    with release.nodes(name, 1, f"--quota-bytes={2 * SMALL_QUOTA_BYTES}", "--snapshot-log-bytes=0") as urls:
+        url = leader(urls)
+        until("higher limits", lambda: b'"decision":{"limits":' in release.log(name, 1))
+        bursts.append(fill_key_space(url, "raised"))
+        # A command that frees space may use a reserve for its key, which its entry says in format 5.
+        ask(url, "put", key="deleted", value="", version=0)
+        assert send(url, ("delete", {"key": "deleted", "version": 1}, "delete"))[0] == 200
+        ask(url, "rsm.drop_keys", anonymous=True)
+        bursts.append(fill_key_space(url, "dropped"))
+    assert actions(release, name) >= {"bootstrap", "set_limits", "drop_keys"}
+    assert b'{"format":5,"id":' in release.log(name, 1)
+    record_limits(release, name, bursts)
+
+
+def actions(release: Release, name: str) -> set[str]:
+    return {entry["action"] for entry in release.replayed_log(name)}
+
+
+def freeze_kubernetes(release: Release) -> None:
+    settings = release.out / "kubernetes.json"
+    settings.write_text("{}")
+    release.run("generate", "kubernetes", f"--settings={settings}", *KUBERNETES_OPTIONS)
+    assert len(json.loads(settings.read_text())) == len(KUBERNETES_OPTIONS)
+    (release.out / "kubernetes-options.txt").write_text("\n".join(KUBERNETES_OPTIONS) + "\n")
+
+
+def freeze_exports(store: Release, jobs: Release) -> None:
+    store.export(store.out / "backup", store.out / "store.export")
+    for name in ["jobs", "tables"]:
+        jobs.export(jobs.out / f"{name}.backup", jobs.out / f"{name}.export")
+
+
+def freeze_python_clients(store: Release, jobs: Release) -> None:
+    (store.work / "python").mkdir()
+    store.run("schema", "export", "--python", "python/store.py")
+    jobs.run("schema", "export", "--python", "python/jobs.py")
+    store.pack("python")
+
+
 def freeze_seats(seats: Release) -> None:
     """Writes the data of a service whose version has risen twice, with commands that have panicked."""
     url = f"http://127.0.0.1:{FIRST_PORT}"
@@ -578,6 +752,14 @@ def freeze_data(release: Release) -> None:
         freeze_seats(release.example("seats"))
     if release.has_keys:
         freeze_tables(release.example("jobs"))
+    if release.has_limits:
+        jobs = release.example("jobs")
+        freeze_chunks(jobs)
+        freeze_limits_in_snapshot(release)
+        freeze_limits_in_log(release)
+        freeze_exports(release, jobs)
+        freeze_kubernetes(release)
+        freeze_python_clients(release, jobs)
 
 
 def main() -> None:

@@ -7,9 +7,12 @@
 mod common;
 
 mod data;
+mod exports;
 #[path = "../common/jobs.rs"]
 mod jobs;
 // The crate of the other frozen programs lacks the features that these need.
+#[path = "../user/tests/011d50b8/features/mod.rs"]
+mod programs_of_011d50b8;
 #[path = "../user/tests/b6070811/features/mod.rs"]
 mod programs_of_b6070811;
 #[path = "../user/tests/d3403db9/features/mod.rs"]
@@ -17,6 +20,7 @@ mod programs_of_d3403db9;
 mod recorded;
 mod rolling;
 mod services;
+mod settings;
 mod surface;
 
 use std::path::{Path, PathBuf};
@@ -32,7 +36,7 @@ fn releases() -> Vec<PathBuf> {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures");
     let mut releases: Vec<_> = std::fs::read_dir(fixtures).unwrap().map(|entry| entry.unwrap().path()).collect();
     releases.sort();
-    assert!(releases.len() >= 4, "releases are missing: {releases:?}");
+    assert!(releases.len() >= 5, "releases are missing: {releases:?}");
     releases
 }
 

@@ -112,7 +112,7 @@ async fn first_items(mut response: reqwest::Response, count: usize) -> Value {
 }
 
 /// Whether two values are equal, except for the fields that only the new one has.
-fn includes(new: &Value, old: &Value) -> bool {
+pub(crate) fn includes(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (Value::Object(new), Value::Object(old)) => {
             old.iter().all(|(name, old)| new.get(name).is_some_and(|new| includes(new, old)))

@@ -110,7 +110,7 @@ async fn upgrade_cluster(old: &Path) {
         workers.spawn(put_and_get(recorder.client(worker, client.clone()), worker, stop.clone()));
     }
     let failing = tokio::spawn(run_failing_commands(client.clone(), stop.clone()));
-    let has_keys = old_versions.iter().flatten().any(|it| it.name == MACHINERY && it.newest >= KEYS_VERSION);
+    let has_keys = old_versions.as_deref().is_some_and(knows_keys);
     let keyed = has_keys.then(|| tokio::spawn(put_with_keys(machines.urls(), stop.clone())));
 
     stage(&mut machines, "old nodes", &[1, 2, 3]).await;
@@ -200,6 +200,10 @@ async fn newest_versions(machines: &Machines) -> Vec<VersionInfo> {
         versions(machines, 1).await.filter(|all| all.iter().all(|it| it.version == it.newest))
     })
     .await
+}
+
+fn knows_keys(versions: &[VersionInfo]) -> bool {
+    versions.iter().any(|service| service.name == MACHINERY && service.newest >= KEYS_VERSION)
 }
 
 /// The newest version that a program has of each service.

@@ -43,14 +43,7 @@ async fn a_new_checkpoint_joins_the_files_of_a_release() {
         let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
         unpack(&release, "tables", machines.data(1).parent().unwrap()).await;
         machines.start(1, &["--snapshot-log-bytes=1", "--snapshot-ratio=0"]).await;
-        let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
-        let jobs = crate::jobs::connect(&machines);
-        until(PATIENCE, "a checkpoint of the whole log", async || {
-            // This makes the log grow, and changes no row.
-            jobs.finish(0, 0, String::new()).await.unwrap_err();
-            machines.status(1).await.filter(|status| status.snapshot_index >= last)
-        })
-        .await;
+        take_checkpoint(&machines).await;
         machines.crash_and_restart(1).await;
         repeat_calls(&machines, &release, "tables").await;
     }
@@ -82,7 +75,19 @@ async fn a_lock_with_timers_and_events_still_holds() {
     }
 }
 
-async fn start_from_backup(backup: &Path) -> Machines {
+/// Waits until a node of `jobs` that takes checkpoints early has one of its whole log.
+pub(crate) async fn take_checkpoint(machines: &Machines) {
+    let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
+    let jobs = crate::jobs::connect(machines);
+    until(PATIENCE, "a checkpoint of the whole log", async || {
+        // This makes the log grow, and changes no row.
+        jobs.finish(0, 0, String::new()).await.unwrap_err();
+        machines.status(1).await.filter(|status| status.snapshot_index >= last)
+    })
+    .await;
+}
+
+pub(crate) async fn start_from_backup(backup: &Path) -> Machines {
     let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
     succeed(new_command(example("jobs")).arg("restore").arg(backup).arg("--data").arg(machines.data(1))).await;
     machines.start(1, &[]).await;
@@ -90,7 +95,7 @@ async fn start_from_backup(backup: &Path) -> Machines {
 }
 
 /// Makes the recorded calls in their order.
-async fn repeat_calls(machines: &Machines, release: &Path, name: &str) {
+pub(crate) async fn repeat_calls(machines: &Machines, release: &Path, name: &str) {
     // The reads are stale ones, so the node must have replayed its log.
     let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
     machines.status_when(1, "past its log", |status| status.applied_index >= last).await;

@@ -1,9 +1,11 @@
-//! Idempotency keys of calls with a field that the method ignores, while nodes of b6070811 are replaced.
+//! Idempotency keys of calls with a field that the method ignores, while the nodes of a release are replaced.
+//!
+//! b6070811 compares that field in a retry, and later releases do not.
 
 use serde_json::{Value, json};
 use traitwire::{CallOptions, RpcClient};
 
-use super::{newest_versions, stop_node};
+use super::{knows_keys, newest_versions, stop_node, versions};
 use crate::common::machines::{Machines, PATIENCE, Program, binary};
 
 async fn add(machines: &Machines, node: u64, key: u64, arguments: &Value) -> u64 {
@@ -25,9 +27,21 @@ async fn add_everywhere(machines: &Machines, last: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the programs of the releases"]
 async fn a_retry_matches_its_key_whichever_release_has_stored_it() {
-    let old = super::binaries("TRAITWIRE_RELEASE_JOBS", "jobs").pop().unwrap();
-    let mut machines = Machines::with_program(3, Program::Store(old)).await;
-    machines.start_all(&[]).await;
+    let mut upgrades = 0;
+    for old in super::binaries("TRAITWIRE_RELEASE_JOBS", "jobs") {
+        let mut machines = Machines::with_program(3, Program::Store(old.clone())).await;
+        machines.start_all(&[]).await;
+        machines.settled().await;
+        if versions(&machines, 1).await.as_deref().is_some_and(knows_keys) {
+            println!("upgrading from {}", old.display());
+            upgrade(machines).await;
+            upgrades += 1;
+        }
+    }
+    assert!(upgrades > 0, "TRAITWIRE_RELEASE_JOBS names no release that has idempotency keys");
+}
+
+async fn upgrade(mut machines: Machines) {
     machines.program = Program::Store(binary("jobs"));
     for id in machines.ids() {
         add_everywhere(&machines, 2 * id).await;

@@ -8,4 +8,6 @@ mod e36efbb;
 mod e682fa9;
 mod floats;
 mod jsonrpsee;
+#[path = "011d50b8/mod.rs"]
+mod programs_of_011d50b8;
 mod without_tls;
