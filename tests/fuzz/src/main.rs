@@ -2,9 +2,9 @@
 #![no_main]
 #![allow(dead_code)]
 
-#[path = "../../runtime/tests/grpc/oracle.rs"]
+#[path = "../../runtime/tests/oracles/oracle.rs"]
 mod oracle;
-#[path = "../../runtime/tests/grpc/shapes.rs"]
+#[path = "../../runtime/tests/oracles/shapes.rs"]
 mod shapes;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

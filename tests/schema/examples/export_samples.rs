@@ -1,5 +1,5 @@
 //! Writes the documents and the `.proto` files of the tests' services, for the tools that `.ci/foreign` runs:
-//! `cargo run --example export_samples DOCUMENTS_FOLDER PROTO_FOLDER`.
+//! `cargo run --features gate --example export_samples DOCUMENTS_DIRECTORY PROTO_DIRECTORY`.
 
 #[path = "../tests/common/mod.rs"]
 mod common;

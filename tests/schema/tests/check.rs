@@ -1,7 +1,7 @@
 //! What is said of values that do not fit: all that JSON Schema refuses is refused, what Rust reads is not, and what is
 //! said names the field and what was meant.
 
-use crate::common::hard::{hard, samples};
+use crate::common::hard::{hard_schema, samples};
 use crate::common::small::kv;
 use expect_test::expect;
 use schemars::JsonSchema;
@@ -17,13 +17,6 @@ fn is_refused(schema: &Value, value: &Value) -> bool {
     violations(schema, value).iter().any(|violation| violation.kind == ViolationKind::Invalid)
 }
 
-/// The schema of the arguments of a method of [`hard`].
-fn hard_schema(method: &str) -> Value {
-    let catalogue = hard();
-    let (_, method) = catalogue.method(method).unwrap();
-    catalogue.message_document(&catalogue.messages(method).arguments)
-}
-
 #[test]
 fn what_rust_reads_fits_and_what_it_refuses_does_not() {
     for sample in samples() {
@@ -35,63 +28,6 @@ fn what_rust_reads_fits_and_what_it_refuses_does_not() {
             assert!(is_refused(&schema, value), "{} takes {value}", sample.method);
         }
     }
-}
-
-/// Every value inside of `value` in turn, put in the place of another, or taken out.
-fn variants(value: &Value) -> Vec<Value> {
-    let strange = [json!(null), json!(-1), json!(1.5), json!(u64::MAX), json!("x"), json!([]), json!({}), json!(true)];
-    let mut variants = strange.to_vec();
-    match value {
-        Value::Object(object) => {
-            for (name, field) in object {
-                let mut without = object.clone();
-                without.remove(name);
-                variants.push(Value::Object(without));
-                for variant in self::variants(field) {
-                    let mut with = object.clone();
-                    with.insert(name.clone(), variant);
-                    variants.push(Value::Object(with));
-                }
-            }
-            let mut more = object.clone();
-            more.insert("more".to_owned(), json!(1));
-            variants.push(Value::Object(more));
-        }
-        Value::Array(array) => {
-            for (index, element) in array.iter().enumerate() {
-                for variant in self::variants(element) {
-                    let mut with = array.clone();
-                    with[index] = variant;
-                    variants.push(Value::Array(with));
-                }
-            }
-            variants.push(Value::Array([array.as_slice(), array.as_slice()].concat()));
-        }
-        _ => {}
-    }
-    variants
-}
-
-/// Another implementation of JSON Schema judges the same values. It knows nothing of the bounds of formats.
-#[test]
-fn another_implementation_agrees() {
-    let mut judged = 0;
-    for sample in samples() {
-        let schema = hard_schema(sample.method);
-        let validator = jsonschema::draft202012::new(&schema).unwrap();
-        for value in sample.values.iter().flat_map(variants) {
-            let violations = violations(&schema, &value);
-            let refusal = violations.iter().find(|violation| violation.kind == ViolationKind::Invalid);
-            let is_of_format = refusal.is_some_and(|violation| violation.message.contains(" from "));
-            assert!(
-                refusal.is_none() == validator.is_valid(&value) || is_of_format,
-                "{}: {value}: {refusal:?}",
-                sample.method
-            );
-            judged += 1;
-        }
-    }
-    assert!(judged > 1_000, "only {judged} values");
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

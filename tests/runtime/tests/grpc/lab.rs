@@ -12,7 +12,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use traitwire::http::{HeaderMap, Request};
-use traitwire::{Bytes, CallContext, HttpServer, Limits, RpcError, RpcResult, RpcStream, stream};
+use traitwire::{
+    Bytes, CallContext, HttpServer, Limits, RpcError, RpcResult, RpcStream, Server, ServiceDescriptor, stream,
+};
 
 use crate::common::soon;
 
@@ -248,4 +250,18 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8>
 pub(super) fn head_frame(stream: u32, path: &str) -> Vec<u8> {
     let (method_and_scheme, others) = (b"\x83\x86", b"\x01\x09localhost\x0f\x10\x10application/grpc");
     frame(1, 4, stream, &[&method_and_scheme[..], &[4, path.len() as u8 + 1, b'/'], path.as_bytes(), others].concat())
+}
+
+/// Describes a service, and answers nothing.
+pub(super) struct Described(pub(super) &'static ServiceDescriptor);
+
+#[traitwire::async_trait]
+impl Server for Described {
+    async fn dispatch(&self, _: &str, _: String) -> String {
+        RpcError::unimplemented("nothing").to_string()
+    }
+
+    fn services(&self) -> Vec<&'static ServiceDescriptor> {
+        vec![self.0]
+    }
 }

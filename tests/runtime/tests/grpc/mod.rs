@@ -3,11 +3,8 @@
 mod browsers;
 mod calls;
 mod client_streams;
-mod codec;
 mod conformance;
 mod http2;
 mod idempotency;
 mod lab;
 mod numbers;
-mod oracle;
-mod shapes;

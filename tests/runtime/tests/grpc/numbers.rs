@@ -6,7 +6,7 @@ use traitwire::schema::grpc::Package;
 use traitwire::schema::{Catalogue, Contract};
 use traitwire::{GrpcTransport, RpcClient, ServiceDescriptor};
 
-use super::calls::Described;
+use super::lab::Described;
 
 /// A version of the service in a module of its own.
 macro_rules! version {

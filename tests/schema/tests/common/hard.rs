@@ -265,3 +265,10 @@ pub(crate) fn hard() -> Catalogue {
     }));
     Catalogue::new(&[service]).expect("there are no conflicts")
 }
+
+/// The schema of the arguments of a method of [`hard`].
+pub(crate) fn hard_schema(method: &str) -> Value {
+    let catalogue = hard();
+    let (_, method) = catalogue.method(method).unwrap();
+    catalogue.message_document(&catalogue.messages(method).arguments)
+}

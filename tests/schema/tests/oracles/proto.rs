@@ -65,9 +65,9 @@ fn protobuf_accepts_the_files_of_all_catalogues() {
 
 #[test]
 fn a_small_service_and_hard_types() {
-    expect_file!["golden/kv.proto"].assert_eq(&file(&kv()));
-    expect_file!["golden/hard.proto"].assert_eq(&file(&hard()));
-    expect_file!["golden/feed.proto"].assert_eq(&file(&feed()));
+    expect_file!["../golden/kv.proto"].assert_eq(&file(&kv()));
+    expect_file!["../golden/hard.proto"].assert_eq(&file(&hard()));
+    expect_file!["../golden/feed.proto"].assert_eq(&file(&feed()));
 }
 
 #[test]

@@ -266,7 +266,7 @@ fn openrpc_documents_keep_to_the_meta_schema() {
 
 #[test]
 fn the_openapi_document_of_a_small_service() {
-    expect_file!["golden/openapi.json"].assert_eq(&format!("{:#}\n", kv().openapi()));
+    expect_file!["../golden/openapi.json"].assert_eq(&format!("{:#}\n", kv().openapi()));
 }
 
 #[test]
