@@ -1,12 +1,13 @@
 //! Records the calls of clients of a key-value service, and checks that the history is linearizable.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use traitwire::{KVError, KvClient, Version, async_trait};
 use traitwire_checker::{CallId, History, Input, Outcome, Time, Verdict, check, search};
 
-use super::wait::{promised, within};
+use super::wait::{PATIENCE, promised, until, within};
 
 /// The steps of the check for one key. It needs a few per call, so this is enough for millions of calls.
 const STEPS_MAX: u64 = 50_000_000;
@@ -22,6 +23,7 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(100);
 pub(crate) struct Recorder {
     started: Instant,
     record: Mutex<Record>,
+    successful_puts: AtomicU64,
 }
 
 struct Record {
@@ -39,7 +41,7 @@ impl Recorder {
     /// For a store with the initial values of this history.
     pub(crate) fn going_on_from(history: History) -> Arc<Self> {
         let record = Mutex::new(Record { history, latest: 0 });
-        Arc::new(Self { started: Instant::now(), record })
+        Arc::new(Self { started: Instant::now(), record, successful_puts: AtomicU64::new(0) })
     }
 
     /// Wraps a client to record its calls.
@@ -50,6 +52,14 @@ impl Recorder {
     /// The history so far. A call that is in flight has no answer yet.
     pub(crate) fn history(&self) -> History {
         self.record().history.clone()
+    }
+
+    /// Waits until this many more puts have succeeded. A test that counts its progress passes on a machine of any speed.
+    pub(crate) async fn wait_for_puts(&self, count: u64) {
+        let successes = || self.successful_puts.load(Ordering::Relaxed);
+        let goal = successes() + count;
+        let is_reached = async || (successes() >= goal).then_some(());
+        until(PATIENCE, format!("{count} more puts to succeed"), is_reached).await;
     }
 
     /// The current time of the record.
@@ -148,6 +158,9 @@ impl KvClient for RecordedClient {
             Err(KVError::Maybe) => Outcome::Maybe,
         };
         self.recorder.complete(call, outcome);
+        if result.is_ok() {
+            self.recorder.successful_puts.fetch_add(1, Ordering::Relaxed);
+        }
         result
     }
 }

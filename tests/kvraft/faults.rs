@@ -1,14 +1,17 @@
 //! Partitions, crashes and loss, alone and together.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
-use traitwire::{Code, Executed, KVError, KvClient, RpcResult};
+use traitwire::{CallOptions, Code, Executed, KVError, KvClient, RpcResult};
 use traitwire_kv::services::kv::{KvStub, PutReply};
 
-use crate::common::kv_cluster::{Cluster, drained, load};
+use crate::common::history::RecordedClient;
+use crate::common::kv_cluster::{Cluster, load, load_at};
 use crate::common::network::NetworkConfig;
-use crate::common::wait::soon;
+use crate::common::wait::{PATIENCE, soon, until};
 
 /// How long clients work through the faults.
 const LOAD_TIME: Duration = Duration::from_secs(3);
@@ -20,7 +23,8 @@ const PUTS_UNDER_WAY: u64 = 100;
 
 /// Puts at one node, each on a key of its own, which end by themselves.
 fn puts_at(cluster: &Cluster, node: u64) -> JoinSet<RpcResult<PutReply>> {
-    let stub = KvStub::new(cluster.line(node));
+    // A put's own deadline is as long as a cut-off leader keeps its role, so either of the two might answer first.
+    let stub = KvStub::new(cluster.line(node)).with(CallOptions::new().timeout(PATIENCE));
     let mut puts = JoinSet::new();
     for put in 0..PUTS_UNDER_WAY {
         let stub = stub.clone();
@@ -194,69 +198,102 @@ async fn a_leader_that_is_cut_off_answers_nothing_stale() {
 #[tokio::test]
 async fn calls_that_are_given_up_take_effect_once_or_never() {
     const CLIENTS: usize = 6;
-    let mut cluster = Cluster::for_elections(3, NetworkConfig::lossy(), &[]).await;
-    let first = cluster.client();
-    while soon(first.put("k", "first", 0)).await == Err(KVError::Maybe) {}
-    let end = Instant::now() + LOAD_TIME;
-    let (mut running, mut random) = (JoinSet::new(), crate::common::random());
-    for place in 0..CLIENTS {
-        let (client, mut random) = (cluster.client(), random.fork());
-        running.spawn(async move {
-            let mut given_up = 0;
-            for number in 0_u64.. {
-                if Instant::now() >= end {
-                    break;
-                }
-                let version = client.get("k").await.map_or(0, |(_, version)| version);
-                // Sometimes enough even for a busy machine.
-                let patience = Duration::from_millis(random.u64(0..80) << (number % 4));
-                let value = format!("{place}-{number}");
-                let put = tokio::time::timeout(patience, client.put("k", &value, version)).await;
-                given_up += u64::from(put.is_err());
-            }
-            given_up
-        });
+    /// How many puts succeed, and how many are given up, both before the leader crashes and after it.
+    const PUTS: u64 = 5;
+    let mut cluster = Cluster::start(3, NetworkConfig::lossy()).await;
+    let race = Arc::new(ImpatientRace::default());
+    let mut running = JoinSet::new();
+    let mut random = crate::common::random();
+    for number in 0..CLIENTS {
+        running.spawn(race.clone().take_part(cluster.client(), number, random.fork()));
     }
-    tokio::time::sleep(LOAD_TIME / 2).await;
+    tokio::join!(cluster.recorder.wait_for_puts(PUTS), race.wait_for_given_up(PUTS));
     let leader = cluster.leader().await;
     cluster.restart(leader).await;
-    let given_up: u64 = soon(running.join_all()).await.into_iter().sum();
+    tokio::join!(cluster.recorder.wait_for_puts(PUTS), race.wait_for_given_up(PUTS));
+    race.is_over.store(true, Ordering::Relaxed);
+    soon(running.join_all()).await;
     let (_, version) = soon(cluster.client().get("k")).await.unwrap();
-    println!("{given_up} puts were given up, {version} have taken effect");
-    assert!(given_up > 0 && version > 1);
+    assert!(version >= 2 * PUTS, "only {version} puts have taken effect");
+    // The check of the history fails if a put has taken effect twice.
     cluster.finish().await;
+}
+
+/// Clients that overwrite one key, and give up many of their puts.
+#[derive(Default)]
+struct ImpatientRace {
+    given_up: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl ImpatientRace {
+    async fn take_part(self: Arc<Self>, client: Arc<RecordedClient>, number: usize, mut random: fastrand::Rng) {
+        /// A put takes about as long on the lossy network, so the client gives up at any stage of it.
+        const FIRST_PATIENCE_MS_MAX: u64 = 80;
+        let mut patience_ms_max = FIRST_PATIENCE_MS_MAX;
+        let mut round = 0;
+        while !self.is_over.load(Ordering::Relaxed) {
+            let version = client.get("k").await.map_or(0, |(_, version)| version);
+            let value = format!("{number}-{round}");
+            let patience = Duration::from_millis(random.u64(0..patience_ms_max));
+            let answer = tokio::time::timeout(patience, client.put("k", &value, version)).await;
+            if answer.is_ok() {
+                patience_ms_max = FIRST_PATIENCE_MS_MAX;
+            } else {
+                self.given_up.fetch_add(1, Ordering::Relaxed);
+                // However slow the machine is, some put gets enough time.
+                patience_ms_max *= 2;
+            }
+            round += 1;
+        }
+    }
+
+    async fn wait_for_given_up(&self, count: u64) {
+        let given_up = || self.given_up.load(Ordering::Relaxed);
+        let goal = given_up() + count;
+        let is_reached = async || (given_up() >= goal).then_some(());
+        until(PATIENCE, format!("{count} more puts to be given up"), is_reached).await;
+    }
 }
 
 /// Many clients work on many keys while seven nodes are killed, restarted and partitioned, lose messages, and take
 /// small snapshots. The simulator has each subset of these faults.
-#[tokio::test]
+///
+/// The networks run in this process. On a single thread, the retries of the clients would starve the heartbeats.
+#[tokio::test(flavor = "multi_thread")]
 async fn everything_goes_wrong_at_once() {
     const KEYS: usize = 100;
+    const CLIENTS: usize = 15;
+    const ROUNDS: usize = 4;
+    const PUTS_PER_ROUND: u64 = 10;
     let arguments = ["--snapshot-log-bytes", "20000", "--snapshot-ratio", "1", "--log-cache-bytes", "5000"];
-    let mut cluster = Cluster::for_elections(7, NetworkConfig::lossy(), &arguments).await;
+    let mut cluster = Cluster::start_with(7, NetworkConfig::lossy(), NetworkConfig::lossy(), &arguments).await;
     let mut random = crate::common::random();
-    let clients: Vec<_> = (0..15).map(|_| cluster.client()).collect();
-    let end = Instant::now() + LOAD_TIME;
-    let loading = tokio::spawn(load(clients, KEYS, LOAD_TIME));
-    while Instant::now() < end {
+    let clients = (0..CLIENTS).map(|_| cluster.client()).collect();
+    let is_over = Arc::new(AtomicBool::new(false));
+    let seen_by_clients = is_over.clone();
+    let loading = tokio::spawn(load_at(Duration::ZERO, clients, KEYS, move || seen_by_clients.load(Ordering::Relaxed)));
+    for _ in 0..ROUNDS {
         let mut ids = cluster.ids();
         random.shuffle(&mut ids);
-        cluster.partition(&ids[..random.usize(1..=ids.len() / 2)]);
+        let minority = &ids[..random.usize(1..=ids.len() / 2)];
+        cluster.partition(minority);
         let victim = ids[random.usize(..ids.len())];
         cluster.kill(victim).await;
         tokio::time::sleep(Duration::from_millis(random.u64(100..500))).await;
         cluster.restart(victim).await;
-        tokio::time::sleep(Duration::from_millis(random.u64(100..500))).await;
+        // The other side has a quorum again, while the partition lasts.
+        cluster.recorder.wait_for_puts(PUTS_PER_ROUND).await;
     }
+    is_over.store(true, Ordering::Relaxed);
     cluster.heal();
-    let done = drained(loading, end).await;
-    println!("{done} puts, the last {:?} after the faults", end.elapsed());
-    assert!(done > 0, "no put succeeded");
+    cluster.set_network(&NetworkConfig::reliable());
+    soon(loading).await.unwrap();
     // What was acknowledged is still there after all nodes have crashed. The check of the history includes these reads.
     cluster.restart_all().await;
     let client = cluster.client();
     for key in 0..KEYS {
-        let _found = soon(client.get(&format!("k{key}"))).await;
+        let _ = soon(client.get(&format!("k{key}"))).await;
     }
     cluster.finish().await;
 }

@@ -16,6 +16,10 @@ use crate::common::wait::{soon, until};
 /// How long a node may take to remove the snapshot that a newer one replaces.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// The keys of the short tests, and the puts of each.
+const FEW_KEYS: usize = 5;
+const FEW_PUTS: u64 = 40;
+
 async fn start(nodes: u64, network: NetworkConfig, snapshot_log_bytes: &str) -> Cluster {
     let arguments = ["--snapshot-log-bytes", snapshot_log_bytes, "--snapshot-ratio", "1"];
     Cluster::start_with(nodes, network.clone(), network, &arguments).await
@@ -87,17 +91,36 @@ async fn a_snapshot_is_as_large_as_the_state() {
     cluster.finish().await;
 }
 
-/// A node whose snapshots are turned off takes none.
+/// A node whose snapshots are turned off takes none, where a bound would have caused one.
 #[tokio::test]
 async fn without_a_bound_there_is_no_snapshot() {
     let mut cluster = start(3, NetworkConfig::reliable(), "0").await;
-    overwrite(&cluster, 5, 40, "value").await;
-    cluster.restart_all().await;
-    is_all_there(&cluster, 5, 40, "value").await;
+    write_and_crash(&mut cluster).await;
     for id in cluster.ids() {
         assert_eq!(snapshots(&cluster.data(id)), [0_u64; 0], "node {id}");
     }
     cluster.finish().await;
+}
+
+/// With a bound, each node replaces entries by a snapshot, and starts from it after a crash.
+#[tokio::test]
+async fn with_a_bound_every_node_starts_from_a_snapshot() {
+    let mut cluster = start(3, NetworkConfig::reliable(), "1000").await;
+    write_and_crash(&mut cluster).await;
+    for id in cluster.ids() {
+        cluster.machines.status_when(id, "one with a snapshot", |status| status.snapshot_index > 0).await;
+        assert_ne!(snapshots(&cluster.data(id)), [0_u64; 0], "node {id}");
+    }
+    cluster.restart_all().await;
+    is_all_there(&cluster, FEW_KEYS, FEW_PUTS, "value").await;
+    cluster.finish().await;
+}
+
+/// Writes some kilobytes to the log, and checks that they outlive a crash of all nodes.
+async fn write_and_crash(cluster: &mut Cluster) {
+    overwrite(cluster, FEW_KEYS, FEW_PUTS, "value").await;
+    cluster.restart_all().await;
+    is_all_there(cluster, FEW_KEYS, FEW_PUTS, "value").await;
 }
 
 /// A node was away until the others had compacted the entries that it lacks. It receives a snapshot, and can then lead.

@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use traitwire_kv::services::raft::{Index, NodeId};
 
+use crate::common::wait::PATIENCE;
 use crate::raft::log_node::{LogNode, Place};
 use crate::raft::witness::{View, Witness};
 
-/// How long it may take until a record is committed, including an election.
-pub(crate) const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it may take until a record is committed, including an election. It only ends a test that hangs: the
+/// simulator has the bounds on that time.
+pub(crate) const AGREEMENT_TIMEOUT: Duration = PATIENCE;
 /// After how long a client submits again what was not committed.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long a client waits for a new leader before it tries all nodes again.

@@ -76,9 +76,9 @@ impl Cluster {
         ids
     }
 
-    /// A client of a node, without a network between them.
+    /// A client of a node that must answer, without a network between them.
     pub(crate) fn node(&self, id: NodeId) -> LogNode {
-        self.see(|view| view.nodes[&id].line.clone())
+        LogNode::new(&self.machines.url(id))
     }
 
     /// What has been seen.

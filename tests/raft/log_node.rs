@@ -8,8 +8,10 @@ use serde_json::{Value, json};
 use traitwire::{CallOptions, RpcClient, RpcResult};
 use traitwire_kv::services::raft::{Index, NodeId, Term};
 
-/// How long a node may take to answer. A node that is stopped never does.
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::common::wait::PATIENCE;
+
+/// How long a caller waits for a node that may be stopped, and would then never answer.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much longer it may take for each megabyte of a record. A client that gave up sooner would append more copies of
 /// a long record than a busy node can store.
 const MEGABYTE_TIME: Duration = Duration::from_secs(10);
@@ -42,29 +44,43 @@ pub(crate) struct Page {
 
 /// A client of one node, without a network between them.
 #[derive(Clone, Debug)]
-pub(crate) struct LogNode(RpcClient);
+pub(crate) struct LogNode {
+    client: RpcClient,
+    timeout: Duration,
+}
 
 impl LogNode {
+    /// A client of a node that must answer, however busy the machine is.
     pub(crate) fn new(url: &str) -> Self {
-        Self(RpcClient::builder(url).timeout(CALL_TIMEOUT).build())
+        Self::with_timeout(url, PATIENCE)
+    }
+
+    /// A client of a node that may be stopped. A busy node can miss its calls too, so the caller must repeat them.
+    pub(crate) fn impatient(url: &str) -> Self {
+        Self::with_timeout(url, SHORT_TIMEOUT)
+    }
+
+    fn with_timeout(url: &str, timeout: Duration) -> Self {
+        let client = RpcClient::builder(url).timeout(timeout).build();
+        Self { client, timeout }
     }
 
     /// Adds a record if the node leads.
     pub(crate) async fn append(&self, record: &Value) -> RpcResult<Option<Place>> {
         let megabytes = u32::try_from(record.as_str().map_or(0, str::len) >> 20).unwrap();
-        let client = self.0.with(CallOptions::new().timeout(CALL_TIMEOUT + megabytes * MEGABYTE_TIME));
+        let client = self.client.with(CallOptions::new().timeout(self.timeout + megabytes * MEGABYTE_TIME));
         client.try_call("log.append", &json!({ "record": record })).await
     }
 
     pub(crate) async fn get(&self, index: Index) -> RpcResult<Option<Value>> {
-        self.0.try_call("log.get", &index).await
+        self.client.try_call("log.get", &index).await
     }
 
     pub(crate) async fn list(&self, after: Index, limit: u64) -> RpcResult<Page> {
-        self.0.try_call("log.list", &json!({ "after": after, "limit": limit })).await
+        self.client.try_call("log.list", &json!({ "after": after, "limit": limit })).await
     }
 
     pub(crate) async fn state(&self) -> RpcResult<State> {
-        self.0.try_call("log.state", &json!({})).await
+        self.client.try_call("log.state", &json!({})).await
     }
 }

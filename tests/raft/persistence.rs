@@ -181,9 +181,10 @@ async fn fill(cluster: &Cluster, up_to: Index) {
     while cluster.see(View::last_committed) < up_to {
         assert!(Instant::now() < end, "the log has not grown to {up_to} entries within {FILL_TIMEOUT:?}");
         let (leader, _) = cluster.leader().await;
+        let node = cluster.node(leader);
         let mut submitting = JoinSet::new();
         for number in 0..TOGETHER {
-            let node = cluster.node(leader);
+            let node = node.clone();
             submitting.spawn(async move { node.append(&Value::from(number)).await });
         }
         let placed = submitting.join_all().await;

@@ -158,9 +158,10 @@ async fn all_have_a_place(cluster: &Cluster, count: u64) {
     const TRIES: u32 = 5;
     for attempt in 0..TRIES {
         let (leader, term) = cluster.leader().await;
+        let node = cluster.node(leader);
         let mut submitting = JoinSet::new();
         for number in 0..count {
-            let node = cluster.node(leader);
+            let node = node.clone();
             let record = Value::from(format!("{count}, {attempt}, {number}"));
             submitting.spawn(async move { (node.append(&record).await.unwrap(), record) });
         }

@@ -216,7 +216,7 @@ impl Witness {
     /// Notes that a node was started, there.
     pub(crate) fn started(&self, id: NodeId, url: &str) {
         self.0.send_modify(|view| {
-            let line = LogNode::new(url);
+            let line = LogNode::impatient(url);
             let before = view.nodes.get(&id);
             let member = Member {
                 process: Process::Running,

@@ -697,7 +697,10 @@ async fn post_as_peer(address: &str, calls: &Value) -> Value {
 /// do not read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_refuses_new_calls_and_only_waits_for_running_ones() {
-    let mut server = start(Limits::default()).await;
+    // A server that waited for one of those callers would outlast the patience of the test.
+    let hour = Duration::from_hours(1);
+    let limits = Limits::default().shutdown_timeout(hour).header_timeout(hour).body_timeout(hour).write_timeout(hour);
+    let mut server = start(limits).await;
     let mut late = send(&server.address, "late", "{\"letters\":1}").await;
     server.all_began(1).await;
     // The long reply takes a while, so it comes before the requests that must be complete in time.
@@ -718,11 +721,9 @@ async fn a_shutdown_refuses_new_calls_and_only_waits_for_running_ones() {
     let body = "{\"letters\":\"\"}";
     idle.write_all(format!("{}{body}", head("store", body.len())).as_bytes()).await.unwrap();
     refusal(receive(&mut idle).await);
-    let began = Instant::now();
     server.held.go.notify_waiters();
     assert_eq!(receive(&mut late).await, (200, json!("x")));
-    server.task.await.unwrap().unwrap();
-    assert!(began.elapsed() < Duration::from_secs(3), "it waited for a caller that does not read");
+    soon(server.task).await.unwrap().unwrap();
     assert_eq!(half_head.read(&mut [0]).await.unwrap_or(0), 0);
 }
 

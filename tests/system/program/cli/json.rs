@@ -1,9 +1,13 @@
 //! Failures as JSON, and wrong usage.
 
+use std::time::{Duration, Instant};
+
 use serde_json::Value;
+use tokio::net::TcpListener;
 
 use crate::common::exit;
 use crate::common::process::refusing_url;
+use crate::common::wait::soon;
 use crate::program::cli::{server, traitwire};
 
 /// Runs a command that fails. Returns its exit code and the error object, which is the last line of standard output.
@@ -115,23 +119,28 @@ async fn wrong_usage_has_one_exit_code() {
 /// No command waits longer than --timeout for a server that accepts connections and never answers.
 #[tokio::test]
 async fn timeouts_hold_for_every_command() {
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", silent.local_addr().unwrap());
+    /// Without the option, a call waits for this long or longer.
+    const DEFAULT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
     for (arguments, expected) in [
         (&["kv", "get", "k"][..], exit::FAILED),
         (&["kv", "put", "k", "v"], exit::FAILED),
         (&["call", "get", "{\"key\":\"k\"}"], exit::FAILED),
         (&["call", "get", "{\"key\":\"k\"}", "--no-check"], exit::FAILED),
         (&["status"], exit::FAILED),
-        (&["schema", "probe", &url], exit::USAGE),
-        (&["schema", "diff", &url, "self"], exit::USAGE),
+        (&["schema", "probe", "URL"], exit::USAGE),
+        (&["schema", "diff", "URL", "self"], exit::USAGE),
         (&["lock", "l", "--break"], exit::LOCK_FAILED),
     ] {
-        let arguments: Vec<_> = arguments.iter().copied().chain(["--timeout", "300ms"]).collect();
-        let began = std::time::Instant::now();
-        let (code, _, error) = traitwire(&url, &arguments).await;
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", silent.local_addr().unwrap());
+        let with_url = arguments.iter().map(|argument| if *argument == "URL" { url.as_str() } else { argument });
+        let arguments: Vec<_> = with_url.chain(["--timeout", "300ms"]).collect();
+        // The time counts from the first connection. Before that the binary computes, which takes long on a busy
+        // machine. After it, the binary only waits for a timer.
+        let connected = async { (soon(silent.accept()).await.unwrap(), Instant::now()) };
+        let ((code, _, error), (_socket, connected_at)) = tokio::join!(traitwire(&url, &arguments), connected);
+        let waited = connected_at.elapsed();
         assert_eq!(code, expected, "{arguments:?}: {error}");
-        // Without the option, a call waits for five seconds or more.
-        assert!(began.elapsed().as_secs() < 5, "{arguments:?} took {:?}", began.elapsed());
+        assert!(waited < DEFAULT_TIMEOUT_MIN, "{arguments:?} has waited for {waited:?}");
     }
 }
