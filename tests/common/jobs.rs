@@ -28,12 +28,21 @@ const WORKER_PAUSE: Duration = Duration::from_millis(10);
 const DRAINING_CALLERS: usize = 128;
 
 /// The part of the example's service that the tests call.
-#[traitwire::service(prefix = "jobs", replicated)]
+#[traitwire::service(prefix = "jobs", replicated, events = JobEvent)]
 pub(crate) trait Jobs {
     fn add(&mut self, task: String) -> u64;
     fn take(&mut self, seconds: u32) -> Option<Job>;
     fn finish(&mut self, number: u64, attempt: u32, result: String);
     fn open(&self) -> usize;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum JobEvent {
+    Added(u64),
+    Taken(u64),
+    Late(u64),
+    Finished(u64),
 }
 
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]

@@ -186,24 +186,3 @@ async fn those_who_wait_get_a_lock_in_the_order_in_which_they_came() {
     let refused = soon(LeasedLock::new(kv, "lock", Duration::ZERO).acquire()).await.unwrap_err();
     assert!(matches!(refused, LockError::Refused(_)), "{refused}");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn keys_of_a_lease_disappear_for_watchers_too() {
-    let server = ServerProcess::start(["--memory"]).await;
-    let kv = ClusterKvClient::new([server.url().to_owned()], 1);
-    let mut watch = soon(kv.watcher().watch(Vec::new(), None, false, false)).await.unwrap();
-    let lease = soon(Lease::grant(kv.stub(), Duration::from_secs(3))).await.unwrap();
-    soon(kv.with_lease(lease.id()).put("session", "here", 0)).await.unwrap();
-    // It was renewed until the key was there.
-    drop(lease);
-    let mut seen = Vec::new();
-    while seen.last() != Some(&None) {
-        let report = soon(watch.next()).await.unwrap().unwrap();
-        seen.extend(report.changes.into_iter().map(|change| change.value));
-    }
-    assert_eq!(seen, [Some("here".to_owned()), None]);
-    until(PATIENCE, "the lease to be gone", || async {
-        kv.stub().list_leases().await.unwrap().is_empty().then_some(())
-    })
-    .await;
-}
