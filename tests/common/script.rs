@@ -4,6 +4,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use regex::{Captures, Regex};
+
 use super::permit::Permit;
 use super::process::{guard_group, new_command};
 
@@ -44,10 +46,7 @@ pub(crate) fn local_script(document: &str, port: u16) -> String {
 
 /// Adapts one command to a machine on which other tests run at the same time.
 fn local_line(line: &str, port: u16) -> String {
-    let mut line = line.to_owned();
-    for offset in (0..3).rev() {
-        line = line.replace(&(DOCUMENT_PORT + offset).to_string(), &(port + offset).to_string());
-    }
+    let mut line = with_ports(line, port);
     // These two would use the default port, which the document does not name.
     line = line.replace("traitwire serve", &format!("traitwire serve --listen 127.0.0.1:{port}"));
     line = line.replace("traitwire cluster", &format!("traitwire cluster --port {port}"));
@@ -59,6 +58,17 @@ fn local_line(line: &str, port: u16) -> String {
         line = line.replacen("curl", "curl --fail --silent --show-error --max-time 20", 1);
     }
     line
+}
+
+/// Replaces the three ports of a document by those from `first` on. It makes a single pass, because a new port can
+/// contain an old one, as 27101 contains 7101.
+pub(crate) fn with_ports(line: &str, first: u16) -> String {
+    let document_ports = format!("{DOCUMENT_PORT}|{}|{}", DOCUMENT_PORT + 1, DOCUMENT_PORT + 2);
+    let local_port = |found: &Captures<'_>| {
+        let offset = found[0].parse::<u16>().unwrap() - DOCUMENT_PORT;
+        (first + offset).to_string()
+    };
+    Regex::new(&document_ports).unwrap().replace_all(line, local_port).into_owned()
 }
 
 /// Runs a script in a directory, with `traitwire` in its path and the endpoint at `port` in its environment. Returns
