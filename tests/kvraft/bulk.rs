@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use serde_json::value::RawValue;
 use tokio::task::JoinSet;
@@ -36,11 +35,6 @@ const VALUE_BYTES: usize = 1_000;
 /// What a snapshot holds at most: of each session two numbers of entries, its name, its owner, the number of its one
 /// reply, that reply and the checksum of its command, in JSON; and the keys.
 const SNAPSHOT_BYTES_MAX: u64 = (SESSIONS_MAX * 176 + GROUPS * (VALUE_BYTES + 64)) as u64;
-/// By how much the memory of a node may grow. A session takes at most 600 bytes, with its reply and its places in four
-/// trees. There may be two copies of all of them while a snapshot is made (12 MB), and the snapshot itself in JSON (2
-/// MB). Of the log there are twice the bytes of a snapshot (3 MB). Keys are a quarter of a megabyte. What the allocator
-/// does not give back is allowed as much again. With the log of all puts the nodes would need 25 MB more.
-const GROWTH_BYTES_MAX: u64 = 2 * (12 + 2 + 3) * 1_000_000;
 
 /// Connections to all nodes, which many clients share.
 fn connections(cluster: &Cluster) -> Vec<Vec<RpcClient>> {
@@ -100,8 +94,11 @@ async fn leader_says<T, F: Future<Output = Result<T, ReplyErr>>>(
     }
 }
 
-/// Over 20,000 clients put 1 kB each, once. Nodes remember a bounded number of sessions, so their memory is bounded,
-/// and a client whose session was forgotten can go on.
+/// Over 20,000 clients put 1 kB each, once. Nodes remember a bounded number of sessions, and a client whose session
+/// was forgotten can go on.
+///
+/// `tests/memory.rs` has the bound on their memory. Resident memory cannot show it: the allocator keeps most of a peak,
+/// and the peak depends on how many retries and snapshots happen to coincide.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: large data"]
 async fn twenty_thousand_clients_are_served_and_forgotten() {
@@ -110,15 +107,12 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
     let cluster = Cluster::start_with(3, reliable.clone(), reliable, &arguments).await;
     cluster.leader().await;
     let connections = connections(&cluster);
-    let began = Instant::now();
-    let resident = || cluster.machines.running.values().map(|node| node.resident_bytes().unwrap()).collect::<Vec<_>>();
-    let (mut sessions, mut clients) = (Vec::new(), Vec::new());
-    let at_first = resident();
+    let mut sessions = Vec::new();
+    let mut clients = Vec::new();
     for number in 0..WAVES {
         let opened = leader_says(&cluster, |stub| async move { stub.open_session().await }).await.unwrap();
         sessions.push(opened.session);
         clients.push(wave(&cluster.recorder, &connections, number).await);
-        println!("{} clients after {:?}: resident {:?}", (number + 1) * CLIENTS_PER_WAVE, began.elapsed(), resident());
     }
 
     // A session lives as long as fewer than the bound are newer.
@@ -148,13 +142,7 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
     for (group, client) in clients[0].iter().enumerate() {
         assert_eq!(soon(client.get(&key(group))).await, Ok(("again".to_owned(), version)));
     }
-    println!("all after {:?}: resident {:?}", began.elapsed(), resident());
-    for (at_first, id) in at_first.into_iter().zip(cluster.ids()) {
-        // The allocator keeps what a snapshot has freed for a second or more. What a node still holds never goes.
-        let bound = at_first + GROWTH_BYTES_MAX + KEPT_BYTES_MAX as u64;
-        let is_within = async || cluster.machines.running[&id].resident_bytes().filter(|bytes| *bytes <= bound);
-        let resident = until(PATIENCE, format!("node {id} to need at most {bound} bytes"), is_within).await;
-        println!("node {id}: {at_first} bytes became {resident}, of {bound} at most");
+    for id in cluster.ids() {
         let sizes = snapshots(&cluster.data(id));
         println!("node {id} has snapshots of {sizes:?} bytes");
         assert!(!sizes.is_empty() && sizes.iter().all(|size| *size <= SNAPSHOT_BYTES_MAX), "node {id}: {sizes:?}");
