@@ -29,8 +29,13 @@ pub(crate) const CONNECTIONS_MAX: u64 = 1_000;
 
 /// A cluster with default options and [`MEMORY_BYTES`] for each node.
 pub(crate) async fn small_cluster(count: u64, binary: PathBuf) -> Machines {
+    small_cluster_with(count, binary, &[]).await
+}
+
+/// Like [`small_cluster`], with further options.
+pub(crate) async fn small_cluster_with(count: u64, binary: PathBuf, options: &[&str]) -> Machines {
     let mut machines = Machines::with_program(count, Program::Small(binary, MEMORY_BYTES)).await;
-    machines.start_all(&[]).await;
+    machines.start_all(options).await;
     machines.settled().await;
     // A cluster has the limits in its log, and tables on disk, only once it has raised its versions.
     for id in machines.ids() {
