@@ -119,6 +119,8 @@ mod shared;
 pub mod storage;
 #[cfg(feature = "tables")]
 pub mod table;
+#[cfg(test)]
+mod test_volume;
 
 use traitwire_raft_client::program_name;
 

@@ -16,6 +16,7 @@ use crate::rows::meter::{self, Limit};
 use crate::rows::{Backend, FrozenRows, RowStore, TablesHeader, serde_context};
 use crate::rsm::machine::written::{self, WriteRules};
 use crate::rsm::{Digest, Snapshot};
+use crate::test_volume::volume;
 
 /// A snapshot: its index, the tables header, the plain state and the rows.
 #[derive(Clone)]
@@ -150,7 +151,7 @@ fn mixed() -> impl Strategy<Value = Mixed> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig::with_cases(volume(1, 16)))]
 
     #[test]
     fn a_table_is_a_btree_map_through_checkpoints_and_restarts(seed: u64) {

@@ -80,7 +80,7 @@ enum Command {
         /// full disks, removals and restores.
         #[arg(long)]
         scenario: Option<String>,
-        /// A bug of `tests/unwell.rs` for the scenario `unwell`.
+        /// A bug of `tests/selftest/unwell.rs` for the scenario `unwell`.
         #[arg(long, requires = "scenario", value_parser = unwell_bug)]
         bug: Option<unwell::Bug>,
         /// Prints the trace.

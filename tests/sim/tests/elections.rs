@@ -7,7 +7,7 @@ use traitwire_sim::scenarios::{
     returning_node, rpc_counts, slow_disks, stands_alone,
 };
 
-use crate::seeds_up_to;
+use crate::volume::seeds_up_to;
 
 /// Three nodes elect their first leader soon, and it leads for an idle minute.
 #[test]

@@ -5,7 +5,7 @@ use traitwire_sim::scenarios::{
     empty_follower, far_away, large_entry, late_piece, late_snapshot, overtaking, slow_period, snapshot_ahead_of_disk,
 };
 
-use crate::seeds_up_to;
+use crate::volume::seeds_up_to;
 
 /// The median time until nodes with such links have their first leader.
 fn first_leaders(nodes: u64, profile: Profile, seeds: u64) -> u64 {

@@ -6,7 +6,7 @@ use traitwire_sim::scenarios::{
     minority_value, removed_and_committed, repeated_partitions, ten_entries,
 };
 
-use crate::seeds_up_to;
+use crate::volume::{seeds_up_to, volume};
 
 /// Ten entries take few requests.
 #[test]
@@ -26,10 +26,10 @@ fn conflicts_are_found_term_by_term() {
     }
 }
 
-/// Of a hundred thousand entries from 16 submitters, none is lost, and the last tenth is as fast as the first.
+/// Of many entries from 16 submitters, none is lost, and the last tenth is as fast as the first.
 #[test]
 fn many_entries_do_not_become_slower() {
-    many_entries(100_000, 16, 3).unwrap();
+    many_entries(volume(5_000, 100_000), 16, 3).unwrap();
 }
 
 /// Entries that a majority has committed stay, and entries that only a minority has disappear.

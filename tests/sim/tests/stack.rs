@@ -5,7 +5,10 @@ use traitwire_kv::state::KvState;
 use traitwire_sim::simulate;
 use traitwire_sim::stack::{Outcome, SCENARIOS, StackPlan, run_plan, scripts};
 
-use crate::{is_long, seeds_up_to};
+use crate::volume::{is_long, seeds_up_to, volume};
+
+/// The seed of a short run. The faults of many others leave the clients only a dozen calls.
+const BUSY_SEED: u64 = 2;
 
 fn holds(what: &str, outcome: &Outcome) {
     if let Some(violation) = &outcome.violation {
@@ -17,8 +20,10 @@ fn holds(what: &str, outcome: &Outcome) {
 /// run thousands of these seeds.
 #[test]
 fn all_rules_hold_for_whole_nodes_under_all_faults() {
-    let (mut calls, mut maybes, mut unknown) = (0, 0, 0);
-    for seed in seeds_up_to(32) {
+    let mut calls = 0;
+    let mut maybes = 0;
+    let mut unknown = 0;
+    for seed in volume(BUSY_SEED..=BUSY_SEED, seeds_up_to(32)) {
         let outcome = run_plan(&StackPlan::draw(seed), false);
         holds(&format!("--start {seed}"), &outcome);
         calls += outcome.calls;
@@ -26,7 +31,7 @@ fn all_rules_hold_for_whole_nodes_under_all_faults() {
         unknown += outcome.unknown;
     }
     // The runs reach the difficult states.
-    let is_enough = if is_long() { calls > 3_000 && maybes > 5 && unknown > 5 } else { calls > 100 };
+    let is_enough = if is_long() { calls > 3_000 && maybes > 5 && unknown > 5 } else { calls > 1_000 };
     assert!(is_enough, "{calls} calls, {maybes} maybe, {unknown} unknown");
 }
 
@@ -44,7 +49,7 @@ fn watches_are_complete_under_all_faults() {
 /// Each scenario holds. Processes run only those with the most faults.
 #[test]
 fn every_scenario_holds() {
-    for (scenario, seed) in SCENARIOS.iter().zip(1..) {
+    for (scenario, seed) in SCENARIOS.iter().zip(1..).take(volume(2, SCENARIOS.len())) {
         let plan = scenario.plan(seed);
         let outcome = run_plan(&StackPlan { busy_us: plan.busy_us / if is_long() { 1 } else { 4 }, ..plan }, false);
         assert_eq!(outcome.violation, None, "scenario {}, seed {seed}", scenario.name);
@@ -62,23 +67,12 @@ fn a_reused_index_misleads_no_client() {
     }
 }
 
-/// A seed always gives the same run, to the last event.
-#[test]
-fn the_same_seed_gives_the_same_run() {
-    let mut traces = std::collections::BTreeSet::new();
-    for seed in seeds_up_to(8).map(|seed| 100 + seed) {
-        let plan = StackPlan::draw(seed);
-        let (first, second) = (run_plan(&plan, false), run_plan(&plan, false));
-        assert_eq!((first.trace, first.rpcs), (second.trace, second.rpcs), "seed {seed}");
-        traces.insert(first.trace);
-    }
-    assert_eq!(traces.len(), seeds_up_to(8).count(), "different seeds give different runs");
-}
-
 /// Keys, transactions and leases together. The states of the nodes are compared, and the replies with those of a single
 /// state.
 #[test]
 fn every_method_of_the_store_behaves_like_one_copy() {
+    const ANSWERED_PER_SEED_MIN: u64 = 100;
+    let seeds = volume(BUSY_SEED..=BUSY_SEED, 0..=seeds_up_to(40).end() - 1);
     let total = simulate::<KvCalls<KvState>>(KvState::default, async |client, mut random| {
         let kv = KvStub::new(client);
         let key = ["a", "b", "b/1", "c"][random.usize(..4)];
@@ -104,6 +98,7 @@ fn every_method_of_the_store_behaves_like_one_copy() {
             }
         }
     })
-    .seeds(seeds_up_to(40).map(|seed| seed - 1));
-    assert!(total.answered > if is_long() { 1_000 } else { 0 }, "{total:?}");
+    .seeds(seeds.clone());
+    let answered_min = ANSWERED_PER_SEED_MIN * seeds.count() as u64;
+    assert!(total.answered > answered_min, "the runs have answered too few calls: {total:?}");
 }

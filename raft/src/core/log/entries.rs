@@ -145,6 +145,7 @@ mod tests {
 
     use super::*;
     use crate::services::raft::Command;
+    use crate::test_volume::volume;
 
     fn entry(term: u64, bytes: usize) -> Entry {
         Entry { term, payload: Payload::Command(Command::new(&"x".repeat(bytes)).unwrap()) }
@@ -159,7 +160,7 @@ mod tests {
     fn entries_behave_like_a_queue_across_chunks() {
         let mut random = fastrand::Rng::with_seed(1);
         let (mut entries, mut model, mut term) = (Entries::default(), VecDeque::new(), 0);
-        for _ in 0..300 {
+        for _ in 0..volume(60, 300) {
             let to_chunk_end = CHUNK_ENTRIES - entries.end % CHUNK_ENTRIES;
             let count = [0, 1, to_chunk_end, CHUNK_ENTRIES, random.usize(..2 * CHUNK_ENTRIES)][random.usize(..5)];
             match random.u8(..6) {

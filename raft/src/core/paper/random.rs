@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use super::super::scripts::disk::{Disk, SNAPSHOT};
 use super::*;
 use crate::services::raft::{Command, InstallSnapshotArgs, SnapshotBytes, SnapshotMeta};
+use crate::test_volume::volume;
 
 /// The logs of the leaders of some terms, which start with 1.
 ///
@@ -372,7 +373,7 @@ impl Trio {
 /// equal to its own.
 #[test]
 pub(super) fn a_leader_commits_what_a_majority_has_written() {
-    try_all(3_000, |random, seed| {
+    try_all(volume(400, 3_000), |random, seed| {
         let mut trio = Trio::draw(random, seed);
         for _ in 0..150 {
             trio.go_on(random);

@@ -13,6 +13,7 @@ use crate::rows::header::TableInfo;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
 use crate::rows::merge::{Layer, merge};
 use crate::rows::totals::Totals;
+use crate::test_volume::volume;
 
 const MIB: u64 = 1 << 20;
 
@@ -138,7 +139,7 @@ fn a_small_disk_is_filled_churned_and_drained_again_and_again() {
     // What 256 MiB leave beside the log and two checkpoints.
     let (mut rig, disk) = Rig::new(path.path(), 190 * MIB);
     let free = || (190 * MIB).saturating_sub(used(path.path()));
-    for round in 0..3 {
+    for round in 0..volume(1, 3) {
         let first = round * 1_000;
         let mut end = first;
         while free() >= rig.engine.reserved_bytes(rig.header().totals().bytes + 2 * MIB) + 2 * MIB || end < first + 300

@@ -37,7 +37,7 @@ fn the_first_read_behind_removed_rows_passes_few_tombstones() {
         |rows| rows.sort_by_key(|row| row.1.reverse_bits()),
         |rows| rows.sort_by_key(|row| row.1 % 256),
     ];
-    for (case, order) in orders.into_iter().enumerate() {
+    for (case, order) in orders.into_iter().enumerate().take(volume(1, orders.len())) {
         // The tombstones stay in the current changes, or are spread over all layers, or that with restarts.
         for layers in 0..3 {
             let directory = tempfile::tempdir().unwrap();
@@ -102,7 +102,7 @@ fn without_saved_gaps_a_removal_passes_a_bounded_number_of_tombstones_and_a_read
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(4))]
+    #![proptest_config(ProptestConfig::with_cases(volume(1, 4)))]
 
     #[test]
     fn no_gap_hides_a_row(seed: u64) {

@@ -1,5 +1,5 @@
 //! Simulations of services other than the store. Each service is compiled with optimization, which takes long, so
-//! these tests run only if they are named: `cargo test --test services`.
+//! these tests run only if they are named: `cargo deep --test services`.
 #![allow(clippy::unwrap_used)]
 
 mod bounds;

@@ -1,6 +1,7 @@
 //! Sessions against what their clients know, and their bounds.
 
 use super::*;
+use crate::test_volume::volume;
 
 /// Equality compares the replicated state only. It ignores the names, which follow from the rest, and ranks that
 /// are out of date.
@@ -186,7 +187,7 @@ fn sessions_of_before_are_read() {
 /// knows: a command runs once, an acknowledged one was run, and both replicas say the same.
 #[test]
 fn random_clients_agree_with_a_model() {
-    for seed in 0..20 {
+    for seed in 0..volume(4, 20) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut one, mut two) = (Sessions::default(), Sessions::default());
         // The commands that ran, by session and number.

@@ -2,7 +2,7 @@
 
 use traitwire_sim::bank::{all, find_among, name};
 
-const TABLE: &str = include_str!("../BUGS.md");
+const TABLE: &str = include_str!("../../BUGS.md");
 
 /// The cells of the row of a bug.
 fn row(name: &str) -> Vec<&'static str> {

@@ -1,0 +1,10 @@
+//! The simulator can be trusted: a seed repeats its run, and each seeded bug is found.
+#![allow(clippy::unwrap_used)]
+
+#[path = "../volume.rs"]
+mod volume;
+
+mod bank;
+mod seeds;
+mod stack;
+mod unwell;
