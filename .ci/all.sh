@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
 
-FULL=(demo licences workflows simulator seeds slow errors upgrade soak attack user light ruff documentation crates
+FULL=(licences workflows simulator seeds slow errors upgrade soak attack user light ruff documentation crates
     semver targets foreign python callers mcp names balancers package kubernetes bench)
 
 # How long one run of every scenario of the soak may take, in seconds.
@@ -30,15 +30,6 @@ install_from_conda() {
     timeout 600 micromamba create --yes --quiet --prefix "$prefix" -c conda-forge "$program=$version"
 }
 
-# The README's first command. Only our own crates may be compiled for it, since the tests have built its dependencies.
-step_demo() {
-    cargo test --no-run
-    cargo run -- demo 2>&1 | tee "$target/demo.log"
-    if grep Compiling "$target/demo.log" | grep -v 'Compiling traitwire'; then
-        fail "the demo and the tests do not share these crates: add the features that differ to tests/features/Cargo.toml"
-    fi
-}
-
 # Known vulnerabilities are left to docs/releasing.md: a new advisory would fail a commit that passed the day before.
 step_licences() {
     local version=0.19.0
@@ -62,13 +53,17 @@ step_simulator() {
     local crates
     crates=$(cargo tree -p traitwire-sim --edges normal --prefix none)
     if grep -E '^(aws-lc|opentelemetry)' <<<"$crates"; then fail "users of the simulator would build the command line"; fi
-    TRAITWIRE_TEST_LONG=1 timeout "$TESTS_MAX" cargo test --no-fail-fast --test simulation --test services --test check
+    TRAITWIRE_TEST_LONG=1 timeout "$TESTS_MAX" cargo deep --no-fail-fast \
+        --test simulation --test selftest --test services --test check
 }
 
-# The tests of `cargo test` that draw from a seed.
+# The tests of the gate that draw from a seed.
 step_seeds() {
-    with_random_seed cargo test --no-fail-fast --lib --test runtime --test kvsrv_test --test raft_test --test kvraft_test
-    with_random_seed cargo test --test system -- input:: files_that_are_damaged
+    need_test_tools
+    cargo build-deep
+    with_random_seed cargo deep --no-fail-fast --features gate \
+        --lib --test runtime --test oracles --test kvsrv_test --test raft_test --test kvraft_test
+    with_random_seed cargo deep --test system -- input:: files_that_are_damaged
 }
 
 # The ignored tests: they are slow, or need another program. Each fails without its program.
@@ -79,8 +74,11 @@ step_slow() {
     TRAITWIRE_ETCD=$(.ci/etcd)
     export TRAITWIRE_ETCD
     local TESTS_MAX=$SLOW_MAX
+    need_test_tools
+    cargo build-deep
     # These compute, and do not wait as the other tests do, so each gets a core.
-    TRAITWIRE_TEST_LONG=1 with_random_seed cargo test --no-fail-fast --tests -- --ignored --test-threads "$(nproc)" --skip rolling::
+    TRAITWIRE_TEST_LONG=1 with_random_seed cargo deep --no-fail-fast --features gate --lib --bins --test '*' \
+        -- --ignored --test-threads "$(nproc)" --skip rolling::
 }
 
 step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
@@ -91,14 +89,15 @@ step_upgrade() {
     TRAITWIRE_RELEASE=$(release_programs)
     TRAITWIRE_RELEASE_JOBS=$(release_jobs)
     export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS TRAITWIRE_RELEASE_MODEL
-    timeout "$TESTS_MAX" cargo test --test releases -- --ignored rolling::
+    cargo build-deep
+    timeout "$TESTS_MAX" cargo deep --test releases -- --ignored rolling::
 }
 
 # Every scenario, with a fixed seed and with a random one, which each line shows.
 step_soak() {
-    cargo test --test soak --no-run
-    timeout "$SOAK_MAX" cargo test --test soak -- --each 1 --seed 1 --small-disks
-    timeout "$SOAK_MAX" cargo test --test soak -- --each 1
+    cargo deep --test soak --no-run
+    timeout "$SOAK_MAX" cargo deep --test soak -- --each 1 --seed 1 --small-disks
+    timeout "$SOAK_MAX" cargo deep --test soak -- --each 1
 }
 
 step_user() {

@@ -13,12 +13,9 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # How long one command of tests may take, in seconds: a test that hangs must fail.
 TESTS_MAX=2400
 
-# The test targets that cargo builds only if they are named.
-NAMED_TESTS=(soak attack fail services)
-
 SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,balancers,bench,build-commit,callers,crates,fuzz,grpc.sh,kubernetes,light,mcp,names,python,semver,targets} benches/figures)
 PYTHON_SCRIPTS=(.ci/dependencies.py benches/{chart,tables}.py tests/releases/freeze.py tests/foreign/cluster/*.py tests/foreign/{names,network}/*.py tests/foreign/pods/*.py)
-PYTHON_SCRIPTS+=(tests/foreign/{balancers,mcp}/*.py .ci/moved.py)
+PYTHON_SCRIPTS+=(tests/foreign/{balancers,mcp}/*.py)
 # These are linted, but their types are not checked.
 PYTHON_TESTS=(tests/foreign/grpc tests/foreign/mcp/clients tests/foreign/client_py)
 # The step `python` checks the types of these, which need generated clients or httpx.
@@ -29,23 +26,41 @@ fail() {
     return 1
 }
 
+# The programs that the tests on processes run.
+need_test_tools() { need curl jq pkill=procps script=bsdutils; }
+
 # Runs the steps that the arguments of .ci/run select, in sequence. A step is a function `step_NAME` or a script in .ci.
 gate() {
-    local steps=("$@") all=("${QUICK[@]}" "${FULL[@]}") name again=.ci/run
-    local usage="usage: .ci/run [STEP...], or .ci/run all [STEP]; the steps are: ${all[*]}"
-    case ${1:-} in -h | --help) echo "$usage" && return ;; esac
-    [ $# -gt 0 ] || steps=("${QUICK[@]}")
-    if [ "${1:-}" = all ]; then
+    local all=("${QUICK[@]}" "${DEEP[@]}" "${FULL[@]}")
+    local usage="usage: .ci/run [quick | deep | STEP...], or .ci/run all [STEP]; the steps are: ${all[*]}"
+    local steps=()
+    local again=.ci/run
+    local name
+    case ${1:-} in
+    -h | --help) echo "$usage" && return ;;
+    "") steps=("${QUICK[@]}" "${DEEP[@]}") ;;
+    all)
         [ $# -le 2 ] || fail "\`all\` takes one step, at which it continues; $usage"
         again+=" all"
         steps=("${2:-${all[0]}}")
-    fi
+        ;;
+    *)
+        for name in "$@"; do
+            case $name in
+            quick) steps+=("${QUICK[@]}") ;;
+            deep) steps+=("${DEEP[@]}") ;;
+            *) steps+=("$name") ;;
+            esac
+        done
+        ;;
+    esac
     for name in "${steps[@]}"; do
         [[ " ${all[*]} " = *" $name "* ]] || fail "there is no step $name; $usage"
     done
     if [ "${1:-}" = all ]; then
+        local first=${steps[0]}
         steps=("${all[@]}")
-        while [ "${steps[0]}" != "$name" ]; do steps=("${steps[@]:1}"); done
+        while [ "${steps[0]}" != "$first" ]; do steps=("${steps[@]:1}"); done
     fi
     need python3
     python3 .ci/dependencies.py restore "$target" "$cache/dependencies"
@@ -57,9 +72,9 @@ gate() {
         if declare -F "step_$name" >/dev/null; then time "step_$name"; else time ".ci/$name"; fi
     done
     trap - EXIT
-    # Only a whole gate has built all that the next clone needs.
+    # A single step has not built all that the next clone needs. The deep tier needs no further dependency.
     # The full gate has built more than the quick one, so it replaces what that has kept.
     if [ "$*" = all ]; then rm -rf "$cache/dependencies"; fi
-    if [ $# = 0 ] || [ "$*" = all ]; then python3 .ci/dependencies.py save "$target" "$cache/dependencies"; fi
+    case $* in "" | quick | all) python3 .ci/dependencies.py save "$target" "$cache/dependencies" ;; esac
     echo "gate: ok in $SECONDS s"
 }

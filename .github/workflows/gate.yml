@@ -5,6 +5,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
   workflow_dispatch:
 
 permissions:
@@ -12,11 +14,17 @@ permissions:
 
 # A new push to a pull request makes its earlier run pointless.
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  quick:
+  # Together, the two tiers are a plain `.ci/run`.
+  gate:
+    name: ${{ matrix.tier }}
+    strategy:
+      fail-fast: false
+      matrix:
+        tier: [quick, deep]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -26,11 +34,11 @@ jobs:
       - name: Install the toolchain that rust-toolchain.toml pins
         run: rustup toolchain install --no-self-update
       # The gate installs missing packages only as root, and the runner's user is not root.
-      - name: Install what the quick steps need
+      - name: Install what the steps need
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends bsdutils curl flake8 mypy procps python3 shellcheck
-      - run: .ci/run
+          sudo apt-get install --yes --no-install-recommends bsdutils curl flake8 jq mypy procps python3 shellcheck
+      - run: .ci/run ${{ matrix.tier }}
 
   # The steps of the full gate that guard what users depend on. They need neither root nor namespaces.
   compatibility:
@@ -45,3 +53,31 @@ jobs:
       - name: Install the toolchain that rust-toolchain.toml pins
         run: rustup toolchain install --no-self-update
       - run: .ci/run licences user semver upgrade
+
+  # Long runs and random seeds, which find faults that no single change has caused.
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    name: ${{ matrix.step }}
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [simulator, seeds, slow, errors]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Install the toolchain that rust-toolchain.toml pins
+        run: rustup toolchain install --no-self-update
+      - name: Install micromamba, with which the gate gets rclone
+        if: matrix.step == 'slow'
+        uses: mamba-org/setup-micromamba@v2
+      # The runner has Chromium and its driver already.
+      - name: Install what the slow tests need, and let them mount small disks and trace their nodes
+        if: matrix.step == 'slow'
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends nginx postgresql prometheus python3-pip strace
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 kernel.yama.ptrace_scope=0
+      - run: .ci/run ${{ matrix.step }}

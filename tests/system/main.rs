@@ -1,6 +1,6 @@
 //! Tests on real processes and sockets, in one program: most of what they need is compiled and linked once.
 //!
-//! `cargo test --test system cluster::backup` runs those whose names contain that.
+//! `cargo deep --test system cluster::backup` runs those whose names contain that.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../common/mod.rs"]

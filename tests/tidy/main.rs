@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod imports;
+mod manifests;
 
 use std::path::{Path, PathBuf};
 
@@ -67,7 +68,7 @@ fn only_the_tuning_of_the_allocator_may_be_unsafe() {
 
 #[test]
 fn no_debug_assertion_stands_where_the_tests_turn_them_off() {
-    // The test profile in `Cargo.toml` names these crates.
+    // The profile `dev` in `Cargo.toml` names these crates.
     let crates = ["raft/", "raft-client/", "rpc-schema/", "tests/sim/", "tests/testkit/"];
     let debug_assertion = Regex::new(r"\bdebug_assert(_eq|_ne)?!").unwrap();
     check("no test would run a `debug_assert!` here: use `assert!`", |path, text| {

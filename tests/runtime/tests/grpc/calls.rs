@@ -11,7 +11,7 @@ use expect_test::expect;
 use futures_util::StreamExt;
 use tokio::net::TcpListener;
 use traitwire::grpc::ReplyMetadata;
-use traitwire::{CallOptions, Code, Executed, GrpcTransport, Limits, RpcClient, RpcError, RpcResult};
+use traitwire::{CallOptions, Code, Executed, GrpcTransport, Limits, RpcClient, RpcResult};
 
 use super::lab::{DivisionError, LAB_SERVICE, Lab, LabStub, Running, delimited, envelope, number};
 use crate::common::soon;
