@@ -54,12 +54,14 @@ impl Recorder {
         self.record().history.clone()
     }
 
-    /// Waits until this many more puts have succeeded. A test that counts its progress passes on a machine of any speed.
+    /// Waits until this many more puts have succeeded. It fails only if progress stops, however slow the machine is.
     pub(crate) async fn wait_for_puts(&self, count: u64) {
         let successes = || self.successful_puts.load(Ordering::Relaxed);
-        let goal = successes() + count;
-        let is_reached = async || (successes() >= goal).then_some(());
-        until(PATIENCE, format!("{count} more puts to succeed"), is_reached).await;
+        let before = successes();
+        for goal in before + 1..=before + count {
+            let is_reached = async || (successes() >= goal).then_some(());
+            until(PATIENCE, "another put to succeed", is_reached).await;
+        }
     }
 
     /// The current time of the record.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinHandle, JoinSet};
@@ -299,6 +299,17 @@ impl Cluster {
 
     pub(crate) async fn restart(&mut self, id: u64) {
         self.machines.crash_and_restart(id).await;
+    }
+
+    /// Lets these clients of the cluster read and overwrite keys, until at least `puts` puts have succeeded.
+    pub(crate) async fn load_until(&self, puts: u64, clients: Vec<Arc<RecordedClient>>, keys: usize) {
+        let is_over = Arc::new(AtomicBool::new(false));
+        let seen_by_clients = is_over.clone();
+        let counting = async {
+            self.recorder.wait_for_puts(puts).await;
+            is_over.store(true, Ordering::Relaxed);
+        };
+        tokio::join!(counting, load_at(Duration::ZERO, clients, keys, move || seen_by_clients.load(Ordering::Relaxed)));
     }
 
     /// Heals all links. Asserts that all nodes still run, and that they reach the same index. Returns their statuses.

@@ -1,10 +1,10 @@
 //! What the cluster promises while at most one thing goes wrong.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use traitwire::{KVError, KvClient};
 
-use crate::common::kv_cluster::{Cluster, load};
+use crate::common::kv_cluster::Cluster;
 use crate::common::network::NetworkConfig;
 use crate::common::wait::soon;
 
@@ -26,10 +26,9 @@ async fn puts_and_gets_are_exact() {
 /// Five clients work on five nodes at the same time.
 #[tokio::test]
 async fn clients_work_at_the_same_time() {
-    const TIME: Duration = Duration::from_secs(2);
     let cluster = Cluster::start(5, NetworkConfig::reliable()).await;
     let clients = (0..5).map(|_| cluster.client()).collect();
-    assert!(soon(load(clients, 3, TIME)).await > 0, "no put succeeded");
+    cluster.load_until(100, clients, 3).await;
     cluster.finish().await;
 }
 

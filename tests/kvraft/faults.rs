@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 use traitwire::{CallOptions, Code, Executed, KVError, KvClient, RpcResult};
 use traitwire_kv::services::kv::{KvStub, PutReply};
 
+use crate::common::exit;
 use crate::common::history::RecordedClient;
-use crate::common::kv_cluster::{Cluster, load, load_at};
+use crate::common::kv_cluster::{Cluster, load_at};
 use crate::common::network::NetworkConfig;
 use crate::common::wait::{PATIENCE, soon, until};
 
-/// How long clients work through the faults.
-const LOAD_TIME: Duration = Duration::from_secs(3);
 /// How often a test checks whether what it waits for has happened.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -110,7 +109,7 @@ async fn a_node_that_ends_leaves_nobody_waiting() {
         }
         if !is_killed {
             let node = cluster.machines.running.get_mut(&leader).unwrap();
-            assert_eq!(node.exited().await, Some(0));
+            assert_eq!(node.exited().await, Some(exit::SUCCESS));
         }
         cluster.restart(leader).await;
         cluster.finish().await;
@@ -172,22 +171,27 @@ async fn a_leader_that_sleeps_answers_nothing_stale() {
 #[tokio::test]
 async fn a_leader_that_is_cut_off_answers_nothing_stale() {
     const ROUNDS: usize = 5;
-    const TIME_APART: Duration = Duration::from_millis(800);
+    const READERS: usize = 4;
+    const PUTS_PER_ROUND: u64 = 5;
     let cluster = Cluster::for_elections(3, NetworkConfig::reliable(), &[]).await;
     for _ in 0..ROUNDS {
         let leader = cluster.leader().await;
-        let end = Instant::now() + TIME_APART;
         cluster.cut(leader);
-        let writing = load(cluster.others(leader).iter().map(|id| cluster.client_of(*id)).collect(), 1, TIME_APART);
+        let is_over = Arc::new(AtomicBool::new(false));
         let mut reading = JoinSet::new();
-        for reader in (0..4).map(|_| cluster.client_of(leader)) {
+        for _ in 0..READERS {
+            let reader = cluster.client_of(leader);
+            let is_over = is_over.clone();
             reading.spawn(async move {
-                while Instant::now() < end {
-                    let _any = reader.get("k0").await;
+                while !is_over.load(Ordering::Relaxed) {
+                    // The check of the history judges the answer.
+                    let _ = reader.get("k0").await;
                 }
             });
         }
-        assert!(soon(writing).await > 0, "no put succeeded");
+        let writers = cluster.others(leader).iter().map(|id| cluster.client_of(*id)).collect();
+        cluster.load_until(PUTS_PER_ROUND, writers, 1).await;
+        is_over.store(true, Ordering::Relaxed);
         cluster.heal();
         soon(reading.join_all()).await;
     }
@@ -304,6 +308,6 @@ async fn messages_come_twice_and_late() {
     let network = NetworkConfig::reliable().with_duplicates().with_late_replies();
     let cluster = Cluster::start(3, network).await;
     let clients = (0..5).map(|_| cluster.client()).collect();
-    assert!(soon(load(clients, 2, LOAD_TIME)).await > 0, "no put succeeded");
+    cluster.load_until(5, clients, 2).await;
     cluster.finish().await;
 }
