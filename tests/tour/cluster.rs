@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use traitwire::{Code, RpcClient};
+use traitwire::{Code, KvClient, RpcClient};
 use traitwire_raft::services::rsm::NodeRole;
 
 use crate::common::credentials::Credentials;
@@ -104,13 +104,18 @@ async fn the_data_of_the_last_release_opens() {
     let mut compared = 0;
     for line in recorded.lines() {
         let call: Value = serde_json::from_str(line).unwrap();
-        if call["method"] != "get" || !call["reply"]["err"].is_null() {
+        if call["method"] != "get" {
             continue;
         }
         let key = call["arguments"]["key"].as_str().unwrap();
-        let (value, version) = client.try_get(key, PATIENCE).await.unwrap();
-        assert_eq!(call["reply"]["value"], value, "the value of `{key}`");
-        assert_eq!(call["reply"]["version"], version, "the version of `{key}`");
+        // Deleted and expired keys are recorded too, and must not return.
+        let reply = match soon(client.get(key)).await {
+            Ok((value, version)) => json!({ "value": value, "version": version, "err": null }),
+            Err(error) => json!({ "value": "", "version": 0, "err": error }),
+        };
+        for field in ["value", "version", "err"] {
+            assert_eq!(reply[field], call["reply"][field], "the {field} of `{key}`");
+        }
         compared += 1;
     }
     assert!(compared > 10, "only {compared} keys were recorded");

@@ -6,7 +6,8 @@ use traitwire::stream::StreamExt;
 use crate::common::http_client;
 use crate::common::machines::{Machines, Program};
 use crate::common::wait::{PATIENCE, soon, until};
-use crate::jobs::{self, JobEvent};
+use crate::jobs;
+use crate::jobs::JobEvent::{Added, Late, Taken};
 
 async fn start_jobs(nodes: u64, options: &[&str]) -> Machines {
     let mut machines = Machines::with_program(nodes, Program::Example("jobs")).await;
@@ -47,18 +48,22 @@ async fn a_call_with_an_idempotency_key_runs_once() {
 async fn a_timer_runs_and_its_event_arrives() {
     let machines = start_jobs(1, &[]).await;
     let queue = jobs::connect(&machines);
-    let number = queue.add("print".to_owned()).await.unwrap();
-    // The worker takes the job for one second, and never finishes it.
+    let kept = queue.add("print".to_owned()).await.unwrap();
+    let late = queue.add("scan".to_owned()).await.unwrap();
+    // A worker takes one job for an hour and the other for a second, and finishes neither.
+    queue.take(3_600).await.unwrap();
     queue.take(1).await.unwrap();
 
+    let expected = [Added(kept), Added(late), Taken(kept), Taken(late), Late(late)];
     let mut stream = queue.events(Some(0)).await.unwrap();
     let mut events = Vec::new();
-    while events.len() < 3 {
+    while events.len() < expected.len() {
         events.extend(soon(stream.next()).await.unwrap().unwrap().events);
     }
-    assert_eq!(events, [JobEvent::Added(number), JobEvent::Taken(number), JobEvent::Late(number)]);
+    assert_eq!(events, expected);
     let again = queue.take(3_600).await.unwrap().unwrap();
-    assert_eq!((again.number, again.attempt), (number, 2));
+    assert_eq!((again.number, again.attempt), (late, 2));
+    assert!(queue.take(3_600).await.unwrap().is_none(), "the other job is still taken");
 }
 
 /// Adds a job by plain HTTP, and returns its number. The key makes it safe to repeat the call until it succeeds.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use traitwire::KvClient;
 use traitwire::stream::StreamExt;
+use traitwire::{KVError, KvClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::Lease;
 use traitwire_kv::services::watch::KvWatch as _;
@@ -26,6 +26,7 @@ async fn keys_of_a_lease_disappear_for_watchers_too() {
         seen.extend(report.changes.into_iter().map(|change| change.value));
     }
     assert_eq!(seen, [Some("here".to_owned()), None]);
+    assert_eq!(soon(kv.get("session")).await, Err(KVError::NoKey));
     until(PATIENCE, "the lease to be gone", || async {
         kv.stub().list_leases().await.unwrap().is_empty().then_some(())
     })
