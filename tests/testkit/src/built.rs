@@ -1,5 +1,6 @@
 //! The binaries of the build that a test belongs to.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,15 +20,24 @@ pub(crate) fn built(name: &str) -> PathBuf {
 /// a test must not pass with outdated code.
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
-    // If several tests need the same example, one builds it and the others find it up to date.
-    static BUILDING: Mutex<()> = Mutex::new(());
-    let _guard = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+    // If several tests need the same example, one builds it and the others wait here.
+    static CHECKED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut checked = CHECKED.lock().unwrap_or_else(PoisonError::into_inner);
     let directory = profile_directory();
     let binary = directory.join("examples").join(name);
-    if !is_up_to_date(&binary) {
-        build_example(name, &directory);
+    if !checked.contains(name) {
+        // The deep tier shares its directory with the plain build, and only cargo knows which has made the binary.
+        if is_deep() || !is_up_to_date(&binary) {
+            build_example(name, &directory);
+        }
+        checked.insert(name.to_owned());
     }
     binary
+}
+
+/// Whether this test runs in the deep tier, whose build is optimized.
+fn is_deep() -> bool {
+    std::env::var_os("TRAITWIRE_TEST_DEEP").is_some()
 }
 
 fn build_example(name: &str, profile_directory: &Path) {
@@ -41,6 +51,9 @@ fn build_example(name: &str, profile_directory: &Path) {
     cargo.args(["build", "--quiet", "--example", name]);
     cargo.arg("--profile").arg(profile);
     cargo.arg("--target-dir").arg(target_directory);
+    if is_deep() {
+        cargo.args(["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/../../.cargo/deep.toml")]);
+    }
     // Cargo describes the package to its tests. Build scripts watch some of those variables, and would run again.
     for (variable, _) in std::env::vars_os() {
         if variable.to_str().is_some_and(describes_package) {
