@@ -13,13 +13,14 @@
 
 use proc_macro::TokenStream;
 
-#[doc = include_str!("service.md")]
+// `cargo test --doc` ignores `doctest = false`, so the examples are hidden from it here.
+#[cfg_attr(not(doctest), doc = include_str!("service.md"))]
 #[proc_macro_attribute]
 pub fn service(attribute: TokenStream, item: TokenStream) -> TokenStream {
     traitwire_schema::codegen::expand(attribute.into(), item.into()).into()
 }
 
-#[doc = include_str!("service_error.md")]
+#[cfg_attr(not(doctest), doc = include_str!("service_error.md"))]
 #[proc_macro_derive(ServiceError, attributes(rpc))]
 pub fn service_error(item: TokenStream) -> TokenStream {
     traitwire_schema::codegen::derive_service_error(item.into()).into()

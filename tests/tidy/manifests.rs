@@ -87,38 +87,66 @@ fn test_commands(script: &str) -> Vec<String> {
     arguments.collect()
 }
 
-#[test]
-fn some_step_of_the_gate_runs_each_test_target() {
+/// The test commands of the steps in a list of the gate, such as `QUICK`. A step is a function or a script in `.ci`.
+fn commands_of(list: &str) -> Vec<String> {
+    let read = |name: &str| std::fs::read_to_string(super::root().join(".ci").join(name)).unwrap();
+    let gate = read("run") + &read("all.sh");
+    let steps = Regex::new(&format!(r"(?m)^{list}=\(([^)]+)\)")).unwrap().captures(&gate).unwrap();
     let mut commands = Vec::new();
-    for entry in std::fs::read_dir(super::root().join(".ci")).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_file() {
-            commands.extend(test_commands(&std::fs::read_to_string(path).unwrap()));
-        }
+    for step in steps[1].split_whitespace() {
+        // A function has a single line, or ends with the first brace at the beginning of a line.
+        let function = Regex::new(&format!(r"(?m)^step_{step}\(\) \{{(?: .*|(?s:\n.*?)^\}})")).unwrap();
+        let script = match function.find(&gate) {
+            Some(found) => found.as_str().to_owned(),
+            None => read(step),
+        };
+        commands.extend(test_commands(&script));
     }
+    commands
+}
+
+/// The suites that none of these commands runs, each as the options that would select it.
+fn left_out_by(commands: &[String]) -> Vec<String> {
     let workspace = Workspace::read();
-    let mut forgotten = Vec::new();
+    let mut left_out = Vec::new();
     for package in &workspace.packages {
         let is_default_member = workspace.workspace_default_members.contains(&package.id);
         for target in &package.targets {
             let options = match target.kind[0].as_str() {
                 "test" => vec![format!("--test {}", target.name)],
+                // Such a library is only a dependency of the tests of other packages, and has none of its own.
+                "lib" if !is_default_member && !target.test => Vec::new(),
                 "lib" | "proc-macro" => vec!["--lib".to_owned(), "--doc".to_owned()],
+                "bin" => vec!["--bins".to_owned()],
                 _ => Vec::new(),
             };
             for option in &options {
                 let is_default_target = target.test && target.required_features.is_empty() && option != "--doc";
                 let suite = Suite { package: &package.name, is_default_member, option, is_default_target };
-                let is_run = commands.iter().any(|arguments| suite.is_run_by(arguments));
-                // Such a library is only a dependency of the tests of other packages, and has none of its own.
-                let is_fixture = !is_default_member && target.kind[0] == "lib" && !target.test;
-                if !is_run && !is_fixture {
-                    forgotten.push(format!("-p {} {option}", package.name));
+                if !commands.iter().any(|arguments| suite.is_run_by(arguments)) {
+                    left_out.push(format!("-p {} {option}", package.name));
                 }
             }
         }
     }
-    assert!(forgotten.is_empty(), "no step in .ci/ runs these tests: {forgotten:?}");
+    left_out.sort();
+    left_out
+}
+
+#[test]
+fn some_step_of_the_gate_runs_each_test_target() {
+    let mut commands = [commands_of("QUICK"), commands_of("DEEP")].concat();
+    // These compile projects of their own, or run for many minutes.
+    let for_the_full_gate = [
+        "-p traitwire --test fail",
+        "-p traitwire-kv --test attack",
+        "-p traitwire-kv --test soak",
+        "-p traitwire-raft --test fail",
+        "-p traitwire-user --test user",
+    ];
+    assert_eq!(left_out_by(&commands), for_the_full_gate, "a plain `.ci/run` must run all other tests");
+    commands.extend(commands_of("FULL"));
+    assert_eq!(left_out_by(&commands), [""; 0], "no step runs these tests");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Generates `docs/reference/commands.md` from the binary's `--help`.
 //!
-//! `UPDATE_EXPECT=1 cargo test --test system manual::commands` rewrites the page.
+//! `UPDATE_EXPECT=1 cargo deep --test system manual::commands` rewrites the page.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -10,7 +10,7 @@ use expect_test::expect_file;
 use super::guide::root;
 
 const HEADER: &str = "# Commands and exit codes\n\n\
-    <!-- Generated: UPDATE_EXPECT=1 cargo test --test system manual::commands -->\n\n\
+    <!-- Generated: UPDATE_EXPECT=1 cargo deep --test system manual::commands -->\n\n\
     This page is generated from `--help`. [Your own node binary](../program.md) has most of these commands too.\n\
     Besides the codes below, a command exits with 128 + n if signal n stops it; 141 is a closed pipe.";
 

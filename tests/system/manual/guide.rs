@@ -22,11 +22,10 @@ const PAGES: [&str; 10] = [
 ];
 /// The pages whose programs and commands make a crate of their own.
 const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
-/// Pages with commands that other tests run, or that run the tests.
-const ELSEWHERE: [&str; 16] = [
+/// Pages with commands that other tests run.
+const ELSEWHERE: [&str; 15] = [
     "python.md",
     "one-group.md",
-    "testing.md",
     "macro.md",
     "grpc.md",
     "mcp.md",

@@ -269,6 +269,6 @@ pub(crate) fn hard() -> Catalogue {
 /// The schema of the arguments of a method of [`hard`].
 pub(crate) fn hard_schema(method: &str) -> Value {
     let catalogue = hard();
-    let (_, method) = catalogue.method(method).unwrap();
+    let (_, method) = catalogue.method(method).expect("the service has this method");
     catalogue.message_document(&catalogue.messages(method).arguments)
 }
