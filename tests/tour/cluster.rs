@@ -35,17 +35,17 @@ async fn a_wiped_node_returns_by_a_snapshot() {
     let mut machines = Machines::new(3).await;
     machines.start_all(&["--snapshot-log-bytes=1000", "--snapshot-ratio=0"]).await;
     machines.write(&[1, 2, 3], "first").await;
+    // A node keeps a few kilobytes of entries from before its snapshot. This one is too long for that, so it leaves
+    // the log, with all before it.
+    machines.client([1, 2, 3]).try_put("long", &"v".repeat(100_000), 0, PATIENCE).await.unwrap();
     let written = machines.settled().await[0].applied_index;
     let mut round = 0;
-    while machines.settled().await.iter().any(|status| status.snapshot_index < written) {
+    while machines.settled().await.iter().any(|status| status.snapshot_index <= written) {
         round += 1;
         assert!(round < 100, "the nodes take no snapshots");
         machines.write(&[1, 2, 3], &format!("round {round}")).await;
     }
 
-    // A node that starts has only its snapshot and the entries after it.
-    machines.kill_all().await;
-    machines.start_all(&[]).await;
     let follower = machines.leader().await % 3 + 1;
     machines.kill(follower).await;
     machines.wipe(follower);
@@ -53,7 +53,7 @@ async fn a_wiped_node_returns_by_a_snapshot() {
     machines.start_together(&[follower], |_| vec!["--snapshot-log-bytes=0".into()]).await;
     machines.settled().await;
     let status = machines.status_of(follower).await;
-    assert!(status.snapshot_index >= written && status.role != NodeRole::Learner, "{status:?}");
+    assert!(status.snapshot_index > written && status.role != NodeRole::Learner, "{status:?}");
     assert_eq!(stale_value(&machines.url(follower), "first-0").await, "first 0");
 }
 

@@ -21,10 +21,14 @@ async fn keys_of_a_lease_disappear_for_watchers_too() {
     // It was renewed until the key was there.
     drop(lease);
     let mut seen = Vec::new();
-    while seen.last() != Some(&None) {
-        let report = soon(watch.next()).await.unwrap().unwrap();
-        seen.extend(report.changes.into_iter().map(|change| change.value));
-    }
+    // A watch also reports that nothing has changed, so the bound must be on the whole loop.
+    soon(async {
+        while seen.last() != Some(&None) {
+            let report = watch.next().await.unwrap().unwrap();
+            seen.extend(report.changes.into_iter().map(|change| change.value));
+        }
+    })
+    .await;
     assert_eq!(seen, [Some("here".to_owned()), None]);
     assert_eq!(soon(kv.get("session")).await, Err(KVError::NoKey));
     until(PATIENCE, "the lease to be gone", || async {
