@@ -27,6 +27,9 @@ trait Numbers: Send + Sync {
     /// May change something.
     async fn change(&self) -> RpcResult<()>;
 
+    /// Ends when it is polled for the second time.
+    async fn hesitate(&self) -> RpcResult<()>;
+
     /// Ends after a signal.
     async fn wait(&self) -> RpcResult<Option<usize>>;
 
@@ -64,6 +67,11 @@ impl Numbers for Counter {
     async fn change(&self) -> RpcResult<()> {
         self.changes.fetch_add(1, Ordering::SeqCst);
         self.ended.notify_one();
+        Ok(())
+    }
+
+    async fn hesitate(&self) -> RpcResult<()> {
+        traitwire::task::after_others().await;
         Ok(())
     }
 
@@ -176,6 +184,20 @@ async fn changes_of_a_batch_are_made_although_their_caller_leaves() {
     drop(client.socket);
     while client.changes.load(Ordering::SeqCst) < COUNT {
         soon(client.ended.notified()).await;
+    }
+}
+
+/// A batch starts only so many calls at once. If those all end within one turn, nothing is left to wake it.
+#[tokio::test]
+async fn a_batch_goes_on_when_all_its_started_calls_end_at_once() {
+    const HESITANT_CALLS: u32 = 140;
+    let mut client = Client::connect(Limits::default()).await;
+    // The quick calls in front move the place where a turn ends.
+    for quick_calls in (0..128).step_by(16) {
+        let count = quick_calls + HESITANT_CALLS;
+        let method = |id| if id < quick_calls { "change" } else { "hesitate" };
+        client.send((0..count).map(|id| call(id, method(id), json!([]))).collect()).await;
+        assert_eq!(client.receive().await.as_array().unwrap().len(), count as usize);
     }
 }
 

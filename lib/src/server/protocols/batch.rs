@@ -327,8 +327,12 @@ impl Batch {
     }
 
     /// Waits until a call has ended, the caller has read something, or the fresh calls have proved to be slow. Other
-    /// long batches may use this one's permit to work meanwhile.
+    /// long batches may use this one's permit to work meanwhile. Returns at once if a queued call may start.
     async fn step(&mut self) {
+        // The calls that have kept the queue waiting may all have ended by now, so nothing would end the wait.
+        if !self.queue.is_empty() && self.may_start() {
+            return;
+        }
         self.turns.release_permit();
         // Running calls are fresh until they have taken `slow_after`. Slow ones do not keep others from starting.
         let has_fresh = self.running.len() > self.slow;
