@@ -35,8 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A cluster of nodes 1 to n, and the record of its clients.
 pub(crate) struct Cluster {
     pub(crate) machines: Machines,
-    /// The arguments of the nodes besides their ids and peers.
-    arguments: Vec<OsString>,
+    /// The arguments of each node besides its id and its peers.
+    arguments: BTreeMap<u64, Vec<OsString>>,
     /// The networks between the nodes, by the ids of the sender and the receiver of requests.
     links: BTreeMap<(u64, u64), Proxy>,
     /// The network between the clients and each node.
@@ -83,7 +83,8 @@ impl Cluster {
         }
         machines.start_all(arguments).await;
         machines.wait_for_bootstrap().await;
-        let arguments = arguments.iter().map(Into::into).collect();
+        let of_each: Vec<OsString> = arguments.iter().map(Into::into).collect();
+        let arguments = machines.ids().into_iter().map(|id| (id, of_each.clone())).collect();
         Self { links, fronts, arguments, ..Self::without_networks(machines) }
     }
 
@@ -101,15 +102,16 @@ impl Cluster {
             return Self::without_networks(machines);
         };
         let mut machines = machines.with_certificates();
-        machines.start_together(&machines.ids(), |id| credentials.arguments(id)).await;
+        let arguments: BTreeMap<_, _> = machines.ids().into_iter().map(|id| (id, credentials.arguments(id))).collect();
+        machines.start_together(&machines.ids(), |id| arguments[&id].clone()).await;
         let connect = credentials.connect_with_token(token);
-        Self { connect: Some(connect), ..Self::without_networks(machines) }
+        Self { connect: Some(connect), arguments, ..Self::without_networks(machines) }
     }
 
     fn without_networks(machines: Machines) -> Self {
         Self {
             machines,
-            arguments: Vec::new(),
+            arguments: BTreeMap::new(),
             links: BTreeMap::new(),
             fronts: BTreeMap::new(),
             recorder: Recorder::new(),
@@ -332,7 +334,8 @@ impl Cluster {
     /// Kills all nodes, and starts them with the arguments of their first start.
     pub(crate) async fn start_all_again(&mut self) {
         self.machines.kill_all().await;
-        self.machines.start_together(&self.machines.ids(), |_| self.arguments.clone()).await;
+        let arguments_of = |id| self.arguments.get(&id).cloned().unwrap_or_default();
+        self.machines.start_together(&self.machines.ids(), arguments_of).await;
     }
 
     /// Kills all nodes at once, and then starts them again.

@@ -82,7 +82,7 @@ impl Machines {
     fn options(&self, id: u64, more: &[OsString]) -> Vec<OsString> {
         let listen = format!("127.0.0.1:{}", self.ports[&id]);
         let mut options: Vec<OsString> = vec!["--listen".into(), listen.into(), "--data".into(), self.data(id).into()];
-        let has_own_timeout = more.iter().any(|argument| argument == "--election-timeout");
+        let has_own_timeout = more.iter().any(|argument| argument.to_string_lossy().starts_with("--election-timeout"));
         if !has_own_timeout && let Some(timeout) = self.election_timeout {
             let timeout_ms = timeout.as_millis();
             let option = match self.program {

@@ -17,6 +17,7 @@ use traitwire::sync::Mutex;
 use traitwire::{Bytes, CallOptions, Code, RpcResult};
 use traitwire_testkit::wait::{PATIENCE, until};
 
+use crate::common::jobs::JobEvent;
 use crate::common::machines::{Machines, Program};
 
 /// The service of the example, of which this program is only a client.
@@ -31,15 +32,6 @@ trait Jobs {
 struct Job {
     number: u64,
     attempt: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-enum JobEvent {
-    Added(u64),
-    Taken(u64),
-    Late(u64),
-    Finished(u64),
 }
 
 #[derive(Deserialize)]
