@@ -12,6 +12,8 @@ use crate::cli::application::{application, variable_prefix};
 
 /// Kubernetes sets variables that begin with these for a service with the name of the binary.
 const OF_KUBERNETES: [&str; 2] = ["PORT", "SERVICE_"];
+/// The variables that steer tests begin with this. The nodes that a test starts inherit them.
+const OF_TESTS: &str = "TRAITWIRE_TEST_";
 /// The variables without which a node bootstraps a cluster of its own, or uses another directory.
 const VITAL: [&str; 3] = ["PEERS", "JOIN", "DATA"];
 
@@ -27,6 +29,7 @@ pub(in crate::cli) struct Unknown {
 /// The unknown variables of this process.
 pub(in crate::cli) fn unknown() -> Vec<Unknown> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let names = names.filter(|name| !name.starts_with(OF_TESTS));
     let mut names = names.filter_map(|name| Some(without_prefix(&name)?.to_owned())).peekable();
     // Without such variables, the command line need not be built again.
     if names.peek().is_none() {
