@@ -86,7 +86,7 @@ async fn leader_says<T, F: Future<Output = Result<T, ReplyErr>>>(
     ask: impl Fn(RsmStub) -> F,
 ) -> Result<T, ReplyErr> {
     loop {
-        let stub = RsmStub::new(cluster.line(cluster.leader().await));
+        let stub = RsmStub::new(cluster.line(cluster.leader().await)).with(CallOptions::new().timeout(PATIENCE));
         match soon(ask(stub)).await {
             Err(ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. }) => {}
             said => return said,

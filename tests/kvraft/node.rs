@@ -178,7 +178,7 @@ async fn a_status_is_there_to_be_read() {
 async fn bad_commands_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let server = ServerProcess::start(["--data".as_ref(), folder.path().as_os_str()]).await;
-    let stub = RsmStub::new(RpcClient::new(server.url().to_owned(), 1));
+    let stub = RsmStub::new(RpcClient::new(server.url().to_owned(), 1)).with(CallOptions::new().timeout(PATIENCE));
     let raw = |json: &str| serde_json::value::RawValue::from_string(json.to_owned()).unwrap();
     let submit = |ticket, command: &str| stub.submit(SubmitArgs { ticket, command: raw(command) });
     assert!(matches!(soon(submit(None, "7")).await, Err(ReplyErr::Invalid(_))));
@@ -247,7 +247,7 @@ async fn commands_that_are_too_large_are_refused() {
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     cluster.leader().await;
     for id in cluster.ids() {
-        let stub = KvStub::new(cluster.line(id));
+        let stub = patient_stub(&cluster, id);
         for (bytes, code) in [(3 << 20, Code::InvalidArgument), (5 << 20, Code::ResourceExhausted)] {
             let error = soon(stub.put("k", &"v".repeat(bytes), 0, None, None)).await.unwrap_err();
             assert_eq!((error.code(), error.executed()), (code, Executed::No), "{bytes} bytes, node {id}: {error}");

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use traitwire::{Code, Executed, RpcClient, RpcError};
+use traitwire::{CallOptions, Code, Executed, RpcClient, RpcError};
+use traitwire_testkit::wait::PATIENCE;
 
 use crate::common::process::{ServerProcess, example};
 use crate::raft::cluster::node_arguments;
@@ -21,7 +22,7 @@ impl Target {
         let nowhere = |id| (id, "http://127.0.0.1:9".to_owned());
         let arguments = node_arguments(1, &[nowhere(2), nowhere(3)].into(), folder.path());
         let process = ServerProcess::start_program(example("raft_log"), arguments).await;
-        let client = RpcClient::new(process.url().to_owned(), 2);
+        let client = RpcClient::new(process.url().to_owned(), 2).with(CallOptions::new().timeout(PATIENCE));
         Self { process, client, _folder: folder }
     }
 
