@@ -6,7 +6,7 @@ mod bounds;
 mod engine;
 mod identity;
 #[path = "../../common/jobs.rs"]
-mod jobs;
+pub(crate) mod jobs;
 mod keys;
 mod links;
 mod member;

@@ -17,7 +17,7 @@ use traitwire::sync::Mutex;
 use traitwire::{Bytes, CallOptions, Code, RpcResult};
 use traitwire_testkit::wait::{PATIENCE, until};
 
-use crate::common::jobs::JobEvent;
+use crate::cluster::jobs::JobEvent;
 use crate::common::machines::{Machines, Program};
 
 /// The service of the example, of which this program is only a client.
