@@ -138,7 +138,7 @@ impl Setting {
         }
         // `parse_any` also accepts keywords, such as `crate`.
         let name = input.call(Ident::parse_any)?;
-        let (form, values) = if input.peek(token::Paren) {
+        let (form, values): (Form, Vec<Expr>) = if input.peek(token::Paren) {
             let content;
             syn::parenthesized!(content in input);
             let values = Punctuated::<Expr, Token![,]>::parse_terminated(&content)?;
@@ -147,13 +147,14 @@ impl Setting {
             input.parse::<Token![=]>()?;
             // These two options take a type.
             let value = if name == "state" || name == "events" { type_or_expression(input)? } else { input.parse()? };
-            match value {
+            match ungrouped(value) {
                 Expr::Array(array) => (Form::List, array.elems.into_iter().collect()),
                 value => (Form::Value, vec![value]),
             }
         } else {
             (Form::Flag, Vec::new())
         };
+        let values = values.into_iter().map(ungrouped).collect();
         Ok(Self { name, form, values })
     }
 
@@ -293,6 +294,14 @@ impl Setting {
     fn wrong_at(&self, tokens: impl ToTokens, diagnostics: &mut Diagnostics) {
         let usage = usage(&self.name.to_string());
         diagnostics.report(tokens, format_args!("`{}` must be written {usage}", self.name));
+    }
+}
+
+/// Removes the invisible brackets around a value that a `macro_rules!` has filled in, as in `version = $version`.
+fn ungrouped(value: Expr) -> Expr {
+    match value {
+        Expr::Group(group) => ungrouped(*group.expr),
+        value => value,
     }
 }
 
