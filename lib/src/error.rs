@@ -70,6 +70,28 @@ struct Inner {
     details: Vec<Value>,
     /// The JSON of the first typed error, if it has integers that a [`Value`] cannot hold.
     exact: Option<String>,
+    cause: Uncompared<Cause>,
+}
+
+/// What the runtime has made an error of, for code in this process that must not go by its message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Cause {
+    #[default]
+    Other,
+    /// The method has panicked.
+    Panic,
+    /// The arguments do not fit the method, so it has not run.
+    Misfit,
+}
+
+/// A part of an error that is not sent. An error still equals the one that its receiver reads.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+struct Uncompared<T>(T);
+
+impl<T> PartialEq for Uncompared<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 /// The key of the detail that holds the error of a method with an error type of its own.
@@ -88,7 +110,14 @@ impl RpcError {
             Code::InvalidArgument | Code::Unimplemented | Code::Unauthenticated => Executed::No,
             _ => Executed::Unknown,
         };
-        let inner = Inner { code, message: message.into(), executed: Some(executed), details: Vec::new(), exact: None };
+        let inner = Inner {
+            code,
+            message: message.into(),
+            executed: Some(executed),
+            details: Vec::new(),
+            exact: None,
+            cause: Uncompared::default(),
+        };
         Self { inner: Box::new(inner) }
     }
 
@@ -175,6 +204,36 @@ impl RpcError {
     /// The details, without the one that says whether the request was executed.
     pub fn details(&self) -> &[Value] {
         &self.inner.details
+    }
+
+    /// Adds the detail `{"reason": reason}`, by which another process tells this error from others with its code.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_reason(self, reason: &str) -> Self {
+        self.with_detail(json!({ "reason": reason }))
+    }
+
+    #[doc(hidden)]
+    pub fn has_reason(&self, reason: &str) -> bool {
+        self.inner.details.iter().any(|detail| detail["reason"] == reason)
+    }
+
+    /// Notes that a method has panicked, so that a check of its service reports that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_panic(self) -> Self {
+        self.with_cause(Cause::Panic)
+    }
+
+    #[must_use]
+    pub(crate) fn with_cause(mut self, cause: Cause) -> Self {
+        self.inner.cause = Uncompared(cause);
+        self
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn cause(&self) -> Cause {
+        self.inner.cause.0
     }
 
     /// The HTTP status of a response with this error.

@@ -185,13 +185,7 @@ pub(crate) fn panic_error(what: &str, panic: &Box<dyn Any + Send>) -> RpcError {
     if let Some(suppressed) = THROTTLE.permit() {
         tracing::error!(suppressed, "{what} panicked: {}", Excerpt(panic_message(panic)));
     }
-    RpcError::internal(format!("{what} panicked; see the server's log"))
-}
-
-/// Whether an error stands for a panic, as those of [`panic_error`], of replicated services and of Tokio's tasks do.
-#[cfg(feature = "testing")]
-pub(crate) fn is_panic(error: &RpcError) -> bool {
-    error.code() == crate::Code::Internal && error.message().contains(" panicked")
+    RpcError::internal(format!("{what} panicked; see the server's log")).for_panic()
 }
 
 pub(crate) fn panic_message(panic: &Box<dyn Any + Send>) -> &str {

@@ -21,6 +21,10 @@ pub mod versions {
         SnapshotForgetsVersions,
         /// A node goes on with the state that a panic has left.
         PanicWithoutRebuild,
+        /// The version rises although its upgrade method was aborted.
+        AbortedUpgradeRaises,
+        /// A leader accepts a variant before its version is in force.
+        NewVariantPasses,
     }
 
     impl VersionBug {
@@ -151,6 +155,8 @@ pub mod bounds {
     pub enum BoundBug {
         /// A node refuses commands by its own limits, and not by those in the log.
         OwnLimitsApply,
+        /// A node refuses commands by the lengths of its own replies.
+        OwnSizesApply,
         /// A snapshot does not hold the limits.
         SnapshotForgetsLimits,
         /// A command is refused because its key does not fit, but it runs anyway.

@@ -12,6 +12,9 @@ use super::services::raft::{Index, NodeId};
 use super::storage::StorageError;
 use crate::program_name::program_name;
 
+/// Ends each message about a binary that does not fit its data or its cluster.
+pub(crate) const SEE_GUIDE: &str = r#"See "Fix a bug in a command" in the guide "Change a replicated service""#;
+
 /// Why a node has stopped by itself. The content of its disk is unknown until it is opened again.
 ///
 /// A node without a state machine only stops with `Disk`, `Copied` or `Panicked`.
@@ -38,7 +41,7 @@ pub enum FatalError {
         "up to index {index} the replies of this node's state machine differ from those of the nodes {agreed:?}, which \
          are a majority: its state cannot be trusted. If it runs a different binary from theirs, start theirs: a \
          command may change its rules only with a new `version` of its service. Otherwise start it again, and with an \
-         empty directory if it exits again"
+         empty directory if it exits again. {SEE_GUIDE}"
     )]
     Diverged {
         /// The index at which the digests differ.

@@ -28,7 +28,7 @@ mod others;
 mod overview;
 mod server;
 mod service;
-mod state_service;
+pub(crate) mod state_service;
 
 use std::fmt;
 use std::io;
@@ -161,7 +161,8 @@ impl<M: RawStateMachine> Node<M> {
     /// `GET /status` answers with [`Node::status`] and the versions, and `GET /metrics` with the role and the progress
     /// of the node, and the times that its disk and its peers take. `GET /livez` fails if the disk hangs. `GET /readyz`
     /// fails if the node knows no leader, finds another cluster at the leader's URL, is far behind, belongs to no
-    /// cluster, has a disk that keeps failing, or is stopping. Clients cannot crowd out the other nodes, and the host
+    /// cluster, has a disk that keeps failing, or is stopping. It also fails until a new binary has been compared with
+    /// the others, and if that has made the data differ. Clients cannot crowd out the other nodes, and the host
     /// names in the URLs of the nodes are allowed. A client that has used another cluster is refused.
     pub fn server(&self, services: Services) -> HttpServer {
         self.inner.server(services)

@@ -22,6 +22,7 @@
 // The pages under docs/internals/ explain this module, and have its glossary.
 
 mod apply;
+mod binary;
 mod calls;
 mod checks;
 mod config;
@@ -39,6 +40,8 @@ mod memory;
 mod open;
 mod outcome;
 mod repair;
+mod resume;
+pub(crate) mod runner;
 mod snapshots;
 mod space;
 mod state;
@@ -48,7 +51,6 @@ mod waiters;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -58,6 +60,7 @@ use traitwire::CallContext;
 use self::apply::replay::{new_row_store, open_base};
 use self::apply::transfers::Transfers;
 use self::apply::{Applier, Start, StopRequest};
+use self::calls::memory::InFlightRoom;
 use self::large::LargeAnswers;
 use self::leader::LeaderTasks;
 use self::log::calendar::system_ms;
@@ -134,6 +137,7 @@ pub(crate) struct DynRsm {
     waiters: Waiters,
     /// The commands that wait for changed rows to reach the disk take this in turn.
     stalled_commands: tokio::sync::Mutex<()>,
+    in_flight_room: InFlightRoom,
     large: LargeAnswers,
     /// Held while a page of rows is read for an operator.
     inspections: Arc<tokio::sync::Mutex<()>>,
@@ -168,7 +172,6 @@ impl DynRsm {
     fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start, config: RsmConfig) -> Arc<Self> {
         let machine_type = start.state.machine.machine_type();
         let supported = start.state.supported.clone();
-        let holds_version = AtomicBool::new(start.drop_rules.holds_version);
         let declared = start.drop_rules.declared.clone();
         // Only a test of the simulator shrinks the limits.
         let limits = tiny_limits().unwrap_or(start.limits);
@@ -179,23 +182,17 @@ impl DynRsm {
         let status = applier.status.clone();
         let budget = Arc::new(Budget::new());
         let problems = raft.shared_problems();
-        let reporter = Arc::new(Reporter {
-            status: status.clone(),
-            budget: budget.clone(),
-            limits,
-            problems,
-            supported,
-            holds_version,
-        });
+        let reporter =
+            Arc::new(Reporter { status: status.clone(), budget: budget.clone(), limits, problems, supported });
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
         // full snapshots for followers, and one answers the leader's polls.
         let receiver = reporter.clone();
         raft.check_snapshots(move |snapshot| {
             let checked = machine_type.check_for(Use::Receive, snapshot)?;
-            let holds_version = receiver.holds_version.load(Ordering::Relaxed);
+            let holds_version = receiver.status.holds_version();
             let rules = DropRules { declared: declared.clone(), holds_version };
-            rules.check(Some(&checked), &KnownFields::default(), &receiver.supported).map_err(invalid)
+            rules.check(Some(&checked), &KnownFields::default(), &receiver.supported).map(drop).map_err(invalid)
         });
         let access = raft.snapshot_access();
         access.sender.get_or_init(|| Box::new(Transfers::new(access.snapshots.clone(), handles.tables.store.clone())));
@@ -219,6 +216,7 @@ impl DynRsm {
             leader,
             waiters,
             stalled_commands: tokio::sync::Mutex::default(),
+            in_flight_room: InFlightRoom::default(),
             large: LargeAnswers::default(),
             inspections: Arc::default(),
             session_secret: (fastrand::u64(..), fastrand::u64(..)),
@@ -321,7 +319,7 @@ impl DynRsm {
         hash >> 32
     }
 
-    /// Commits a decision that makes the timers that have panicked due again. Fails unless this node leads.
+    /// Commits a decision that gives failed timers and a failed upgrade another try. Fails unless this node leads.
     pub(crate) async fn retry_timers(&self) -> Result<(), ReplyErr> {
         self.leader.decide_on_request(Decision::RetryTimers).await
     }
@@ -335,7 +333,7 @@ impl DynRsm {
     /// Keeps the cluster from raising its versions, or allows that again. This changes only what this node offers when
     /// the leader polls it.
     pub(crate) fn hold_version(&self, holds: bool) {
-        self.reporter.holds_version.store(holds, Ordering::Relaxed);
+        self.status.hold_version(holds);
     }
 
     /// Hands the leadership over, if this node has it.
@@ -399,10 +397,20 @@ impl DynRsm {
         self.status.summary().checks.last_result
     }
 
+    /// Whether the binary is new, and no consistency check has compared its data so far.
+    pub(crate) fn is_on_trial(&self) -> bool {
+        self.status.summary().checks.is_on_trial
+    }
+
+    /// Whether the data has begun to differ from that of a quorum under this binary.
+    pub(crate) fn has_new_difference(&self) -> bool {
+        self.status.summary().checks.has_new_difference
+    }
+
     /// The versions in the log beside those that this binary can run, and the number of timers of each method.
     pub(crate) fn versions(&self) -> VersionsReply {
         let versions = self.reporter.supported.beside(&self.status.versions());
-        let holds_version = self.reporter.holds_version.load(Ordering::Relaxed);
+        let holds_version = self.status.holds_version();
         let release = crate::program_name::release();
         VersionsReply::new(versions, holds_version, Some(release), self.effects().timer_counts())
     }

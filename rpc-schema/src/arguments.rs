@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use crate::check::check_definition;
 use crate::schema::{Definitions, ROOT, Schema, Type};
+use crate::since::{TooNew, too_new};
 use crate::{MethodDescriptor, Parameters, ViolationKind};
 
 /// The names of the fields of a method's message, in the order of declaration. `None` if the message is not an object
@@ -48,6 +49,11 @@ impl ArgumentRules {
             }
             Err(_) => Some("they are too large or too deep to be checked".to_owned()),
         }
+    }
+
+    /// The first variant in valid arguments that needs a version of their service above `version`.
+    pub fn too_new(&self, arguments: &Value, version: u32) -> Option<TooNew> {
+        too_new(&self.0[ROOT], &self.0, arguments, version)
     }
 
     /// Whether the field `list` is a list of objects with the field `name`.

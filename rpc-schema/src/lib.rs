@@ -65,6 +65,7 @@ mod references;
 #[cfg_attr(not(feature = "documents"), allow(dead_code, reason = "documents use the rest"))]
 mod schema;
 mod service_index;
+mod since;
 #[cfg(feature = "documents")]
 pub mod testing;
 #[doc(hidden)]
@@ -100,3 +101,5 @@ pub use nearest::nearest;
 #[doc(hidden)]
 pub use nearest::{nearest_method, resembles};
 pub use service_index::{assert_distinct_names, join_services};
+#[doc(hidden)]
+pub use since::TooNew;

@@ -48,6 +48,8 @@ pub(crate) struct Schema {
     pub(crate) aliases: Vec<String>,
     /// Whether values that the enum does not list are read too (`x-open-enum`).
     pub(crate) is_open_enum: bool,
+    /// The version of its replicated service that a variant needs (`x-since`).
+    pub(crate) since: Option<u32>,
     pub(crate) protobuf: Protobuf,
 
     /// Whether this is the schema `false`, which allows nothing.

@@ -2,6 +2,7 @@
 
 mod keys;
 mod overloaded;
+mod split;
 mod unreadable;
 
 use std::path::{Path, PathBuf};

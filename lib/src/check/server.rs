@@ -16,9 +16,7 @@ use super::rule::Violation;
 use super::target::{Observation, Outcome, Request, Target};
 use crate::call::Call;
 use crate::dispatch::Server;
-use crate::error::{RpcError, RpcResult};
-use crate::handler::is_panic;
-use crate::json::decode::is_misfit;
+use crate::error::{Cause, RpcError, RpcResult};
 use crate::stream::{self, Items, StreamItem, StreamSlot};
 
 /// Streams stay open while later calls run, since those may cause their items. The oldest makes room.
@@ -110,7 +108,7 @@ impl Target for PlainServer<'_> {
         let result = self.dispatch(call_of(request, &slot), request.timeout, seen).await;
         seen.outcome = match (result, slot.take()) {
             (None, _) => Outcome::None,
-            (Some(Err(error)), _) if is_misfit(&error, method) => Outcome::Refused(error),
+            (Some(Err(error)), _) if error.cause() == Cause::Misfit => Outcome::Refused(error),
             (Some(Err(error)), _) => {
                 check_error(&error)?;
                 Outcome::Failed(error)
@@ -157,7 +155,7 @@ fn call_of(request: &Request, slot: &StreamSlot) -> Call {
 
 /// Fails if the runtime has made this error of a panic, or of a message that JSON cannot hold.
 fn check_error(error: &RpcError) -> Result<(), Violation> {
-    if is_panic(error) {
+    if error.cause() == Cause::Panic {
         return Err(last_panic(error.message()));
     }
     check_encoded(error)

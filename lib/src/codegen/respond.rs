@@ -100,10 +100,14 @@ where
 #[cold]
 pub(super) fn unencodable(method: &MethodDescriptor, what: &str, error: &dyn Display) -> RpcError {
     RpcError::internal(format!("the {what} of `{}` cannot be sent as JSON: {}", method.name, brief(error)))
+        .with_reason(UNENCODABLE)
 }
+
+/// The reason of that error. A replicated service passes its errors on as JSON, which a private cause would not survive.
+const UNENCODABLE: &str = "unencodable";
 
 /// Whether [`unencodable`] has made this error.
 #[cfg(feature = "testing")]
 pub(crate) fn is_unencodable(error: &RpcError) -> bool {
-    error.code() == crate::Code::Internal && error.message().contains("` cannot be sent as JSON: ")
+    error.has_reason(UNENCODABLE)
 }

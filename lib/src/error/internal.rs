@@ -54,10 +54,11 @@ impl From<io::Error> for RpcError {
 
 /// Logs an error, and returns one for the caller that lacks its text.
 #[cold]
-fn hide(error: &dyn Error) -> RpcError {
+fn hide(error: &(dyn Error + 'static)) -> RpcError {
     static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
     if let Some(suppressed) = THROTTLE.permit() {
         tracing::error!(suppressed, "a call failed: {}", brief(with_causes(error)));
     }
-    RpcError::internal("an internal error; see the server's log")
+    let hidden = RpcError::internal("an internal error; see the server's log");
+    if error.downcast_ref().is_some_and(tokio::task::JoinError::is_panic) { hidden.for_panic() } else { hidden }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::{Code, Executed, Inner, RpcError, TYPED_ERROR, embedded, is_rounded};
+use super::{Code, Executed, Inner, RpcError, TYPED_ERROR, Uncompared, embedded, is_rounded};
 
 /// The prefix of the types of our own details: the entry about execution, a typed error, or anything else.
 const DETAIL_TYPE_PREFIX: &str = "traitwire.";
@@ -96,7 +96,14 @@ impl<'de> Deserialize<'de> for RpcError {
         }
         // Inside a typed error, the error around this one may weaken the statement.
         let executed = embedded::on_deserialize(executed);
-        let inner = Inner { code: wire.code, message: wire.message.into_owned(), executed, details, exact };
+        let inner = Inner {
+            code: wire.code,
+            message: wire.message.into_owned(),
+            executed,
+            details,
+            exact,
+            cause: Uncompared::default(),
+        };
         Ok(Self { inner: Box::new(inner) })
     }
 }

@@ -18,12 +18,12 @@ use serde::Serialize;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use traitwire_schema::{MethodDescriptor, Parameters};
+use traitwire_schema::{MethodDescriptor, Parameters, TooNew};
 
 use self::strict::{Exact, Fast, FindingUnknown, Seen, Strict};
 use self::unknown::Search;
 pub use self::unknown::UnknownFields;
-use crate::error::{RpcError, RpcResult};
+use crate::error::{Cause, RpcError, RpcResult};
 use crate::log::brief;
 
 /// Decodes the arguments of a method. Also returns whether they may have unknown fields.
@@ -135,15 +135,23 @@ pub(crate) fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResu
     }
 }
 
+/// Refuses arguments with a variant that needs a version of their replicated service above `version`.
+pub fn check_version(method: &'static MethodDescriptor, json: &str, version: u32) -> RpcResult<()> {
+    let arguments = serde_json::from_str(&message(method, json)).map_err(|error| misfit(method, &error))?;
+    let Some(TooNew { path, since, .. }) = rules::rules(method).too_new(&arguments, version) else { return Ok(()) };
+    let place = if path.is_empty() { "the argument".to_owned() } else { format!("`{}`", brief(path)) };
+    let message = format!(
+        "{place} of `{}` has a variant that needs version {since} of the service, and the cluster has version \
+         {version}: upgrade the remaining nodes, and end any `--hold-version`",
+        method.name
+    );
+    Err(RpcError::new(crate::Code::FailedPrecondition, message).not_executed())
+}
+
 /// The error for arguments that are wrong as a whole, or whose mistake `why` locates itself.
 fn misfit(method: &MethodDescriptor, why: &dyn std::fmt::Display) -> RpcError {
     RpcError::invalid_argument(format!("the arguments do not fit `{}`: {}", method.name, brief(why)))
-}
-
-/// Whether this module has refused the arguments of a call with this error, so that its method has not run.
-#[cfg(feature = "testing")]
-pub(crate) fn is_misfit(error: &RpcError, method: &MethodDescriptor) -> bool {
-    error.code() == crate::Code::InvalidArgument && error.message().contains(&format!("not fit `{}`", method.name))
+        .with_cause(Cause::Misfit)
 }
 
 /// The arguments of a command in a log, as a whole message.
@@ -295,7 +303,7 @@ where
         // The path and the error may quote names and values from the arguments, and those can be of any length.
         Err(Refusal::Mismatch(Mismatch { path: Some(path), error })) => {
             let message = format!("{} does not fit `{}`: {}", place(&path), method.name, brief(error));
-            Err(RpcError::invalid_argument(message))
+            Err(RpcError::invalid_argument(message).with_cause(Cause::Misfit))
         }
     }
 }
@@ -309,7 +317,8 @@ fn reject_misplaced_lists<A: Serialize>(method: &'static MethodDescriptor, json:
             "{} does not fit `{}`: invalid type: a list where an object belongs",
             place(&path),
             method.name
-        ))),
+        ))
+        .with_cause(Cause::Misfit)),
     }
 }
 

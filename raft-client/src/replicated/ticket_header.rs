@@ -6,10 +6,13 @@
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::{CallOptions, RpcError, RpcResult};
 
-use crate::services::rsm::{ReplyErr, Ticket};
+use crate::services::rsm::{NO_SESSION, ReplyErr, Ticket};
 
 /// Holds `session.number.answered_below`.
 pub static TICKET: HeaderName = HeaderName::from_static("x-traitwire-ticket");
+
+/// Nodes up to release 0.1.4 send no reason with [`ReplyErr::NoSession`], and always this message.
+const NO_SESSION_UNTIL_0_1_4: &str = "the session has ended: open a new one";
 
 pub fn write(Ticket { session, number, answered_below }: Ticket) -> CallOptions {
     let value = HeaderValue::try_from(format!("{session}.{number}.{answered_below}")).expect("digits and dots fit");
@@ -33,6 +36,11 @@ pub fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
 /// Whether a forwarded command has failed because its session has ended. Only the client knows whether an earlier copy
 /// may have run, so only it may send the command again without the request id.
 pub fn is_refused(error: &ReplyErr) -> bool {
-    // Texts are compared, because `NoSession` keeps only its message when it travels as an `RpcError`.
-    !error.may_be_submitted() && error.to_string() == ReplyErr::NoSession.to_string()
+    match error {
+        ReplyErr::NoSession => true,
+        ReplyErr::NoAnswer { submitted: false, message, cause } => {
+            cause.as_ref().is_some_and(|cause| cause.has_reason(NO_SESSION)) || message == NO_SESSION_UNTIL_0_1_4
+        }
+        _ => false,
+    }
 }

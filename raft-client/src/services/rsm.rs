@@ -296,6 +296,9 @@ pub enum ReplyErr {
     Unimplemented(RpcError),
 }
 
+/// The reason of [`ReplyErr::NoSession`] while it travels as an [`RpcError`].
+pub(crate) const NO_SESSION: &str = "no_session";
+
 /// How the error for a reused key begins in every release. [`ReplyErr`] cannot get a variant for it.
 const KEY_REUSED: &str = "this idempotency key was used with another method or other arguments";
 
@@ -391,16 +394,15 @@ impl From<ReplyErr> for RpcError {
         let converted = match &error {
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => Self::resource_exhausted(message),
             ReplyErr::Invalid(_) if error.is_key_reused() => {
-                Self::invalid_argument(message).with_detail(serde_json::json!({ "reason": "idempotency_key_reused" }))
+                Self::invalid_argument(message).with_reason("idempotency_key_reused")
             }
             ReplyErr::Invalid(_) => Self::invalid_argument(message),
             ReplyErr::NotYetKnown(_) => Self::new(Code::FailedPrecondition, message),
             // `submitted` decides below whether the command may have run, so what the cause says of it is reset.
             ReplyErr::NoAnswer { cause: Some(cause), .. } => cause.clone().maybe_executed(),
             ReplyErr::Failed(error) | ReplyErr::Unimplemented(error) => return error.clone(),
-            ReplyErr::WrongLeader { .. } | ReplyErr::NoSession | ReplyErr::NoAnswer { .. } => {
-                Self::unavailable(message)
-            }
+            ReplyErr::NoSession => Self::unavailable(message).with_reason(NO_SESSION),
+            ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. } => Self::unavailable(message),
         };
         // Without `not_executed`, the command counts as possibly executed.
         if error.may_be_submitted() { converted } else { converted.not_executed() }

@@ -43,9 +43,10 @@ pub(super) enum Debug {
     },
     Snapshot(snapshot::Snapshot),
     Recover(recover::Recover),
-    /// Run the timers that have panicked again.
+    /// Run the timers that have panicked again, and an upgrade method that has.
     ///
-    /// Use it once all nodes run a release that fixes them. They also run again when a version rises.
+    /// Use it once all nodes run a release that fixes them. The timers also run again when a version rises, and the
+    /// upgrade when a node runs another binary.
     ///
     /// Exit codes: 0 the timers are due again; 1 the cluster has refused, or has not answered; 2 wrong usage.
     RetryTimers(Request),

@@ -117,8 +117,8 @@ impl<R: Replicated> Program<R> {
     /// Adds an option with a value to `serve` and `cluster`, with a variable like the others. Tasks and layers read it
     /// with [`setting`](super::setting). Commands of the service must not, since nodes may have different values.
     ///
-    /// If a setting is called `threads`, `mcp`, `drop-field` or `idle-timeout`, the built-in option gets the prefix
-    /// `node-`.
+    /// If a setting is called `threads`, `mcp`, `drop-field`, `idle-timeout` or `accept-changed-results`, the built-in
+    /// option gets the prefix `node-`.
     pub fn setting(mut self, name: &'static str, help: &'static str) -> Self {
         self.application.settings.push((name, help));
         self

@@ -239,6 +239,7 @@ impl Serve {
         config.bootstrap = self.bootstrap;
         config.join = join;
         config.holds_version = self.options.hold_version;
+        config.accepts_changed_replies |= self.options.accepts_changed_results;
         config.dropped_fields.extend(self.options.dropped_fields.iter().cloned());
         config.quota_bytes = self.options.quota_bytes;
         // The client for calls to other nodes, which uses a renewed certificate without a restart.

@@ -15,6 +15,7 @@ use super::arguments::Endpoints;
 use super::failure::Failure;
 use super::output::{note, print_line};
 use super::request::{NodeError, Nodes};
+use crate::node::state_service::NOT_CURRENT;
 use crate::program_name::program_name;
 use crate::reflect::json::quoted;
 use crate::rsm::inspect::PAGE_ITEMS_MAX;
@@ -321,7 +322,7 @@ fn explain(NodeError { url, error }: NodeError) -> Failure {
             let message = format!("{url} has no data directory, or runs an earlier release, where only `export` works");
             return Failure::new(message).with("code", error.code().as_str());
         }
-        Code::Unavailable if error.message().contains("cannot confirm") => "; --stale reads what the node has",
+        Code::Unavailable if error.has_reason(NOT_CURRENT) => "; --stale reads what the node has",
         _ => "",
     };
     Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())

@@ -37,8 +37,8 @@ pub(super) struct Status {
     /// How long to wait for the answer of each node, such as 5, 0.5 or 500ms.
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     timeout: Duration,
-    /// Also exit with 1 if any node has a problem, knows no leader or cannot reach another member, although the
-    /// cluster serves.
+    /// Also exit with 1 if any node is not ready, has a problem, knows no leader or cannot reach another member,
+    /// although the cluster serves.
     #[arg(long)]
     strict: bool,
     /// Print one JSON object per line.
@@ -111,7 +111,7 @@ fn needs_attention(node: &OverviewReply, survey: &Survey) -> bool {
     let is_cut_off = node.status.leader.is_none() || !node.unreachable.is_empty();
     let has_warning = !warning(&node.status).is_empty();
     // An outsider is a node that the list of the members lacks.
-    is_cut_off || has_warning || survey.is_outsider(&node.status)
+    is_cut_off || has_warning || node.is_ready == Some(false) || survey.is_outsider(&node.status)
 }
 
 fn print_table(survey: &Survey) -> Result<(), Failure> {
@@ -129,7 +129,9 @@ fn print_table(survey: &Survey) -> Result<(), Failure> {
                 let warning = warning(&node.status);
                 let peers: String = node.unreachable.iter().map(cannot_reach).collect();
                 let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
-                print_line(format_args!("{row}{url}{warning}{snapshot}{}", readable(&peers)))?;
+                let has_no_other_reason = warning.is_empty() && snapshot.is_empty();
+                let unready = if node.is_ready == Some(false) && has_no_other_reason { "  (not ready)" } else { "" };
+                print_line(format_args!("{row}{url}{warning}{snapshot}{unready}{}", readable(&peers)))?;
             }
             Ok(Answer::Memory) => {
                 let row = format!("{:<4}memory", "-");
@@ -159,6 +161,9 @@ fn node_json(url: &str, node: &OverviewReply, survey: &Survey) -> Result<serde_j
     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
     line["url"] = json!(url);
     line["lag"] = json!(lag(status, survey));
+    if let Some(is_ready) = node.is_ready {
+        line["ready"] = json!(is_ready);
+    }
     if survey.is_outsider(status) {
         line["member"] = json!(false);
     }

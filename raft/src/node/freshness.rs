@@ -4,6 +4,7 @@
 //! the caller that nothing has changed. The state is *outdated* if the node is stopping, cannot take part in its
 //! cluster, has long known no leader, or is far behind.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ const BEHIND_MAX: Duration = Duration::from_secs(5);
 /// Without a leader, the state counts as fresh for this many election timeouts, so that an election closes no streams.
 const LEADERLESS_TIMEOUTS_MAX: u32 = 5;
 
+/// How long a node with a new binary waits for a consistency check before it is ready all the same. A log that takes no
+/// entries has no checks, and callers must still reach it.
+const TRIAL_TIME_MAX: Duration = Duration::from_secs(30);
+
 /// What the monitor has found out about the state, for streams and health checks.
 pub(super) struct Freshness {
     pub(super) lag: Lag,
@@ -28,6 +33,8 @@ pub(super) struct Freshness {
     waits_to_stop: AtomicBool,
     /// Whether the node had been without a leader for too long when the monitor last checked.
     is_leaderless: AtomicBool,
+    /// When the node was first found to have caught up, and to wait only for its trial.
+    trial_began_at: OnceLock<Instant>,
     /// Wakes the tasks that wait in [`Freshness::outdated`].
     alarm: Notify,
 }
@@ -39,6 +46,7 @@ impl Freshness {
             is_stopping: AtomicBool::new(false),
             waits_to_stop: AtomicBool::new(false),
             is_leaderless: AtomicBool::new(false),
+            trial_began_at: OnceLock::new(),
             alarm: Notify::new(),
         }
     }
@@ -60,12 +68,36 @@ impl Freshness {
         self.waits_to_stop.load(Ordering::Relaxed)
     }
 
-    /// Whether the node can do its part in a quorum: it has finished its start, keeps up, and has a sound disk.
+    /// Whether the node can do its part in a quorum: it has finished its start, keeps up, and has a sound disk and
+    /// the right data.
     pub(super) fn is_ready(&self, rsm: &DynRsm) -> bool {
+        let is_sound = !rsm.raft().problems().has_disk_fault() && self.check_data(rsm).is_ok();
+        self.has_started(rsm) && self.check(rsm).is_ok() && is_sound
+    }
+
+    /// Whether the node knows a leader, and has applied what that had when they first met.
+    fn has_started(&self, rsm: &DynRsm) -> bool {
         let status = rsm.raft().status();
         let knows_leader = status.leader.is_some();
-        let has_started = self.lag.entries_left_to_start(status.newest_index(), rsm.applied_index(), knows_leader) == 0;
-        knows_leader && has_started && self.check(rsm).is_ok() && !rsm.raft().problems().has_disk_fault()
+        self.lag.entries_left_to_start(status.newest_index(), rsm.applied_index(), knows_leader) == 0 && knows_leader
+    }
+
+    /// Checks that this binary has not made the data differ from that of a quorum. A new binary passes only once that
+    /// was compared, or a rollout would go on before anybody knows.
+    pub(super) fn check_data(&self, rsm: &DynRsm) -> Result<(), String> {
+        if rsm.has_new_difference() {
+            return Err("the data of this node differs from that of a majority: see `status`".to_owned());
+        }
+        if !rsm.is_on_trial() {
+            return Ok(());
+        }
+        if self.has_started(rsm) {
+            self.trial_began_at.get_or_init(Instant::now);
+        }
+        if self.trial_began_at.get().is_some_and(|began_at| began_at.elapsed() >= TRIAL_TIME_MAX) {
+            return Ok(());
+        }
+        Err("the binary is new, and the node waits until its data is compared with that of the others".to_owned())
     }
 
     pub(super) fn begin_to_stop(&self) {

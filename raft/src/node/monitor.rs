@@ -32,9 +32,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a peer may take to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often a leader asks the voters which commands they understand, while they may not know all of its own.
-const ASK_FOR_COMMANDS_EVERY: Duration = Duration::from_secs(1);
-
 /// How often the time is recorded in the log while no commands arrive. A new leader continues from that time.
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10);
 
@@ -59,8 +56,6 @@ pub(super) struct Monitor {
     overdue_watch: OverdueWatch,
     freshness: Arc<Freshness>,
     noted: Arc<Noted>,
-    /// When this node asks for the commands of the voters, if it leads.
-    asks_at: Instant,
     /// When this node may note the time again, if it leads.
     notes_at: Instant,
     /// When this node may try again to hand over because of its disk.
@@ -81,14 +76,18 @@ impl Monitor {
             overdue_watch: OverdueWatch::default(),
             freshness,
             noted,
-            asks_at: now,
             notes_at: now,
             hands_over_at: now,
         }
     }
 
     /// Watches the node until the task is aborted.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(self) {
+        let commands = commands::keep_known(self.rsm.clone(), self.others.clone());
+        tokio::join!(biased; self.watch(), commands);
+    }
+
+    async fn watch(mut self) {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut membership = self.rsm.raft().membership();
@@ -125,9 +124,6 @@ impl Monitor {
         if status.leader.is_some() {
             self.rsm.raft().problems().resolve(ProblemKind::Refused);
         }
-        if status.leader == Some(self.id) {
-            self.ask_for_commands_if_due(now);
-        }
         self.note_time_if_due(now);
         // A node that belongs to no cluster misses no leader. It reports elsewhere what it waits for.
         let is_led = status.leader.is_some() || self.voters.is_empty();
@@ -136,18 +132,6 @@ impl Monitor {
         }
         // This closes the streams of the state if that may be stale by now.
         self.freshness.observe(&self.rsm, self.leader_watch.missing_for(now));
-    }
-
-    /// Asks the members which commands they understand, as long as the log does not name all of this leader's.
-    fn ask_for_commands_if_due(&mut self, now: Instant) {
-        if now < self.asks_at {
-            return;
-        }
-        self.asks_at = now + ASK_FOR_COMMANDS_EVERY;
-        let names = (self.rsm.machine_type().command_names)();
-        if !names.is_empty() && !self.rsm.has_known_commands(&names) {
-            tokio::spawn(commands::add_known(self.rsm.clone(), self.others.clone()));
-        }
     }
 
     /// Records the time in the log, if this node leads and the log has had no entry for a while. A new leader continues

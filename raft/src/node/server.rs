@@ -49,6 +49,7 @@ impl DynNode {
             .allow_dynamic_hosts(move || node_for_hosts.urls().iter().filter_map(|url| host(url)).collect())
             .json_endpoint("status", move || service::status_page(&node_for_status.rsm))
             .health_check(Probe::Live, "disk", check(Self::check_disk))
+            .health_check(Probe::Ready, "data", check(Self::check_data))
             .health_check(Probe::Ready, "leader", check(Self::check_leader))
             .health_check(Probe::Ready, "log", check(Self::check_log))
             .health_check(Probe::Ready, "member", check(Self::check_member))
@@ -89,6 +90,10 @@ impl DynNode {
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    fn check_data(&self) -> Result<(), String> {
+        self.freshness.check_data(&self.rsm)
     }
 
     /// Checks that the node knows a leader, and finds no other cluster at its URL.

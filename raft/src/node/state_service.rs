@@ -15,6 +15,9 @@ use crate::services::state::{
     StateRowsArgs, StateRowsReply, StateTablesReply, StateTimersArgs, StateTimersReply,
 };
 
+/// The reason of the error for a read that would work with stale consistency.
+pub(crate) const NOT_CURRENT: &str = "not_current";
+
 /// How long a node may take to find a leader and to catch up with it.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
@@ -35,7 +38,8 @@ impl NodeService {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no leader has answered within {CATCH_UP_MAX:?}"),
         };
-        Err(RpcError::unavailable(format!("this node cannot confirm that its state is current: {reason}")))
+        Err(RpcError::unavailable(format!("this node cannot confirm that its state is current: {reason}"))
+            .with_reason(NOT_CURRENT))
     }
 }
 

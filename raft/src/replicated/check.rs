@@ -19,6 +19,8 @@ use self::copy::{Answer, Saved, StateCopy, pending_timers};
 use super::methods::Methods;
 use super::{Machine, Replicated};
 use crate::access::caller_name;
+use crate::rsm::effects::Timer;
+use crate::rsm::runner::Step;
 use crate::rsm::{ApplyContext, DynMachine};
 
 const DAY_MS: u64 = 86_400_000;
@@ -87,6 +89,15 @@ struct Copies<'a> {
     time_ms: u64,
 }
 
+/// What both copies run.
+#[derive(Clone, Copy)]
+enum Cause<'a> {
+    /// A request, and its text in the log.
+    Command(&'a Request, &'a str),
+    /// The timer of the original, and that of the restored copy.
+    Timers([&'a Timer; 2]),
+}
+
 /// What a command has done.
 struct Applied {
     result: RpcResult<String>,
@@ -134,7 +145,7 @@ impl<'a> Copies<'a> {
     fn run_command(&mut self, request: &Request, seen: &mut Observation) -> Result<(), Violation> {
         let call = member(request.method.name, &request.arguments.to_string());
         self.revision = self.revision.max(request.number * REVISIONS_PER_CALL);
-        let first = self.apply([&call, &call], Some(request), seen)?;
+        let first = self.apply(Cause::Command(request, &call), seen)?;
         if first.result.is_err_and(|error| error.executed() == Executed::No) {
             return match first.effect {
                 Some(effect) => Err(Rule::NotExecuted.broken(format!("The last call has {effect}"))),
@@ -144,7 +155,7 @@ impl<'a> Copies<'a> {
         // No time passes before the second copy, so an idempotent command may note the time, or restart a timer.
         if request.method.idempotency == Idempotency::Idempotent {
             seen.is_in_second_copy = true;
-            if let Some(effect) = self.apply([&call, &call], Some(request), seen)?.effect {
+            if let Some(effect) = self.apply(Cause::Command(request, &call), seen)?.effect {
                 return Err(Rule::Idempotent.broken(format!("The second copy has {effect}")));
             }
             seen.is_in_second_copy = false;
@@ -152,17 +163,17 @@ impl<'a> Copies<'a> {
         self.advance_to(self.time_ms, seen)
     }
 
-    /// Runs a command on both copies, and compares them. The first call is for the original. A timer has no request.
-    fn apply(
-        &mut self,
-        calls: [&str; 2],
-        request: Option<&Request>,
-        seen: &mut Observation,
-    ) -> Result<Applied, Violation> {
+    /// Runs a command or a timer on both copies, and compares them.
+    fn apply(&mut self, cause: Cause<'_>, seen: &mut Observation) -> Result<Applied, Violation> {
+        let (request, steps) = match cause {
+            Cause::Command(request, call) => (Some(request), [(Step::Command, call); 2]),
+            Cause::Timers(timers) => (None, timers.map(|timer| (Step::Timer(timer), timer.call()))),
+        };
+        let [(step, call), (restored_step, restored_call)] = steps;
         self.revision += 1;
         let cx = self.context(request.and_then(|request| request.caller.as_deref()));
-        let timers_before = pending_timers(&self.original.effects);
-        let answer = self.original.apply(&cx.clone(), calls[0])?;
+        let timers_before = pending_timers(&self.original.runner.effects);
+        let answer = self.original.apply(cx.clone(), step, call)?;
         if request.is_some() && !seen.is_in_second_copy {
             seen.outcome = outcome_of(answer.result.clone());
         }
@@ -172,7 +183,7 @@ impl<'a> Copies<'a> {
         seen.digests.extend([answer.digest.clone(), self.digest.clone()]);
         seen.items.extend(answer.events.iter().cloned());
 
-        compare_answers(&answer, &on_restored(|| self.restored.apply(&cx, calls[1]))??)?;
+        compare_answers(&answer, &on_restored(|| self.restored.apply(cx, restored_step, restored_call))??)?;
         self.compare_states("A copy that was restored before the last step")?;
         let saved = self.original.save()?;
         self.restored.machine = saved.restore((self.new_machine)(), self.revision)?;
@@ -181,7 +192,7 @@ impl<'a> Copies<'a> {
             self.compare_states("A copy that is saved and restored now")?;
         }
 
-        let timers = pending_timers(&self.original.effects);
+        let timers = pending_timers(&self.original.runner.effects);
         seen.state_bytes = saved.bytes() + timers.iter().map(|timer| timer.bytes()).sum::<usize>();
         let changed_timer = timers.symmetric_difference(&timers_before).next();
         let effect = if let Some(path) = changed.first() {
@@ -208,15 +219,15 @@ impl<'a> Copies<'a> {
     /// Lets time pass, and runs each timer at its time.
     fn advance_to(&mut self, end_ms: u64, seen: &mut Observation) -> Result<(), Violation> {
         for _ in 0..TIMERS_PER_STEP_MAX {
-            let Some(timer) = self.original.effects.take_due(end_ms) else {
+            let Some(timer) = self.original.runner.effects.take_due(end_ms) else {
                 self.time_ms = end_ms;
                 break;
             };
             self.time_ms = self.time_ms.max(timer.due_ms);
             seen.timers.push(timer.call().to_owned());
-            // Digests leave out the arguments of timers. So each copy runs its own, which shows if they differ.
-            let of_restored = self.restored.effects.take_due(end_ms).unwrap_or_else(|| timer.clone());
-            self.apply([timer.call(), of_restored.call()], None, seen)?;
+            // Each copy runs its own timer, whose text may have another order of a set.
+            let of_restored = self.restored.runner.effects.take_due(end_ms).unwrap_or_else(|| timer.clone());
+            self.apply(Cause::Timers([&timer, &of_restored]), seen)?;
         }
         Ok(())
     }
@@ -265,7 +276,7 @@ impl Target for Copies<'_> {
 
     fn choose_wait(&mut self, random: u64) -> Option<Duration> {
         let mut random = fastrand::Rng::with_seed(random);
-        let next_due_ms = *self.original.effects.next_due_ms().borrow();
+        let next_due_ms = *self.original.runner.effects.next_due_ms().borrow();
         let wait_ms = match next_due_ms {
             Some(due_ms) if random.bool() => due_ms.saturating_sub(self.time_ms).min(*WAITS_MS.last()?),
             _ => random.choice(WAITS_MS)?,

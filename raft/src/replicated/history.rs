@@ -4,6 +4,7 @@
 //! commands with the digests of their replies and of the state after them, and the snapshot at the end.
 //!
 //! Format 2 names the parts of the snapshot, and adds the timers that were pending in it, as commands with a time.
+//! Format 3 says which commands are timers, so that a node's rules for those apply.
 
 mod running;
 
@@ -21,12 +22,16 @@ use super::{Machine, Replicated};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::rsm::machine::parts::{Layout, SavedParts, Tree};
 use crate::rsm::machine::supported::SupportedVersions;
-use crate::rsm::machine::version::Versions;
+use crate::rsm::machine::version::{RsmVersion, Versions};
+use crate::rsm::runner::Rules;
 use crate::rsm::{DynMachine, MACHINERY, MachineType, Parts};
 use crate::services::raft::SnapshotBytes;
 use crate::storage::format;
 
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
+
+/// The rules for files of the formats 1 and 2: no timer holds the time back, or has to wait for its turn.
+const RULES_BEFORE_FORMAT_3: Rules = Rules { rsm: RsmVersion(3), ..Rules::NEWEST };
 
 /// With this variable, a history that is missing is recorded.
 const RECORD: &str = "TRAITWIRE_TEST_RECORD";
@@ -36,6 +41,12 @@ const ADVICE: &str = "raise `version` in `#[service]`, and keep the old rule whi
 /// The advice if the same code that has just recorded a history does not repeat it.
 const ADVICE_FOR_SAME_CODE: &str =
     "the method is not deterministic; use `cx.time()` and `cx.random()`, and do not rely on the order of a hash map";
+
+/// The first line of a history file.
+#[derive(Deserialize)]
+struct FormatLine {
+    format: u32,
+}
 
 /// A line of a history file, after the one with the format.
 #[derive(Serialize, Deserialize)]
@@ -52,6 +63,9 @@ enum HistoryLine {
         call: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         caller: Option<String>,
+        /// The key of the timer, if it is one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timer: Option<String>,
         /// The time of a timer that runs after the last call.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         later_ms: Option<u64>,
@@ -146,13 +160,14 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
     let mut lines = vec![HistoryLine::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
     // This runs the test's calls on today's code. It writes no file.
     lines.extend(record(tested, newest.clone(), calls)?);
-    if files.iter().any(|file| file.versions == newest && has_same_commands(file, &lines, mode)) {
+    if files.iter().any(|file| file.versions == newest && has_same_commands(file, &lines, tested, mode)) {
         return Ok(());
     }
 
     let path = free_path(directory, supported, &newest);
     let file = HistoryFile {
         name: String::new(),
+        format: FORMAT,
         versions: newest,
         has_current_digests: true,
         upgraded: BTreeMap::new(),
@@ -203,18 +218,15 @@ fn check_files(
 
 /// Whether a file has the commands that were just recorded in `lines`, so that no new file is needed.
 /// Only the calls are compared, not their replies.
-fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], mode: Mode) -> bool {
-    if commands(&file.lines).eq(commands(lines)) {
-        return true;
+fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], tested: &TestedServices<'_>, mode: Mode) -> bool {
+    if file.format == FORMAT || mode == Mode::Record {
+        return commands(&file.lines).eq(commands(lines));
     }
-    // A file of format 1 lacks the timers that run after the last call. It stays valid, but recording adds a file that
-    // has them.
-    let first_later_timer =
-        lines.iter().position(|line| matches!(line, HistoryLine::Command { later_ms: Some(_), .. }));
-    match (mode, first_later_timer) {
-        (Mode::Check, Some(end)) => commands(&file.lines).eq(commands(&lines[..end])),
-        (Mode::Check, None) | (Mode::Record, _) => false,
-    }
+    // In an older format, timers ran in another order, or not at all after the last call. Such a file stays valid, but
+    // recording adds one that has today's timers.
+    let has_caller =
+        |call: &&String| first_member(call).is_some_and(|(name, _)| tested.access.methods.find(name).is_ok());
+    commands(&file.lines).filter(has_caller).eq(commands(lines).filter(has_caller))
 }
 
 /// The calls of the commands among these lines.
@@ -241,6 +253,7 @@ fn free_path(directory: &Path, supported: &SupportedVersions, versions: &Version
 /// A recorded history.
 struct HistoryFile {
     name: String,
+    format: u32,
     versions: Versions,
     /// Whether its digests have today's format. Otherwise its commands only have to run.
     has_current_digests: bool,
@@ -292,7 +305,7 @@ fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
     let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
     let format_line = lines.next().unwrap_or_default();
     // This refuses a file of a newer format.
-    format::check(format_line.as_bytes(), FORMAT).map_err(|error| error.to_string())?;
+    let FormatLine { format } = format::read(format_line.as_bytes(), FORMAT).map_err(|error| error.to_string())?;
     let lines: Result<Vec<HistoryLine>, _> = lines.map(|line| format::read(line.as_bytes(), FORMAT)).collect();
     let lines = lines.map_err(|error| error.to_string())?;
     let [HistoryLine::Header { digests, versions, upgraded }, .., HistoryLine::Snapshot { .. }] = &lines[..] else {
@@ -300,6 +313,7 @@ fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
     };
     Ok(HistoryFile {
         name: name.to_owned(),
+        format,
         versions: versions.clone(),
         has_current_digests: *digests == DIGEST_FORMAT,
         upgraded: upgraded.clone(),
@@ -314,7 +328,8 @@ fn replay(
     initial_state: &dyn Fn() -> Box<dyn DynMachine>,
     advice: &str,
 ) -> Result<HistoryRunner, String> {
-    let mut runner = HistoryRunner::new(initial_state(), file.versions.clone());
+    let rules = if file.format < 3 { RULES_BEFORE_FORMAT_3 } else { Rules::NEWEST };
+    let mut runner = HistoryRunner::new(initial_state(), file.versions.clone(), rules);
     // The snapshot shows which services the file knows. If it cannot be read, its own line reports that below.
     if let Ok((_, positions)) = restore(file, initial_state) {
         runner.part_positions = Some(positions);
@@ -322,10 +337,11 @@ fn replay(
     for line in &file.lines {
         match line {
             HistoryLine::Header { .. } => {}
-            HistoryLine::Command { call, caller, later_ms, reply, reply_digest, state_digest } => {
+            HistoryLine::Command { call, caller, timer, later_ms, reply, reply_digest, state_digest } => {
                 runner.later_ms = *later_ms;
                 let cannot_run = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");
-                let (new_reply, new_digest) = runner.run(call, caller.as_deref()).map_err(cannot_run)?;
+                let (new_reply, new_digest) =
+                    runner.repeat(timer.as_deref(), call, caller.as_deref()).map_err(cannot_run)?;
                 if let Some(field) = file.differing_field(&new_digest, reply_digest) {
                     // The digest of a reply also covers the effects of the command, such as its timers.
                     if new_reply == *reply {
@@ -339,8 +355,7 @@ fn replay(
             }
             HistoryLine::Snapshot { digest, .. } => {
                 let (restored, _) = restore(file, initial_state)?;
-                runner.machine = restored;
-                runner.later_ms = None;
+                runner.restore(restored);
                 if let Some(field) = file.differing_field(&runner.digest(), digest) {
                     return Err(format!("`{field}` does not come back from its snapshot as it was"));
                 }
@@ -382,12 +397,9 @@ fn upgrade(
     files: &[HistoryFile],
 ) -> Result<Option<Sums>, String> {
     let mut upgraded = None;
-    // Each step raises one service to its next version, and takes an index as an entry of the log would.
+    // Each step raises one service to its next version.
     while let Some((service, to)) = supported.next(&runner.versions, |service, _| service != MACHINERY) {
-        runner.versions.set(service, to);
-        runner.index += 1;
-        let cx = runner.context();
-        runner.machine.upgrade_service(&cx, service, to);
+        runner.upgrade(service, to);
         // A node must be able to save the upgraded state.
         runner.snapshot()?;
         let digest = runner.digest();

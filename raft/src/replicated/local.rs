@@ -23,13 +23,17 @@ use super::follow::{Emits, LiveQueries, QueryAnswer, StreamSource, follow};
 use super::methods::Methods;
 use super::undo::{DynState, TypedState, Undo};
 use crate::rsm::ApplyContext;
-use crate::rsm::effects::{Effects, Queue, Timer};
+use crate::rsm::effects::{Effects, Queue};
 use crate::rsm::idempotency::IdempotencyCache;
+use crate::rsm::runner::{Rules, RunDigests, Runner, Step};
 use crate::services::replicated::key_rules::KeyRules;
 use crate::services::replicated::retries::RecentCommands;
 
 /// The longest sleep of a stream that waits for the next timer.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
+
+/// A local server has no other node to compare itself with.
+const RULES: Rules = Rules { needs_digests: false, ..Rules::NEWEST };
 
 /// Replicated services without a log or a disk, for tests and for applications with one server. The generated
 /// `CounterServer` is this type for the service `Counter`.
@@ -206,6 +210,9 @@ struct LocalNode {
 /// All that a command changes, apart from its timers and events.
 struct LockedState {
     state: Box<dyn DynState>,
+    runner: Runner,
+    /// The runner needs these, although they stay empty.
+    digests: RunDigests,
     undo: Undo,
     keys: IdempotencyCache,
     /// Recognizes retries without a key. It knows commands by their arguments alone, which spares a copy.
@@ -220,14 +227,6 @@ struct LockedState {
     taken_revision: u64,
 }
 
-/// Why a method runs.
-#[derive(Clone, Copy)]
-enum Cause<'a> {
-    /// The current call is a command.
-    Call,
-    Timer(&'a Timer),
-}
-
 impl DynLocalServer {
     fn new(state: Box<dyn DynState>, methods: &'static Methods) -> Self {
         let began_at = Instant::now();
@@ -235,8 +234,11 @@ impl DynLocalServer {
         let since_1970 = began_date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // Revisions begin at the current time in microseconds, so that they exceed those of an earlier process.
         let revision = u64::try_from(since_1970.as_micros()).unwrap_or_default();
+        let effects = AssertUnwindSafe(Effects::default());
         let locked = Mutex::new(LockedState {
             state,
+            runner: Runner::new(effects.clone()),
+            digests: RunDigests::default(),
             undo: Undo::default(),
             keys: IdempotencyCache::default(),
             recent: RecentCommands::default(),
@@ -245,7 +247,6 @@ impl DynLocalServer {
             advanced: Duration::ZERO,
             taken_revision: revision,
         });
-        let effects = AssertUnwindSafe(Effects::default());
         // Events up to this revision count as lost, so that a subscriber of an earlier process notices the gap.
         effects.begin_at(revision);
         Self(Arc::new(LocalNode {
@@ -327,7 +328,7 @@ impl LocalNode {
             };
             locked.time_ms = time_ms;
             let Ok((method, arguments)) = LoggedCall::parts(timer.call()) else { continue };
-            let result = self.run(&mut locked, Cause::Timer(&timer), method, arguments);
+            let result = self.run(&mut locked, Step::Timer(&timer), method, arguments);
             if result.is_err() {
                 // The timer is kept among the failed ones, as at a node.
                 self.effects.put_back(&timer, Queue::Failed, time_ms);
@@ -354,19 +355,18 @@ impl LocalNode {
     }
 
     /// Runs a command or a timer as the next revision, and carries out its effects. One that panics has none.
-    fn run(&self, locked: &mut LockedState, cause: Cause<'_>, method: &str, arguments: &str) -> RpcResult<String> {
+    fn run(&self, locked: &mut LockedState, step: Step<'_>, method: &str, arguments: &str) -> RpcResult<String> {
         locked.revision += 1;
-        let cx = match cause {
-            Cause::Call => self.context(locked, Some(&self.cluster)),
-            Cause::Timer(timer) => {
-                let mut cx = self.context(locked, None);
-                cx.set_timer_turn(self.effects.turn_of(timer, locked.time_ms));
-                cx
-            }
+        let cluster = if matches!(step, Step::Command) { Some(&self.cluster) } else { None };
+        let mut cx = self.context(locked, cluster);
+        let LockedState { state, runner, digests, undo, .. } = locked;
+        undo.take_snapshot_if_due(&mut **state);
+        let ran = runner.run(RULES, step, &mut cx, digests, |cx| undo.run(&mut **state, cx, method, arguments));
+        let reply = match ran.result {
+            // An invalid call returns here. `reply` may be the method's own error, which has effects.
+            Ok(returned) => returned?,
+            Err(_panic) => return Err(undo.undo_panic(&mut **state, method)),
         };
-        // The outer error, such as a panic, returns here. `reply` may be the method's own error, which has effects.
-        let reply = locked.undo.run(&mut *locked.state, &cx, method, arguments)?;
-        self.effects.carry_out(&cx);
         // This wakes the live queries.
         self.effects.note_changes(locked.revision);
         reply
@@ -375,7 +375,8 @@ impl LocalNode {
     /// Answers a query. Its answer is encoded without the lock, because that can take long.
     fn answer(&self, method: &str, arguments: &str) -> QueryAnswer {
         let locked = self.lock_current();
-        let cx = self.context(&locked, Some(&self.cluster));
+        let mut cx = self.context(&locked, Some(&self.cluster));
+        locked.runner.set_query_time(RULES.rsm, &mut cx);
         let answer = locked.state.answer(&cx, method, arguments);
         drop(locked);
         // A query returns a function that writes its answer as JSON.

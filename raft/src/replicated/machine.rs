@@ -171,6 +171,10 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         Methods::for_services::<R>().check_command(command)
     }
 
+    fn check_command_version(command: &str, version_of: &dyn Fn(&str) -> u32) -> Result<(), InvalidInput> {
+        Methods::for_services::<R>().check_version(command, version_of)
+    }
+
     /// Runs a command or a timer, and returns its reply or its error as JSON. Fails only if the call is invalid.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {

@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use traitwire::codegen::{text, unknown_method, usual_form};
+use traitwire::codegen::{check_version, text, unknown_method, usual_form};
 use traitwire::{Bytes, MethodDescriptor, RpcError, RpcResult, ServiceDescriptor};
 use traitwire_raft_client::replicated::call::LoggedCall;
 
@@ -69,6 +69,21 @@ impl Methods {
             }
             (self.check)(name, arguments).map_err(invalid)?;
             Ok(method.map(|method| method.name))
+        })
+    }
+
+    /// Checks that a valid call has no variant which is marked for a later version than its service has.
+    pub(super) fn check_version(&self, command: &str, version_of: &dyn Fn(&str) -> u32) -> Result<(), InvalidInput> {
+        LoggedCall::read(command, |name, arguments| {
+            let method = self.find(name).map_err(invalid)?;
+            for service in (self.services)() {
+                let version = version_of(service.version_name());
+                let has_method = service.methods.iter().any(|own| own.name == method.name);
+                if has_method && version < service.extensions().version() {
+                    check_version(method, arguments, version).map_err(invalid)?;
+                }
+            }
+            Ok(())
         })
     }
 

@@ -84,6 +84,7 @@ impl Due<'_> {
     /// # Panics
     /// If JSON cannot hold the arguments, or serde cannot read them back. The command has no effect then.
     pub fn call<M: Method<INDEX>, const INDEX: usize>(self, method: &MethodDescriptor, arguments: &M::Arguments) {
+        self.cx.add_timer_arguments(method.name, arguments);
         let arguments = encode_message(method, arguments).unwrap_or_else(|error| panic!("{error}"));
         // Every node would exit when the timer is due.
         if self.cx.refuses_unreadable_timers()

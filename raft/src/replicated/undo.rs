@@ -6,7 +6,7 @@ use traitwire::codegen::Unwritten;
 use traitwire::{RpcError, RpcResult};
 
 use super::Replicated;
-use crate::rows::meter::{self, Limit};
+use crate::rows::meter;
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::{ApplyContext, Snapshot, silence_tracing};
 
@@ -60,7 +60,8 @@ pub(super) struct Undo {
 }
 
 impl Undo {
-    /// Runs a command, and undoes it if it panics. The outer error says that it has not finished.
+    /// Runs a command, and logs it once it has returned. The outer error says that it is invalid. After a panic, call
+    /// [`Undo::undo_panic`].
     pub(super) fn run(
         &mut self,
         state: &mut dyn DynState,
@@ -72,23 +73,21 @@ impl Undo {
         if !state.as_snapshot().needs_undo() {
             return state.run(cx, method, arguments);
         }
-        // `room` is the number of bytes by which the log may still grow. A new snapshot empties the log.
-        if self.room == 0 {
-            self.take_snapshot(state);
-        }
         // A context looks up its caller on first use. Its copy must know the caller once the call is over.
         cx.caller();
         let logged = LoggedCommand { cx: cx.clone(), method: method.into(), arguments: arguments.into() };
-        // This catches a panic of the command.
-        let (result_or_panic, _) = meter::run(Limit::Command, || state.run(cx, method, arguments));
-        let Ok(result) = result_or_panic else { return Err(self.undo_panic(state, method)) };
+        let result = state.run(cx, method, arguments);
         self.room = self.room.saturating_sub(size_of::<LoggedCommand>() + method.len() + arguments.len());
         self.log.push(logged);
         result
     }
 
-    /// Replaces the snapshot and the log by a snapshot of the current state.
-    fn take_snapshot(&mut self, state: &mut dyn DynState) {
+    /// Replaces the snapshot and the log by a snapshot of the current state, if the log is full. Call this before each
+    /// command.
+    pub(super) fn take_snapshot_if_due(&mut self, state: &mut dyn DynState) {
+        if self.room > 0 || !state.as_snapshot().needs_undo() {
+            return;
+        }
         self.snapshot = read_now(|| state.as_snapshot().compact_snapshot()).ok();
         let snapshot_bytes = self.snapshot.as_ref().map_or(0, Vec::len);
         self.room = snapshot_bytes.max(LOG_BYTES_MIN);
@@ -96,15 +95,15 @@ impl Undo {
     }
 
     /// Rebuilds the state after a command has panicked, and returns the error for its caller.
-    fn undo_panic(&mut self, state: &mut dyn DynState, method: &str) -> RpcError {
+    pub(super) fn undo_panic(&mut self, state: &mut dyn DynState, method: &str) -> RpcError {
         let is_rebuilt = self.rebuild(state);
         if is_rebuilt {
             let message = format!("`{method}` has panicked, and the command has no effect");
-            return RpcError::internal(message).not_executed();
+            return RpcError::internal(message).not_executed().for_panic();
         }
         // The log no longer leads to the state, so the next command begins with a new snapshot.
         self.room = 0;
-        RpcError::internal(format!("`{method}` has panicked, and the state cannot be restored"))
+        RpcError::internal(format!("`{method}` has panicked, and the state cannot be restored")).for_panic()
     }
 
     /// Restores the snapshot, and runs the log again. Returns `false` if there is no snapshot that can be restored.

@@ -120,7 +120,7 @@ pub(crate) fn query<T>(method: &str, call: impl FnOnce() -> T) -> RpcResult<T> {
             traitwire::Code::OutOfRange,
             format!("`{method}` has read rows for over {QUERY_TIME_MAX:?}: return a page at a time, or keep an index"),
         )),
-        Err(_) => Err(RpcError::internal(format!("`{method}` has panicked"))),
+        Err(_) => Err(RpcError::internal(format!("`{method}` has panicked")).for_panic()),
     }
 }
 

@@ -6,6 +6,7 @@
 //! to date (`marker`). `replay` and `start` have what comes before the task.
 
 pub(super) mod marker;
+mod publish;
 mod rebuild;
 pub(super) mod replay;
 mod save;
@@ -13,6 +14,7 @@ mod snapshotter;
 mod spill;
 mod start;
 pub(super) mod transfers;
+mod verify;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +26,6 @@ use self::marker::MarkerWriter;
 use self::rebuild::{PanickedCommand, Recovery};
 use self::snapshotter::Snapshotter;
 pub(super) use self::start::Start;
-use super::checks::tracker::CheckState;
 use super::large::LARGE_BYTES;
 use super::log::decision::Decision;
 use super::outcome::EntryOutcome;
@@ -98,13 +99,13 @@ struct Turn {
 impl Applier {
     /// Creates the task, and publishes the status of the state that it starts from.
     pub(super) fn new(raft: Arc<RaftHandle>, start: Start, waiters: Waiters, config: RsmConfig) -> Self {
-        let Start { mut state, initial, marker, failure, .. } = start;
+        let Start { mut state, initial, marker, failure, binary, drop_rules, .. } = start;
         let last_index = raft.status().last_index;
         // The entries up to here are older than this process, so applying them counts as a replay.
         state.lookahead.history_end = last_index;
         state.cluster = Some(raft.cluster().into());
 
-        let status = Arc::new(ApplyStatus::new(last_index));
+        let status = Arc::new(ApplyStatus::new(last_index, binary, drop_rules.holds_version));
         // A replay that has failed may have left the state half changed, so no query may read it.
         status.set_rebuilding(failure.is_some());
         status.applied.set(state.position.index);
@@ -123,7 +124,10 @@ impl Applier {
             leader_term: None,
             shutdown: None,
         };
-        applier.publish(&applier.state.lock());
+        let state = applier.state.lock();
+        applier.publish(&state);
+        applier.report_problems(&state);
+        drop(state);
         applier
     }
 
@@ -334,8 +338,7 @@ impl Applier {
         // A decision ends its turn, so only the last entry can be one. It may have begun or ended a consistency check.
         if entries[..turn.entry_count].last().is_some_and(|last| is_decision(last.entry)) {
             self.snapshotter.note_decision(&state);
-            let problem = state.digests.problem().map(|(_, text)| text.to_owned());
-            self.raft.problems().set(self.raft.id(), MachineProblem::ConsistencyCheck, problem);
+            self.report_problems(&state);
         }
         self.publish(&state);
         let applied = state.position.index;
@@ -347,7 +350,14 @@ impl Applier {
         self.status.applied.set(applied.max(published));
         match turn.halt {
             Some(Halt::Panicked { index, command }) if aborts_panics => {
-                self.await_decision(PanickedCommand { index, command })?;
+                let description = command.clone();
+                let failure = Halt::Panicked { index, command }.into();
+                self.await_decision(PanickedCommand { index, description, failure })?;
+            }
+            Some(Halt::Upgrade { index, reason }) => {
+                let description = reason.clone();
+                let failure = Halt::Upgrade { index, reason }.into();
+                self.await_decision(PanickedCommand { index, description, failure })?;
             }
             Some(halt) => return Err(halt.into()),
             None => {}
@@ -395,33 +405,6 @@ impl Applier {
         turn
     }
 
-    /// Copies what other tasks need to know of the state into the shared status. Does nothing while a rebuild is still
-    /// behind the applied index that they know.
-    fn publish(&self, state: &AppliedState) {
-        if state.position.index < self.status.applied.get() {
-            return;
-        }
-        // A used state may differ from the initial one. Its cluster is not new, so commands need not wait for the entry
-        // that begins a cluster.
-        if state.position.is_used {
-            self.status.note_begun();
-        }
-        self.status.set_rsm_version(state.versions.rsm());
-        // A new count wakes the live queries.
-        self.handles.effects.note_changes(state.position.change_count);
-
-        let mut summary = self.status.summary();
-        summary.state.versions.clone_from(&state.versions);
-        summary.state.is_used = state.position.is_used;
-        summary.state.reply_bytes = state.dedup.sessions.reply_bytes();
-        summary.state.keys = state.dedup.keys.usage();
-        summary.state.limits = state.limits.as_ref().map(|limits| limits.bytes);
-        summary.checks.open_check.clone_from(&state.digests.open_check);
-        summary.checks.has_unconfirmed_replies = state.digests.check_state() != CheckState::Confirmed;
-        summary.checks.state_values = state.digests.state_values;
-        summary.checks.last_result = state.digests.last_result();
-    }
-
     /// Whether the next start may continue from this state. It must not be half changed, and must be past every entry
     /// that aborts one of its commands. Otherwise that start would run the command, and panic.
     fn may_persist(&self, state: &AppliedState) -> bool {
@@ -450,12 +433,13 @@ impl Applier {
             return;
         }
         // This begins a snapshot if one is due and allowed, and returns what snapshots need from the leader.
-        let snapshots = self.snapshotter.step(&state);
+        let snapshots = self.snapshotter.step(&state, self.status.holds_version());
         drop(state);
 
         let mut summary = self.status.summary();
         // The leader's task is woken only when the need is new.
-        if snapshots.needs.check && !summary.snapshots.needs.check {
+        let before = summary.snapshots.needs;
+        if snapshots.needs.check && !before.check || snapshots.needs.state_check_now && !before.state_check_now {
             self.status.check_wanted.notify_one();
         }
         summary.snapshots = snapshots;
@@ -483,10 +467,10 @@ impl Applier {
             {
                 let mut state = self.state.lock();
                 if self.may_persist(&state) {
-                    // A field may have got its first data since the last check.
+                    // The next binary must reproduce this digest. And a field may have got its first data.
                     if state.digests.state_values.is_none_or(|values| values <= HASHED_AT_STOP_VALUES_MAX) {
-                        state.hash_state();
-                        state.known_fields.is_final = true;
+                        let index = state.position.index;
+                        state.hash_state(index);
                     }
                     marker.write(&state, self.leader_term);
                 }

@@ -3,8 +3,10 @@
 mod admission;
 mod commands;
 mod dedup;
+pub(super) mod footprints;
 pub(super) mod freeze;
 pub(super) mod limits;
+pub(super) mod memory;
 mod queries;
 mod reads;
 pub(super) mod submit;

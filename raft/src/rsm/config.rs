@@ -56,7 +56,7 @@ pub struct NodeConfig {
     pub http: Option<HttpClientSource>,
     /// See [`NodeConfig::hold_version`].
     pub holds_version: bool,
-    /// See [`NodeConfig::accept_changed_replies`].
+    /// See [`NodeConfig::accept_changed_results`].
     pub accepts_changed_replies: bool,
     /// See [`NodeConfig::quota_bytes`](#method.quota_bytes).
     pub quota_bytes: Option<u64>,
@@ -167,13 +167,22 @@ impl NodeConfig {
         self
     }
 
-    /// Lets the node start although this binary gives other replies to commands in its log than recorded. Acknowledged
-    /// commands may then have other effects than their replies said. It is for one start of all nodes, if no
-    /// binary gives the recorded replies, as when a method has read a clock.
+    /// Lets the node start although this binary replies or stores something else for the commands in its log than was
+    /// recorded. Acknowledged commands then have other effects than their callers were told. It is for one start, if
+    /// no binary gives the recorded results, as when a method has read a clock.
+    ///
+    /// Each node replays only the log after its own snapshot. So use it on one node, and replace the others.
     #[must_use]
-    pub fn accept_changed_replies(mut self) -> Self {
+    pub fn accept_changed_results(mut self) -> Self {
         self.accepts_changed_replies = true;
         self
+    }
+
+    /// The earlier name of [`NodeConfig::accept_changed_results`].
+    #[deprecated = "use `accept_changed_results`"]
+    #[must_use]
+    pub fn accept_changed_replies(self) -> Self {
+        self.accept_changed_results()
     }
 
     /// The fingerprint of the binary's services, which the nodes compare. See

@@ -11,7 +11,7 @@ mod saved;
 mod timers;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -45,7 +45,7 @@ struct Shared {
     timers: Mutex<Timers>,
     // The next five fields are copies of what `timers` says, for readers that avoid its lock. `Effects::change_timers`
     // keeps them up to date.
-    is_full: AtomicBool,
+    timer_len: AtomicUsize,
     timer_bytes: AtomicU64,
     has_dates: AtomicBool,
     /// [`Effects::first_time_ms`] with its bits inverted, so that the default of 0 stands for `u64::MAX`: no timer.
@@ -61,7 +61,7 @@ struct Shared {
 impl Effects {
     /// Takes the effects that a command has recorded in `cx`, and carries them out: sets and cancels its timers, adds
     /// its events, and wakes the subscribers.
-    pub(crate) fn carry_out(&self, cx: &ApplyContext) {
+    pub(super) fn carry_out(&self, cx: &ApplyContext) {
         let effects = cx.take_effects();
         if effects.is_empty() {
             return;
@@ -73,7 +73,7 @@ impl Effects {
                 match effect {
                     Effect::Set { key, due_ms, call } => timers.set(&key, Queue::Time, due_ms, &call),
                     Effect::SetDate { key, date_ms, call } => timers.set(&key, Queue::Date, date_ms, &call),
-                    Effect::Cancel { key } => timers.cancel(&key),
+                    Effect::Cancel { key } => drop(timers.cancel(&key)),
                     Effect::Emit { stream, json } => match emitted.iter_mut().find(|(name, _)| *name == stream) {
                         Some((_, events)) => events.push(json),
                         None => emitted.push((stream, vec![json])),
@@ -94,7 +94,7 @@ impl Effects {
     fn change_timers<T>(&self, change: impl FnOnce(&mut Timers) -> T) -> T {
         let mut timers = self.0.timers.lock();
         let result = change(&mut timers);
-        self.0.is_full.store(timers.len() >= TIMERS_MAX, Ordering::Relaxed);
+        self.0.timer_len.store(timers.len(), Ordering::Relaxed);
         self.0.timer_bytes.store(timers.bytes(), Ordering::Relaxed);
         self.0.has_dates.store(timers.queue(Queue::Date).len() > 0, Ordering::Relaxed);
         let first_time_ms = timers.queue(Queue::Time).next().map_or(u64::MAX, |timer| timer.due_ms);
@@ -114,8 +114,13 @@ impl Effects {
         self.change_timers(|timers| timers.take_due(now_ms))
     }
 
+    /// Removes the timer with this key, whenever it is due.
+    pub(crate) fn take(&self, key: &str) -> Option<Arc<Timer>> {
+        self.change_timers(|timers| timers.cancel(key))
+    }
+
     /// The turn of a timer that runs at this log time.
-    pub(crate) fn turn_of(&self, timer: &Timer, now_ms: u64) -> TimerTurn {
+    pub(super) fn turn_of(&self, timer: &Timer, now_ms: u64) -> TimerTurn {
         self.0.timers.lock().turn_of(timer, now_ms)
     }
 
@@ -212,6 +217,11 @@ impl Effects {
         self.0.timer_bytes.load(Ordering::Relaxed)
     }
 
+    /// What the timers take at least. That is the same in every release.
+    pub(super) fn timer_bytes_min(&self) -> u64 {
+        self.0.timer_len.load(Ordering::Relaxed) as u64 * timers::OVERHEAD_BYTES
+    }
+
     /// About how much memory the events take.
     pub(super) fn event_bytes(&self) -> u64 {
         self.0.events.lock().streams.values().map(|stream| stream.bytes() as u64).sum()
@@ -219,7 +229,7 @@ impl Effects {
 
     /// Whether there are [`TIMERS_MAX`] timers, including failed ones.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.is_full.load(Ordering::Relaxed)
+        self.0.timer_len.load(Ordering::Relaxed) >= TIMERS_MAX
     }
 
     /// The next items of a stream after a revision, each with its own revision.

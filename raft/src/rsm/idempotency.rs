@@ -3,8 +3,9 @@
 //! Records that expire at about the same time share a chunk. A snapshot shares the chunks instead of copying them, and
 //! holds them as they are.
 //!
-//! Once the log has limits, each record is *charged* to its caller until its chunk ends. Whether a new key has room
-//! depends on those charges alone, so all nodes decide alike.
+//! Once the log has limits, each record is *charged* to its caller until its chunk ends. A charge includes the
+//! reply, whose length belongs to the binary. So from version 6 of `rsm` on, charges decide only what a leader admits,
+//! and whether a node keeps the text of a reply.
 
 mod holders;
 mod key;
@@ -20,21 +21,18 @@ use std::time::Duration;
 
 use traitwire::log::{Excerpt, LogThrottle};
 
-use self::holders::{Holders, has_room};
+use self::holders::{Holders, KeyRoom, has_room, is_small};
 use self::key::KeyId;
 pub(crate) use self::key::LoggedKey;
 use self::record::{HEADER_BYTES, INDEX_BYTES, NAME_BYTES_MAX, Record, RecordHeader, expiry_step};
 use super::effects::RecordReader;
 use super::memory::memory_limit;
+use super::outcome::REPLY_DROPPED;
 use crate::bugs::keys::KeyBug;
 use crate::services::rsm::{KeyHolder, ReplyErr};
 
 /// How much the keys may take where the size of the memory is not known.
 pub(crate) const KEY_BYTES_DEFAULT: u64 = 256 << 20;
-
-/// Stands for a reply that a node had no memory for; see [`IdempotencyCache::keep_uncharged`]. It is not JSON, so an
-/// earlier release also tells the caller that the command has run, and that its reply cannot be read.
-pub(super) const REPLY_DROPPED: &str = "\u{1}";
 
 /// Keys from before the log had limits keep their replies up to this part of the memory. It is twice what a leader has
 /// admitted then, so only commands that were in flight at that limit reach it.
@@ -45,6 +43,9 @@ const SMALL_REPLY_BYTES: usize = 256;
 
 /// Commands that free space may exceed the limit by a quarter of it.
 const RESERVED_PART: u64 = 4;
+
+/// The commands that were in flight when their caller ran out of room keep their replies up to this part more.
+const OVERSHOOT_PART: u64 = 8;
 
 /// A chunk takes no record that would make it larger than this, unless that is its first.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -79,6 +80,15 @@ pub(super) fn refusal(usage: &str) -> ReplyErr {
         tracing::warn!(suppressed, "{message}");
     }
     ReplyErr::Exhausted(message)
+}
+
+/// The same for a caller whose keys take too much.
+fn refusal_of(caller: Option<&str>, room: &KeyRoom) -> ReplyErr {
+    let holder = caller.map_or("callers without a name".to_owned(), |name| format!("`{}`", Excerpt(name)));
+    let KeyRoom { own, total, limit, .. } = room;
+    refusal(&format!(
+        "the idempotency keys of {holder} take {own} bytes, and all keys {total} of their limit of {limit}"
+    ))
 }
 
 /// The name under which a caller's keys are charged.
@@ -126,8 +136,8 @@ impl RecordLocation {
 /// Invariants:
 /// - For each id that has not expired, `index` has the location of its record.
 /// - `holders` has the charges of all records in `chunks`.
-/// - Whether a key is found, and whether a new one has room, depends only on the commands so far and the time. It does
-///   not depend on when chunks are freed, or on snapshots.
+/// - Whether a key is found depends only on the commands so far and the time. It does not depend on when chunks are
+///   freed, on snapshots, or on the binary.
 pub(crate) struct IdempotencyCache {
     index: BTreeMap<KeyId, RecordLocation>,
     chunks: BTreeMap<ChunkId, Arc<Vec<u8>>>,
@@ -164,6 +174,11 @@ impl IdempotencyCache {
         Ok(Some(String::from_utf8_lossy(record.reply).into_owned()))
     }
 
+    /// Whether any command has used a key.
+    pub(super) fn has(&self, key: LoggedKey, now_ms: u64) -> bool {
+        self.record_of(key, now_ms).is_some()
+    }
+
     /// The log time at which a key expires, and its reply, whichever command has used it.
     pub(super) fn stored_reply(&self, key: LoggedKey, now_ms: u64) -> Option<(u64, String)> {
         let record = self.record_of(key, now_ms)?;
@@ -189,11 +204,39 @@ impl IdempotencyCache {
         if has_room(&room) {
             return Ok(());
         }
-        let holder = caller.map_or("callers without a name".to_owned(), |name| format!("`{}`", Excerpt(name)));
-        Err(refusal(&format!(
-            "the idempotency keys of {holder} take {} bytes, and all keys {} of their limit of {limit}",
-            room.own, room.total
-        )))
+        Err(refusal_of(caller, &room))
+    }
+
+    /// Whether [`IdempotencyCache::admit`] may refuse a key with this limit.
+    pub(super) fn is_room_short(&self, limit: u64) -> bool {
+        self.holders.is_room_short(limit)
+    }
+
+    /// Checks that a leader may let a new key of a caller into the log.
+    pub(super) fn admit(
+        &self,
+        caller: Option<&str>,
+        limit: u64,
+        frees_space: impl FnOnce() -> bool,
+    ) -> Result<(), ReplyErr> {
+        let name = holder_name(caller);
+        let room = self.holders.room_of(name, limit);
+        let has_room_to_free = || has_room(&KeyRoom { limit: limit_for(limit, true), ..room }) && frees_space();
+        if has_room(&room) || self.holders.is_small_with_room(&room) || has_room_to_free() {
+            return Ok(());
+        }
+        Err(refusal_of(caller, &room))
+    }
+
+    /// Like [`IdempotencyCache::keep`], but drops the text of a long reply if the caller is well beyond its room. That
+    /// takes commands that were in flight together. A retry still does not run, and only learns less.
+    pub(super) fn keep_within(&mut self, key: LoggedKey, caller: Option<&str>, now_ms: u64, reply: &str, limit: u64) {
+        let fits = || {
+            let room = self.holders.room_of(holder_name(caller), limit.saturating_add(limit / OVERSHOOT_PART));
+            has_room(&room) || is_small(room.own + reply.len() as u64, limit)
+        };
+        let kept = if reply.len() <= SMALL_REPLY_BYTES || fits() { reply } else { REPLY_DROPPED };
+        self.keep(key, caller, now_ms, kept);
     }
 
     /// Stores the reply for a key that has none, until the key's lifetime has passed from the log time `now_ms`, and

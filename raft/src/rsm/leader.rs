@@ -165,6 +165,7 @@ impl LeaderTasks {
     pub(super) async fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
         let mut poll = self.poll();
         poll.wait_for_all_within(REPORT_WAIT).await;
+        self.note_requests(poll.reports());
         poll.reports().clone()
     }
 

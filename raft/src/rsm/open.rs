@@ -1,48 +1,31 @@
 //! Opens a data directory and starts a node with it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::Instant;
-
-use super::apply::Start;
-use super::apply::marker::{AppliedMarker, MarkerWriter, binary_id};
-use super::apply::replay::{
-    Unfit, check_fields, check_rows, check_timers, check_versions, new_row_store, open_base, verify_replay,
-};
+use super::apply::replay::{new_row_store, open_base};
 use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::{MembershipKeeper, identity};
 use super::memory::memory_limit;
 use super::repair::rejoin::{block_on, rejoin_from_peers};
 use super::repair::scrub::Scrub;
+use super::resume::resume;
 use super::space::monitor::SpaceMonitor;
 use super::space::quota::{Quota, SavedBy};
 use super::space::shares::{log_cache_bytes, memory_limits, uncommitted_bytes};
 use super::state::AppliedState;
-use super::state::dropped::{DropRules, KnownFields};
 use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
 use crate::rows::RowStore;
-use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
+use crate::services::raft::{Incarnation, Membership, NodeId, RunId};
 use crate::storage::directory::SnapshotScan;
 use crate::storage::wal::{Signals, Wal, WalConfig};
-use crate::storage::{
-    Disk, Identity, IdentityFile, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished,
-};
+use crate::storage::{Disk, Identity, IdentityFile, NodeIdentity, Opened, RealDisk, Standing, Unfinished};
 use crate::{Profile, RaftHandle, RpcTransport, platform};
 
 /// The greatest size of the entries that stay in the log after a snapshot, for followers that are behind. It is a
 /// multiple of [`RsmConfig::snapshot_log_bytes`](super::RsmConfig::snapshot_log_bytes).
 const TRAILING_PER_SNAPSHOT: usize = 4;
-
-/// A node replays its log before it starts if its binary has changed, and also if its snapshot and its log have at most
-/// this size. With more, that would keep it out of elections for long, so it replays while it already votes.
-const ALWAYS_VERIFIED_BYTES: u64 = 8 << 20;
-
-/// Small commands may do much work, so the size of a log does not bound its replay. With an unchanged binary, the node
-/// starts after this time in any case.
-const OPTIONAL_REPLAY_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// What a data directory holds.
 struct OpenDirectory {
@@ -193,76 +176,6 @@ fn open_directory(
     // This opens the files of rows that the newest snapshot needs, if it needs any.
     open_base(&rows, &snapshots)?;
     Ok(OpenDirectory { identity: found, log, rows })
-}
-
-/// Checks that this binary can continue from a data directory, before the node serves or votes, and returns what the
-/// applier starts with. `state` is the initial state.
-///
-/// If the last run has left an applied marker, and the binary has changed or the data is small, the check replays the
-/// log, and the node starts from the result. Otherwise the node replays it later, while it already votes.
-///
-/// # Errors
-/// If this binary does not fit the data. Other failures of the replay go into `Start::failure`: the node then opens,
-/// and exits at once.
-fn resume(
-    config: &NodeConfig,
-    disk: Arc<dyn Disk>,
-    incarnation: Incarnation,
-    log: &Opened,
-    state: AppliedState,
-) -> Result<Start, OpenError> {
-    let refused = |what| OpenError::Storage(StorageError::Foreign { path: config.data.clone(), what });
-    state.supported.check().map_err(refused)?;
-    let versions = check_versions(&state, log).map_err(refused)?;
-    let mut start = Start::new(state, log.restored.snapshot.as_ref());
-    start.drop_rules = DropRules { declared: config.dropped_fields.clone(), holds_version: config.holds_version };
-    if config.accepts_changed_replies {
-        start.accept_replies_up_to(log.restored.last_index());
-    }
-
-    // The marker says how far the last run has applied the log, with which binary, and with which replies.
-    let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
-    let binary = binary_id((start.state.machine.machine_type().name)());
-    let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == binary);
-    let mut previous_fields = marker.as_ref().map(|marker| marker.fields.clone()).unwrap_or_default();
-    previous_fields.assume_unnoted_rows(&versions);
-    if !is_same_binary {
-        check_fields(&start.state, log, &start.drop_rules, &previous_fields).map_err(refused)?;
-    }
-    // This holds until the state is next hashed.
-    start.state.known_fields = KnownFields::new(&start.state.supported, &previous_fields.with_data);
-    if let Some(marker) = &marker
-        && (!is_same_binary || is_quick_to_replay(&*disk, &log.restored))
-    {
-        let deadline = if is_same_binary { Some(Instant::now() + OPTIONAL_REPLAY_TIME_MAX) } else { None };
-        // This applies the log to `start.state` up to the marker, and compares the replies with the recorded ones.
-        match verify_replay(&mut start.state, log, marker, deadline) {
-            Ok(()) => {}
-            Err(Unfit::Refused(what)) => return Err(refused(what)),
-            Err(Unfit::Fails(error)) => start.failure = Some(error),
-        }
-    }
-    // Another binary may lack the method of a pending timer, or have other types for the stored rows.
-    if !is_same_binary && start.failure.is_none() {
-        check_timers(&start.state, log).map_err(refused)?;
-        check_rows(&start.state).map_err(refused)?;
-    }
-    // From now on, this keeps the marker up to date for the next start.
-    start.marker = Some(MarkerWriter::start(disk, incarnation, binary, marker.as_ref()));
-    Ok(start)
-}
-
-/// Whether the snapshots and the log together have at most `ALWAYS_VERIFIED_BYTES`.
-fn is_quick_to_replay(disk: &dyn Disk, log: &Restored) -> bool {
-    let mut bytes = log.entries.iter().map(Entry::command_bytes).sum::<usize>() as u64;
-    for name in disk.list().unwrap_or_default() {
-        if name.ends_with(".snap") {
-            bytes += disk.open(&name).and_then(|file| file.bytes()).unwrap_or(0);
-        }
-    }
-    // A log that does not fit into its cache is long, and `entries` has only its end.
-    let is_log_in_memory = log.evicted.last_index().is_none();
-    is_log_in_memory && bytes <= ALWAYS_VERIFIED_BYTES
 }
 
 fn log_recovery(id: NodeId, restored: &Restored) {

@@ -4,12 +4,15 @@ use serde_json::value::RawValue;
 use traitwire::RpcError;
 use traitwire_raft_client::replicated::call::write_replay;
 
-use crate::rsm::idempotency::REPLY_DROPPED;
 use crate::services::rsm::ReplyErr;
 
 /// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any
 /// reply, so that no later copy of the command runs after its caller has learnt that it has no effect.
 pub(super) const NOT_RUN: char = '\0';
+
+/// Stands for a stored reply that a node had no memory for. It is not JSON, so an earlier release also tells the caller
+/// that the command has run, and that its reply cannot be read.
+pub(super) const REPLY_DROPPED: &str = "\u{1}";
 
 /// What the caller of a command receives.
 pub(super) type Outcome = Result<Box<RawValue>, ReplyErr>;
@@ -57,7 +60,7 @@ impl CommandOutcome {
                 Err(ReplyErr::Failed(RpcError::internal(&reply[NOT_RUN.len_utf8()..]).not_executed()))
             }
             Self::Reply(reply) if reply == REPLY_DROPPED => Err(ReplyErr::Failed(RpcError::internal(
-                "the command with this idempotency key has run, but the node had no memory to keep its reply",
+                "the command has run, but the node had no memory to keep its reply",
             ))),
             Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
                 let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");

@@ -8,7 +8,7 @@ pub(super) mod dropped;
 pub(super) mod dyn_machine;
 pub(super) mod halt;
 pub(super) mod header;
-mod limits;
+pub(super) mod limits;
 pub(super) mod lock;
 mod panics;
 pub(super) mod parts;
@@ -16,6 +16,7 @@ pub(super) mod run;
 pub(super) mod sessions;
 pub(super) mod snapshot;
 mod time;
+pub(super) mod upgrades;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ use self::parts::Parts;
 use self::run::KeyedCommand;
 use self::sessions::{NewSession, SessionNames, Sessions};
 use self::snapshot::RestoredSnapshot;
-use self::time::StateTime;
-use super::ApplyContext;
+use self::upgrades::FailedUpgrade;
+use super::calls::footprints::Footprints;
 use super::checks::tracker::DigestTracker;
 use super::effects::Effects;
 use super::idempotency::IdempotencyCache;
@@ -46,6 +47,7 @@ use super::log::known_commands::KnownCommands;
 use super::machine::supported::SupportedVersions;
 use super::machine::version::Versions;
 use super::outcome::{CommandOutcome, EntryOutcome};
+use super::runner::Runner;
 use super::snapshots::failures::WriteFailures;
 use super::snapshots::freeze_time::FreezeTime;
 use super::snapshots::requests::SnapshotRequests;
@@ -73,10 +75,11 @@ pub(super) struct AppliedState {
     /// `None` until the log has limits.
     pub(super) limits: Option<Limits>,
     panics: Panics,
+    pub(super) failed_upgrade: Option<FailedUpgrade>,
     pub(super) digests: DigestTracker,
     /// For the next binary, since the newest snapshot may be older than the data in a field.
     pub(super) known_fields: KnownFields,
-    time: StateTime,
+    runner: Runner,
     pub(super) handles: StateHandles,
     pub(super) restored: RestoredSnapshot,
     pub(super) lookahead: Lookahead,
@@ -113,6 +116,7 @@ pub(super) struct StateHandles {
     pub(super) calendar: Calendar,
     pub(super) effects: Effects,
     pub(super) commands: KnownCommands,
+    pub(super) footprints: Footprints,
     pub(super) session_names: SessionNames,
     pub(super) tables: Arc<Tables>,
     pub(super) freeze_time: FreezeTime,
@@ -125,7 +129,7 @@ pub(super) struct StateHandles {
 pub(super) struct Lookahead {
     /// Entries that all nodes skip at an operator's request.
     pub(super) skipped: BTreeSet<Index>,
-    /// Commands that a later entry aborts.
+    /// Commands and upgrades that a later entry aborts.
     pub(super) aborted: BTreeSet<Index>,
     /// The entries up to here were written before this node started.
     pub(super) history_end: Index,
@@ -133,6 +137,8 @@ pub(super) struct Lookahead {
     pub(super) reapplied_end: Index,
     /// The checks up to here are not held against this binary, at an operator's request.
     pub(super) accepted_replies_end: Index,
+    /// The checks whose states are compared although they are only replayed, to verify a new binary.
+    pub(super) hashed_checks: BTreeSet<Index>,
 }
 
 impl Lookahead {
@@ -173,6 +179,7 @@ impl AppliedState {
             calendar: Calendar::default(),
             effects: Effects::default(),
             commands: KnownCommands::default(),
+            footprints: Footprints::default(),
             session_names: dedup.sessions.names(),
             tables: Tables::new(rows),
             freeze_time: FreezeTime::default(),
@@ -188,9 +195,10 @@ impl AppliedState {
             dedup,
             limits: None,
             panics: Panics::default(),
+            failed_upgrade: None,
             digests: DigestTracker::default(),
             known_fields: KnownFields::default(),
-            time: StateTime::default(),
+            runner: Runner::new(handles.effects.clone()),
             handles,
             restored: RestoredSnapshot::default(),
             lookahead: Lookahead { skipped, ..Lookahead::default() },
@@ -281,8 +289,8 @@ impl AppliedState {
         let RunEntry { id, stamp, ticket: request_id, key, frees_space, command } = run;
         let keyed = key.map(|key| KeyedCommand { key, frees_space });
         // This builds the command's context, with the entry's id as its random seed. It does not advance the log time.
-        let cx = self.enter_entry(index, stamp, id);
-        let outcome = self.run_once(&cx, request_id.as_ref(), keyed, command);
+        let mut cx = self.enter_entry(index, stamp, id);
+        let outcome = self.run_once(&mut cx, request_id.as_ref(), keyed, command);
         let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
         if !has_run && serde_json::from_str::<IgnoredAny>(command).is_err() {
             return Ok(None);
@@ -300,7 +308,7 @@ impl AppliedState {
         let outcome = match action {
             Action::Run { ticket: request_id, key, frees_space, command } => {
                 let keyed = key.map(|key| KeyedCommand { key, frees_space });
-                self.run_once(&cx, request_id.as_ref(), keyed, command.get())?
+                self.run_once(&mut cx, request_id.as_ref(), keyed, command.get())?
             }
             Action::Timer => {
                 self.run_timer(&mut cx)?;
@@ -362,11 +370,5 @@ impl AppliedState {
     fn digest_skipped(&mut self, index: Index) {
         self.digest_own_step(index, &SKIPPED);
         self.digest_in_first_format(SKIPPED);
-    }
-
-    /// Notes that a command or an upgrade has returned, and carries out the timers and events that it has recorded.
-    fn commit_effects(&mut self, cx: &ApplyContext) {
-        self.position.change_count += 1;
-        self.handles.effects.carry_out(cx);
     }
 }

@@ -12,6 +12,7 @@ use traitwire::sync::Mutex;
 use self::watermark::Watermark;
 use super::idempotency::KeyUsage;
 use super::machine::version::{RsmVersion, Versions};
+use super::state::upgrades::FailedUpgrade;
 use crate::services::raft::{Index, MarkDigests, MemoryLimits};
 use crate::services::rsm::StateCheck;
 
@@ -26,11 +27,17 @@ pub(super) struct ApplyStatus {
     pub(super) seen: Watermark,
     /// The last entry of the log when the node started.
     pub(super) last_index_at_start: Index,
+    /// See [`binary_id`](super::binary::binary_id).
+    pub(super) binary: u64,
+    /// Whether an operator keeps the cluster from raising its versions, so that the previous release can return.
+    holds_version: AtomicBool,
     /// Whether the state in memory is half changed, or older than `applied`.
     is_rebuilding: AtomicBool,
     /// Whether a leader may put commands into the log, because the versions of a new cluster are there.
     has_begun: AtomicBool,
     rsm_version: AtomicU32,
+    /// Whether each service has the newest version of this binary.
+    has_newest_services: AtomicBool,
     summary: Mutex<Summary>,
     /// Wakes the leader's task of checks: a command has panicked, or a snapshot waits.
     pub(super) check_wanted: Notify,
@@ -49,11 +56,14 @@ pub(super) struct StateSummary {
     pub(super) versions: Versions,
     /// Whether the state may differ from the initial one.
     pub(super) is_used: bool,
+    pub(super) failed_upgrade: Option<FailedUpgrade>,
     /// The size of the replies that sessions keep.
     pub(super) reply_bytes: u64,
     pub(super) keys: KeyUsage,
     /// `None` until the log has limits.
     pub(super) limits: Option<MemoryLimits>,
+    /// Whether keys, replies or timers are so near their limits that a leader may have to refuse commands.
+    pub(super) is_memory_short: bool,
 }
 
 /// Where consistency checks and panics stand.
@@ -69,6 +79,20 @@ pub(super) struct CheckSummary {
     /// How many values the state had when it was last hashed.
     pub(super) state_values: Option<u64>,
     pub(super) last_result: Option<StateCheck>,
+    /// Whether the binary is new, and no check has compared its data since.
+    pub(super) is_on_trial: bool,
+    /// Whether the data has begun to differ from a quorum's under this binary.
+    pub(super) has_new_difference: bool,
+    /// At a leader: the highest applied index with which a member has asked for a comparison of the states.
+    pub(super) state_check_asked_at: Option<Index>,
+}
+
+impl Summary {
+    /// Whether this node asks its leader to compare the states. A check that does so already is enough.
+    pub(super) fn wants_state_check(&self) -> bool {
+        let is_under_way = self.checks.open_check.as_ref().is_some_and(|digests| digests.state.is_some());
+        (self.checks.is_on_trial || self.snapshots.needs.state_check_now) && !is_under_way
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -89,18 +113,23 @@ pub(super) struct LeaderNeeds {
     pub(super) check: bool,
     /// The log has grown by as much as between two snapshots since the states were compared.
     pub(super) state_check: bool,
+    /// A snapshot waits until the states are compared. A follower reports this too.
+    pub(super) state_check_now: bool,
     /// A snapshot waits until this node has handed over.
     pub(super) successor: bool,
 }
 
 impl ApplyStatus {
-    pub(super) fn new(last_index_at_start: Index) -> Self {
+    pub(super) fn new(last_index_at_start: Index, binary: u64, holds_version: bool) -> Self {
         Self {
             applied: Watermark::default(),
             seen: Watermark::default(),
             last_index_at_start,
+            binary,
+            holds_version: AtomicBool::new(holds_version),
             is_rebuilding: AtomicBool::new(false),
             has_begun: AtomicBool::new(false),
+            has_newest_services: AtomicBool::new(false),
             rsm_version: AtomicU32::new(1),
             summary: Mutex::default(),
             check_wanted: Notify::new(),
@@ -121,6 +150,22 @@ impl ApplyStatus {
 
     pub(super) fn set_rsm_version(&self, RsmVersion(version): RsmVersion) {
         self.rsm_version.store(version, Ordering::Release);
+    }
+
+    pub(super) fn has_newest_services(&self) -> bool {
+        self.has_newest_services.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_has_newest_services(&self, has_them: bool) {
+        self.has_newest_services.store(has_them, Ordering::Release);
+    }
+
+    pub(super) fn holds_version(&self) -> bool {
+        self.holds_version.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn hold_version(&self, holds: bool) {
+        self.holds_version.store(holds, Ordering::Relaxed);
     }
 
     pub(super) fn is_rebuilding(&self) -> bool {

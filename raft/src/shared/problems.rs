@@ -62,6 +62,8 @@ pub(crate) enum MachineProblem {
     Panic,
     /// A consistency check has found different replies or states.
     ConsistencyCheck,
+    /// An upgrade method of this binary has panicked.
+    FailedUpgrade,
     /// The last snapshot could not be saved, or its rows could not be flushed.
     Snapshot,
     /// Changed rows could not be spilled, so the node applies no entries.

@@ -14,8 +14,9 @@
 //! - `protocols.rs` compares tools, and the paths and the numbers of gRPC services.
 //! - `rule.rs` names the rules, `report.rs` writes reports.
 //!
-//! Two extensions say what JSON Schema cannot: `x-open-enum: true` on an enum with a variant for unknown values
-//! (`#[serde(other)]`), and `x-aliases: ["old"]` on a field with further names (`#[serde(alias = "old")]`).
+//! Three extensions say what JSON Schema cannot: `x-open-enum: true` on an enum with a variant for unknown values
+//! (`#[serde(other)]`), `x-aliases: ["old"]` on a field with further names (`#[serde(alias = "old")]`), and `x-since: 2`
+//! on a variant that a command may have only from that version of its service on.
 
 mod commands;
 mod fields;

@@ -51,6 +51,7 @@ impl Schema {
             examples: keywords.list("examples").to_vec(),
             aliases: keywords.texts("x-aliases"),
             is_open_enum: keywords.flag("x-open-enum"),
+            since: keywords.get("x-since").and_then(|version| u32::try_from(version.as_u64()?).ok()),
             protobuf: Protobuf {
                 number: keywords.get("x-field").cloned(),
                 scalar: keywords.text("x-field-type"),

@@ -27,6 +27,8 @@ pub(crate) struct Shape {
     pub(crate) objects: Vec<Object>,
     /// Single values other than null, by their JSON text.
     pub(crate) values: BTreeMap<String, Value>,
+    /// The versions that some of those values need, by the same text.
+    pub(crate) since: BTreeMap<String, u32>,
     /// Whether values that the enum does not list are read too.
     pub(crate) open: bool,
     /// Keywords that are not supported.
@@ -49,6 +51,8 @@ pub(crate) struct Object {
     pub(crate) count: Count,
     /// Groups of alternatives that bring fields of their own, as a flattened enum does.
     pub(crate) flattened: Vec<Schema>,
+    /// The version that it needs, if it is a marked variant.
+    pub(crate) since: Option<u32>,
 }
 
 /// Keys that an object does not name.
@@ -153,6 +157,7 @@ impl Shape {
                 if value.is_null() {
                     self.null = true;
                 } else {
+                    self.since.extend(flat.since.map(|since| (value.to_string(), since)));
                     self.values.insert(value.to_string(), value);
                 }
             }
@@ -262,6 +267,7 @@ impl Object {
             required: object.required.iter().cloned().collect(),
             more,
             count: object.count,
+            since: flat.since,
             flattened: flattened
                 .map(|alternatives| Schema { alternatives: vec![alternatives], ..Schema::default() })
                 .collect(),

@@ -80,6 +80,10 @@ pub(in crate::cli) struct NodeOptions {
     /// needed only if the node refuses to start without it. Can be repeated.
     #[arg(id = "dropped-fields", long = "drop-field", value_name = "NAME")]
     pub(super) dropped_fields: Vec<String>,
+    /// Start although this binary replies or stores something else for the commands in the log than was recorded. That
+    /// changes acknowledged data. Use it for one start, if no release gives the recorded results.
+    #[arg(id = "accepts-changed-results", long = "accept-changed-results")]
+    pub(super) accepts_changed_results: bool,
     #[command(flatten)]
     pub(in crate::cli) log: LogOptions,
 }
@@ -115,6 +119,9 @@ impl NodeOptions {
         if self.opt_in_tools {
             arguments.push(format!("--{}", application().own_option("mcp")).into());
         }
+        if self.accepts_changed_results {
+            arguments.push(format!("--{}", application().own_option("accept-changed-results")).into());
+        }
         for name in &self.dropped_fields {
             arguments.push(format!("--{}={name}", application().own_option("drop-field")).into());
         }
@@ -141,6 +148,7 @@ impl NodeOptions {
             "heartbeat_ms": self.heartbeat.as_millis(),
             "hold_version": self.hold_version,
             "drop_field": self.dropped_fields,
+            "accept_changed_results": self.accepts_changed_results,
             "mcp": self.opt_in_tools,
             "allow_origin": items(&self.allow_origin).map(ToString::to_string).collect::<Vec<_>>(),
             "allow_host": items(&self.allow_host).map(ToString::to_string).collect::<Vec<_>>(),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use traitwire::Code;
 
 use super::super::others::Others;
@@ -14,12 +14,34 @@ use crate::services::rsm::Rsm as _;
 /// How long a voter may take to say which commands it understands.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
+/// How often a leader asks the voters, while they may not know all of its commands. A call of such a command makes it
+/// ask sooner, after the shorter pause.
+const INTERVAL: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+/// How long an inquiry waits for the versions to rise, once all members have a new command.
+const RISE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Keeps the commands in the log up to date while this node leads. Never returns.
+pub(super) async fn keep_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
+    let names = (rsm.machine_type().command_names)();
+    loop {
+        let inquiry = rsm.command_inquiries().begin();
+        if rsm.raft().is_leader() && !names.is_empty() && !rsm.has_known_commands(&names) {
+            add_known(&rsm, &others).await;
+        }
+        drop(inquiry);
+        sleep(PAUSE_MIN).await;
+        let _ = timeout(INTERVAL, rsm.command_inquiries().wanted()).await;
+    }
+}
+
 /// Asks all members for their commands, and records in the log those that all of them understand.
 ///
 /// Adds none if a member does not answer, or *holds the version*: it keeps the cluster able to return to the previous
 /// release, which could not replay a new command. The first list in a log is written without asking, because the nodes
 /// of a new cluster run the same version.
-pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
+async fn add_known(rsm: &DynRsm, others: &Others) {
     // If the log names no commands yet, it gets those of this binary.
     if let Err(error) = rsm.name_first_commands().await {
         tracing::debug!(%error, "the log does not name any commands yet");
@@ -45,7 +67,7 @@ pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
         }
         names.retain(|name| status.commands.iter().any(|known| known == name));
     }
-    if rsm.has_known_commands(&names) {
+    if rsm.has_known_commands(&names) || timeout(RISE_WAIT_MAX, has_upgraded(rsm)).await != Ok(true) {
         return;
     }
     let added = names.join(", ");
@@ -55,4 +77,16 @@ pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
         // The next leader tries again.
         Err(error) => tracing::debug!(%error, "the log does not say yet which commands every voter understands"),
     }
+}
+
+/// Waits until the upgrade methods of this binary have run, and returns false if one has panicked. The previous release
+/// must then be able to return, so the log must not get a command that it lacks.
+async fn has_upgraded(rsm: &DynRsm) -> bool {
+    while !rsm.has_newest_services() {
+        if rsm.has_failed_upgrade() {
+            return false;
+        }
+        sleep(PAUSE_MIN).await;
+    }
+    true
 }

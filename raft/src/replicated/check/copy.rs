@@ -10,13 +10,13 @@ use traitwire::check::{Rule, Sums, Violation};
 use traitwire::schema::generator::Document;
 use traitwire_raft_client::replicated::call::read_outcome;
 
-use crate::rows::meter::{self, Limit};
 use crate::rsm::effects::{Effects, item_json};
+use crate::rsm::runner::{Rules, RunDigests, Runner, Step};
 use crate::rsm::{ApplyContext, Digest, DynMachine, Effect};
 
 pub(super) struct StateCopy {
     pub(super) machine: Box<dyn DynMachine>,
-    pub(super) effects: Effects,
+    pub(super) runner: Runner,
 }
 
 /// What a method has returned.
@@ -42,26 +42,27 @@ pub(super) struct PendingTimer {
 
 impl StateCopy {
     pub(super) fn new(machine: Box<dyn DynMachine>) -> Self {
-        Self { machine, effects: Effects::default() }
+        Self { machine, runner: Runner::default() }
     }
 
-    /// Runs a command or a timer, and carries out its effects.
-    pub(super) fn apply(&mut self, cx: &ApplyContext, call: &str) -> Result<Answer, Violation> {
-        let mut digest = None;
-        let command = || cx.run_with_digest(&mut digest, || self.machine.apply_raw(cx, call));
-        let (returned, _) = meter::run(Limit::Command, command);
+    /// Runs a command or a timer, and carries out its effects. A panic of the method is passed on.
+    pub(super) fn apply(&mut self, mut cx: ApplyContext, step: Step<'_>, call: &str) -> Result<Answer, Violation> {
+        let mut digests = RunDigests::default();
+        let mut events = Vec::new();
+        let ran = self.runner.run(Rules::NEWEST, step, &mut cx, &mut digests, |cx| {
+            let outcome = self.machine.apply_raw(cx, call);
+            cx.peek_effects(|effect| {
+                if let Effect::Emit { stream, json } = effect {
+                    events.push((*stream, item_json(cx.revision(), std::slice::from_ref(json))));
+                }
+            });
+            outcome
+        });
         let unreadable = |reason: String| Rule::Decodes.broken(format!("A node cannot read the last step: {reason}"));
-        let outcome = returned.unwrap_or_else(|panic| resume_unwind(panic)).map_err(|error| unreadable(error.0))?;
+        let outcome = ran.result.unwrap_or_else(|panic| resume_unwind(panic)).map_err(|error| unreadable(error.0))?;
         let outcome = RawValue::from_string(outcome).map_err(|error| unreadable(error.to_string()))?;
         let result = read_outcome(outcome).map(|reply| String::from_utf8_lossy(&reply).into_owned());
-        let mut events = Vec::new();
-        cx.peek_effects(|effect| {
-            if let Effect::Emit { stream, json } = effect {
-                events.push((*stream, item_json(cx.revision(), std::slice::from_ref(json))));
-            }
-        });
-        self.effects.carry_out(cx);
-        Ok(Answer { result, digest: digest.unwrap_or_default().sums(), events })
+        Ok(Answer { result, digest: digests.replies.unwrap_or_default().sums(), events })
     }
 
     pub(super) fn digest(&self) -> Sums {

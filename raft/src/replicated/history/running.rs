@@ -1,7 +1,9 @@
 //! Runs the commands of a history, and records them.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io::Read;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +15,10 @@ use traitwire_raft_client::replicated::call::{LoggedCall, read_outcome};
 use super::{Calls, HistoryLine, TestedServices};
 use crate::access::caller_name;
 use crate::replicated::machine::MachineAccess;
-use crate::rsm::effects::Effects;
+use crate::rsm::effects::Timer;
 use crate::rsm::machine::digest::Sums;
 use crate::rsm::machine::version::Versions;
+use crate::rsm::runner::{Rules, RunDigests, Runner, Step};
 use crate::rsm::{ApplyContext, Digest, DynMachine, Parts, Tree};
 use crate::services::raft::SnapshotBytes;
 
@@ -33,42 +36,97 @@ pub(super) struct HistoryRunner {
     pub(super) later_ms: Option<u64>,
     /// The parts that a recorded history has. Services may have been added since.
     pub(super) part_positions: Option<Tree<usize>>,
-    effects: Effects,
+    rules: Rules,
+    runner: Runner,
 }
 
 impl HistoryRunner {
-    pub(super) fn new(machine: Box<dyn DynMachine>, versions: Versions) -> Self {
-        Self { machine, versions, index: 0, later_ms: None, part_positions: None, effects: Effects::default() }
+    pub(super) fn new(machine: Box<dyn DynMachine>, versions: Versions, rules: Rules) -> Self {
+        Self { machine, versions, index: 0, later_ms: None, part_positions: None, rules, runner: Runner::default() }
     }
 
     /// The context at the current index, which is also the seed of its random numbers.
-    pub(super) fn context(&self) -> ApplyContext {
+    fn context(&self) -> ApplyContext {
         let time = self.later_ms.map_or(Duration::from_secs(self.index), Duration::from_millis);
         ApplyContext::new(self.index, time, self.index).with_log_versions(self.versions.clone())
     }
 
-    /// Runs the next command, and keeps the timers that it sets. Returns its reply, and the digest of that reply. The
-    /// error says that the call is invalid; an error of the method itself is a reply.
-    pub(super) fn run(&mut self, call: &str, caller: Option<&str>) -> Result<(String, Sums), String> {
+    fn query_context(&self) -> ApplyContext {
+        let mut cx = self.context();
+        self.runner.set_query_time(self.rules.rsm, &mut cx);
+        cx
+    }
+
+    /// Runs the next command or timer, and keeps the timers that it sets. Returns its reply, and the digest of that
+    /// reply. The error says that the call is invalid; an error of the method itself is a reply. A panic is passed on.
+    fn run(&mut self, step: Step<'_>, call: &str, caller: Option<&str>) -> Result<(String, Sums), String> {
         self.index += 1;
         let mut cx = self.context();
         if let Some(caller) = caller {
             cx = cx.with_caller(caller);
         }
-        let mut digest = None;
-        // This fills `digest` with the reply and the effects of the command.
-        let reply = cx.run_with_digest(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
-        self.effects.carry_out(&cx);
-        Ok((reply, digest.unwrap_or_default().sums()))
+        let mut digests = RunDigests::default();
+        let ran = self.runner.run(self.rules, step, &mut cx, &mut digests, |cx| self.machine.apply_raw(cx, call));
+        let reply = ran.result.unwrap_or_else(|panic| resume_unwind(panic)).map_err(|error| error.0)?;
+        Ok((reply, digests.replies.unwrap_or_default().sums()))
     }
 
-    /// Runs a command, and adds its line. Returns its reply.
-    fn record(&mut self, lines: &mut Vec<HistoryLine>, call: String, caller: Option<String>) -> RpcResult<String> {
-        let (reply, reply_digest) = self.run(&call, caller.as_deref()).map_err(traitwire::RpcError::internal)?;
-        let later_ms = self.later_ms;
-        let state_digest = self.digest();
-        lines.push(HistoryLine::Command { call, caller, later_ms, reply: reply.clone(), reply_digest, state_digest });
+    /// Like [`HistoryRunner::run`], for a recorded line. `timer_key` is set if it was a timer.
+    pub(super) fn repeat(
+        &mut self,
+        timer_key: Option<&str>,
+        call: &str,
+        caller: Option<&str>,
+    ) -> Result<(String, Sums), String> {
+        let timer = timer_key.and_then(|key| self.runner.effects.take(key));
+        self.run(timer.as_deref().map_or(Step::Command, Step::Timer), call, caller)
+    }
+
+    /// Raises the version of a service, and runs its upgrade method. That takes an index, as an entry of the log would.
+    pub(super) fn upgrade(&mut self, service: &str, to: u32) {
+        self.versions.set(service, to);
+        self.index += 1;
+        let mut cx = self.context();
+        let ran = self.runner.run(self.rules, Step::Upgrade, &mut cx, &mut RunDigests::default(), |cx| {
+            self.machine.upgrade_service(cx, service, to);
+            Ok::<(), Infallible>(())
+        });
+        if let Err(panic) = ran.result {
+            resume_unwind(panic);
+        }
+    }
+
+    /// Replaces the state by that of a snapshot, which has no timers.
+    pub(super) fn restore(&mut self, machine: Box<dyn DynMachine>) {
+        self.machine = machine;
+        self.runner = Runner::default();
+        self.later_ms = None;
+    }
+
+    /// Runs a command or a timer, and adds its line. Returns its reply.
+    fn record(
+        &mut self,
+        lines: &mut Vec<HistoryLine>,
+        step: Step<'_>,
+        call: String,
+        caller: Option<String>,
+    ) -> RpcResult<String> {
+        let (reply, reply_digest) = self.run(step, &call, caller.as_deref()).map_err(traitwire::RpcError::internal)?;
+        let timer = if let Step::Timer(timer) = step { Some(timer.key().to_owned()) } else { None };
+        lines.push(HistoryLine::Command {
+            call,
+            caller,
+            timer,
+            later_ms: self.later_ms,
+            reply: reply.clone(),
+            reply_digest,
+            state_digest: self.digest(),
+        });
         Ok(reply)
+    }
+
+    fn record_timer(&mut self, lines: &mut Vec<HistoryLine>, timer: &Timer) -> RpcResult<String> {
+        self.record(lines, Step::Timer(timer), timer.call().to_owned(), None)
     }
 
     /// Lets time pass after the last call: runs the pending timers, each at its time, and adds their lines. Timers may
@@ -77,13 +135,13 @@ impl HistoryRunner {
         let mut runs_by_key = BTreeMap::new();
         for _ in 0..LATER_RUNS_MAX {
             // This takes the next timer however late it is due, except at `u64::MAX`, which stands for never.
-            let Some(timer) = self.effects.take_due(u64::MAX - 1) else { break };
+            let Some(timer) = self.runner.effects.take_due(u64::MAX - 1) else { break };
             let count = runs_by_key.entry(timer.key().to_owned()).or_insert(0);
             *count += 1;
             // A timer beyond the limit is dropped, which ends one that keeps setting itself.
             if *count <= LATER_RUNS_PER_KEY {
                 self.later_ms = Some(timer.due_ms.max(self.context().time_ms()));
-                self.record(lines, timer.call().to_owned(), None)?;
+                self.record_timer(lines, &timer)?;
             }
         }
         Ok(())
@@ -116,7 +174,7 @@ pub(super) fn record(
     versions: Versions,
     calls: Calls<'_>,
 ) -> Result<Vec<HistoryLine>, String> {
-    let runner = HistoryRunner::new((tested.initial_state)(), versions);
+    let runner = HistoryRunner::new((tested.initial_state)(), versions, Rules::NEWEST);
     let recording = Arc::new(Mutex::new(Recording { runner, lines: Vec::new() }));
     let recorder = Recorder { recording: recording.clone(), access: tested.access };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
@@ -162,18 +220,19 @@ impl Server for Recorder {
         let Recording { runner, lines } = &mut *self.recording.lock();
         if method.is_read_only() {
             // A query returns a function that writes its answer as JSON.
-            let mut write = (self.access.answer)(&*runner.machine, &runner.context(), method.name, text(&args)?)??;
+            let mut write =
+                (self.access.answer)(&*runner.machine, &runner.query_context(), method.name, text(&args)?)??;
             return write(String::new()).map(Bytes::from);
         }
         let call = LoggedCall::write(method.name, &args)?.get().to_owned();
         // In a history, the command with index n happens at second n. The timers that are due by then run before it.
-        // That time is fixed first, so that a timer which sets itself again cannot keep this going.
+        // That time is fixed first. Each timer takes a second, so one that sets itself again is soon due after it.
         let now_ms = (runner.index + 1) * 1_000;
-        while let Some(timer) = runner.effects.take_due(now_ms) {
-            runner.record(lines, timer.call().to_owned(), None)?;
+        while let Some(timer) = runner.runner.effects.take_due(now_ms) {
+            runner.record_timer(lines, &timer)?;
         }
         // The empty text is the name of the cluster: a test has none.
-        let reply = runner.record(lines, call, caller_name::current(""))?;
+        let reply = runner.record(lines, Step::Command, call, caller_name::current(""))?;
         // The reply holds the method's value or its error, as JSON. `read_outcome` turns it into a result.
         let outcome = serde_json::value::RawValue::from_string(reply);
         read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)

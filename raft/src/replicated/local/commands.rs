@@ -4,10 +4,11 @@ use serde_json::value::RawValue;
 use traitwire::{Bytes, CallContext, Idempotency, MethodDescriptor, OrInternal, RpcError, RpcResult};
 use traitwire_raft_client::replicated::call::{read_outcome, write_outcome};
 
-use super::{Cause, LocalNode};
+use super::LocalNode;
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
 use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey, limit_for};
+use crate::rsm::runner::Step;
 use crate::services::replicated::key_header;
 use crate::services::replicated::key_rules::Compared;
 use crate::services::replicated::retries;
@@ -49,7 +50,7 @@ impl LocalNode {
             return Err(RpcError::resource_exhausted(message).not_executed());
         }
         locked.recent.note(arguments, now_ms);
-        let result = self.run(&mut locked, Cause::Call, method, arguments);
+        let result = self.run(&mut locked, Step::Command, method, arguments);
         if let Some(key) = key {
             locked.keys.keep(key, caller.as_deref(), now_ms, &write_outcome(method, result.clone()));
         }

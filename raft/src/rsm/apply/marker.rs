@@ -1,11 +1,12 @@
-//! The applied marker: how far a node has applied the log, and the digest of its replies since the last confirmed
-//! check.
+//! The applied marker: how far a node has applied the log, and the digests of what it has replied and stored since
+//! the last confirmed check.
 //!
 //! Checks come about once a second. With this file, the next start also notices a changed reply to the very last
 //! command. It is `answers.json`, one line that is overwritten in place and never synced:
 //! `{"format":1,"crc32":N,"answered":{…}}`. An old file makes that check shorter. Without an intact file, the node
 //! starts unchecked, and exits at the first check in its log that it disagrees with.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +18,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::core::Restored;
-use crate::platform;
-use crate::rsm::Digest;
-use crate::rsm::checks::tracker::CheckState;
+use crate::rsm::checks::differences::Differences;
+use crate::rsm::checks::tracker::{CheckState, HashedState};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
 use crate::rsm::state::AppliedState;
 use crate::rsm::state::dropped::KnownFields;
@@ -29,8 +29,8 @@ use crate::storage::{Disk, StorageError, format};
 
 const FORMAT: u32 = 1;
 
-/// The most that is read of the file. A digest with all its fields takes less.
-const FILE_BYTES_MAX: usize = 1 << 20;
+/// The most that is read of the file. Its three digests with all their fields take less.
+const FILE_BYTES_MAX: usize = 2 << 20;
 
 /// Under load, the file is written once in this time, so that it costs a command next to nothing.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -50,7 +50,7 @@ struct Envelope {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::rsm) struct AppliedMarker {
     incarnation: Incarnation,
-    /// See [`binary_id`].
+    /// See [`binary_id`](crate::rsm::binary::binary_id).
     #[serde(rename = "program")]
     pub(in crate::rsm) binary: u64,
     /// The last applied entry.
@@ -66,16 +66,22 @@ pub(in crate::rsm) struct AppliedMarker {
     /// Release 0.1.3 neither writes nor reads this.
     #[serde(default)]
     pub(in crate::rsm) fields: KnownFields,
+    /// Nor does release 0.1.4 have this.
+    #[serde(default)]
+    pub(in crate::rsm) data: Option<DataRecord>,
 }
 
-/// A number that changes whenever another executable, or another state machine, runs on the data.
-pub(in crate::rsm) fn binary_id(machine_name: &str) -> u64 {
-    // A simulated run must not depend on a file's date.
-    if platform::is_simulated() {
-        return 0;
-    }
-    let file = std::env::current_exe().and_then(std::fs::metadata).map(|file| (file.len(), file.modified().ok()));
-    Digest::hash(0, format!("{file:?} {machine_name}").as_bytes())
+/// What a node has recorded of its data, beside its replies.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::rsm) struct DataRecord {
+    /// The changes to rows that no quorum has matched, up to the marked entry.
+    pub(super) rows: Sums,
+    pub(in crate::rsm) state: Option<HashedState>,
+    pub(in crate::rsm) differences: Differences,
+    /// Whether the binary has decoded all stored rows, and found none that it cannot read.
+    pub(in crate::rsm) is_audited: bool,
+    /// The fields whose data a start has agreed to drop. The newest snapshot may still have it.
+    pub(in crate::rsm) dropped_fields: BTreeSet<String>,
 }
 
 impl AppliedMarker {
@@ -154,7 +160,9 @@ pub(in crate::rsm) struct MarkerWriter {
     /// led and so answered callers. Until then, the other binary can return if this one is wrong.
     is_inherited: bool,
     written_index: Index,
-    written_fields: KnownFields,
+    /// The index at which the written state was hashed.
+    written_hash_index: Option<Index>,
+    dropped_fields: BTreeSet<String>,
     /// The earliest time of the next write. It lags behind the clock by up to [`BURST`] intervals.
     next_write_at: Instant,
     /// Whether a write was put off until then.
@@ -172,6 +180,7 @@ impl MarkerWriter {
         incarnation: Incarnation,
         binary: u64,
         found: Option<&AppliedMarker>,
+        dropped_fields: BTreeSet<String>,
     ) -> Self {
         let (latest, to_write) = watch::channel(None);
         Self {
@@ -181,7 +190,8 @@ impl MarkerWriter {
             binary,
             is_inherited: found.is_some_and(|marker| marker.binary != binary),
             written_index: found.map_or(0, |marker| marker.index),
-            written_fields: found.map(|marker| marker.fields.clone()).unwrap_or_default(),
+            written_hash_index: None,
+            dropped_fields,
             next_write_at: start_of_burst(Instant::now()),
             is_postponed: false,
             latest,
@@ -215,28 +225,31 @@ impl MarkerWriter {
     /// Hands the marker of a state to the task that writes it. `leader_term` is `Some` while this node leads. Returns
     /// false if the file stays as it is: the state is no newer, or the marker of the previous binary must stay.
     pub(super) fn write(&mut self, state: &AppliedState, leader_term: Option<Term>) -> bool {
-        let has_other_fields = state.position.index == self.written_index && state.known_fields != self.written_fields;
-        if state.position.index <= self.written_index && !has_other_fields {
+        let hash_index = state.digests.hashed_state.as_ref().map(|hashed| hashed.index);
+        let has_new_hash = state.position.index == self.written_index && hash_index != self.written_hash_index;
+        if state.position.index <= self.written_index && !has_new_hash {
             return false;
         }
         // The marker of the previous binary stays, so that it can return if this one is wrong. This binary takes the
-        // file over once it leads, and so answers callers, or once a consistency check has confirmed its replies.
-        if leader_term.is_some() || state.digests.is_binary_confirmed {
+        // file over once it leads, and so answers callers, or once a consistency check has confirmed it. A difference
+        // must be remembered, and keeps no binary out.
+        let differs = !state.digests.differences.is_empty();
+        if leader_term.is_some() || differs || state.digests.is_binary_confirmed && !state.digests.is_on_trial {
             self.is_inherited = false;
         }
         if self.is_inherited {
             return false;
         }
         let replies = state.digests.unconfirmed();
-        let first_reply = if state.digests.check_state() == CheckState::Disputed {
-            // Replies that are in dispute must not keep another binary from starting.
+        let first_reply = if differs || state.digests.check_state() == CheckState::Disputed {
+            // Replies that are in dispute, or follow from data that differs, must not keep another binary from starting.
             0
         } else {
             // `calls` has the indexes of the first and the last entry of each method.
             replies.calls.values().map(|(first, _)| *first).min().unwrap_or(0)
         };
         self.written_index = state.position.index;
-        self.written_fields.clone_from(&state.known_fields);
+        self.written_hash_index = hash_index;
         self.latest.send_replace(Some(AppliedMarker {
             incarnation: self.incarnation,
             binary: self.binary,
@@ -246,6 +259,13 @@ impl MarkerWriter {
             first_reply,
             replies: replies.sums,
             fields: state.known_fields.clone(),
+            data: Some(DataRecord {
+                rows: state.digests.row_sums(&state.supported).total(),
+                state: state.digests.hashed_state.clone(),
+                differences: state.digests.differences.clone(),
+                is_audited: state.handles.tables.readability.lock().are_all_readable(),
+                dropped_fields: self.dropped_fields.clone(),
+            }),
         }));
         true
     }

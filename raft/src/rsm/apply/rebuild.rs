@@ -57,17 +57,13 @@ impl Recovery {
     }
 }
 
-/// A command that has panicked on this node.
+/// A command or an upgrade that has panicked on this node.
 pub(super) struct PanickedCommand {
     pub(super) index: Index,
-    /// Its text, shortened.
-    pub(super) command: String,
-}
-
-impl From<PanickedCommand> for FatalError {
-    fn from(PanickedCommand { index, command }: PanickedCommand) -> Self {
-        Self::CommandPanicked { index, command }
-    }
+    /// What an operator is told meanwhile.
+    pub(super) description: String,
+    /// What the node exits with if a quorum has run it.
+    pub(super) failure: FatalError,
 }
 
 /// The initial state, from which a node without a snapshot rebuilds. It is read only if that happens.
@@ -134,7 +130,7 @@ impl Applier {
             if let Some(panicked) = settled_panic
                 && !needs_rebuild
             {
-                return Err(panicked.into());
+                return Err(panicked.failure);
             }
             self.status.note_settled(settled);
         }
@@ -219,15 +215,15 @@ impl Applier {
     /// # Errors
     /// If the log says already that a quorum has run it.
     pub(super) fn await_decision(&mut self, panicked: PanickedCommand) -> Result<(), FatalError> {
-        let PanickedCommand { index, command } = &panicked;
+        let PanickedCommand { index, description, .. } = &panicked;
         let mut summary = self.status.summary();
         if *index <= summary.checks.settled_index {
-            return Err(panicked.into());
+            return Err(panicked.failure);
         }
         // The node's report now names the panic. If this node leads, the task that decides about panics is woken.
         summary.checks.panicked = Some(*index);
         self.status.check_wanted.notify_one();
-        let text = format!("the command at index {index} has panicked, and waits for the other nodes: {command}");
+        let text = format!("the command at index {index} has panicked, and waits for the other nodes: {description}");
         self.raft.problems().set(self.raft.id(), MachineProblem::Panic, Some(text));
         self.recovery.panicked = Some(panicked);
         Ok(())
@@ -337,6 +333,7 @@ impl Applier {
         state.lookahead.aborted.retain(|aborted| *aborted >= index);
         self.snapshotter.note_restored(&state);
         self.publish(&state);
+        self.report_problems(&state);
         // A snapshot holds only commands that a quorum has run or aborted.
         self.status.note_settled(index);
         // `applied` still has its value from before the rebuild. If the snapshot is behind that, queries must wait

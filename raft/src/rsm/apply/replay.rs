@@ -7,8 +7,10 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use traitwire::log::Excerpt;
 
 use super::marker::AppliedMarker;
+use super::verify::{ChangedData, DataVerifier};
 use crate::rows::{Backend, RowStore, TablesHeader, decode_ends, serde_context};
 use crate::rsm::InvalidInput;
 use crate::rsm::checks::tracker::Mismatch;
@@ -21,7 +23,7 @@ use crate::rsm::state::dyn_machine::{DynMachine, Use, invalid};
 use crate::rsm::state::halt::Halt;
 use crate::rsm::state::header::{SnapshotBody, SnapshotHeader};
 use crate::rsm::state::{AppliedState, PreparedEntry};
-use crate::services::raft::{Index, SnapshotMeta};
+use crate::services::raft::{Index, NodeId, SnapshotMeta};
 use crate::storage::{Opened, Snapshots, StorageError};
 use crate::{FatalError, SnapshotReader};
 
@@ -34,6 +36,7 @@ enum ReplayError {
     Disk(FatalError),
     /// An entry cannot be applied.
     Halted(Halt),
+    Changed(ChangedData),
 }
 
 /// Why a node with this binary must not take part.
@@ -59,19 +62,21 @@ pub(crate) fn replay(
         let index = opened.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index);
         return Err(FatalError::Snapshot { index, error: invalid(refusal).into() });
     }
-    match replay_to(&mut state, opened, opened.restored.last_index(), None) {
+    match replay_to(&mut state, opened, opened.restored.last_index(), None, None) {
         Ok(()) => Ok(Box::new(state.snapshot())),
         Err(ReplayError::Disk(error)) => Err(error),
         Err(ReplayError::Halted(halt)) => Err(halt.into()),
+        Err(ReplayError::Changed(_)) => unreachable!("nothing was compared"),
     }
 }
 
-/// Restores the snapshot, and applies the entries up to `last`, or until the deadline.
+/// Restores the snapshot, and applies the entries up to `last`, or until the deadline. A `verifier` follows that.
 fn replay_to(
     state: &mut AppliedState,
     opened: &Opened,
     last: Index,
     deadline: Option<Instant>,
+    mut verifier: Option<DataVerifier<'_>>,
 ) -> Result<(), ReplayError> {
     if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
@@ -86,15 +91,26 @@ fn replay_to(
     // A command is aborted by a later entry, so a first pass finds those.
     for read in entries() {
         let (_, entry) = read.map_err(unreadable)?;
-        if let Some(Decision::Abort { index, .. }) = Decision::peek(&entry) {
+        let Some(decision) = Decision::peek(&entry) else { continue };
+        if let Decision::Abort { index, .. } = decision {
             state.lookahead.aborted.insert(index);
         }
+        if let Some(verifier) = &mut verifier {
+            verifier.look_ahead(&decision);
+        }
     }
+    state.lookahead.hashed_checks = verifier.as_ref().map(DataVerifier::hashed_checks).unwrap_or_default();
     // The whole log is older than this process, so applying it counts as a replay.
     state.lookahead.history_end = opened.restored.last_index();
     for read in entries() {
         let (index, entry) = read.map_err(unreadable)?;
+        let changed = verifier.as_ref().zip(Decision::peek(&entry));
+        let changed = changed.and_then(|(verifier, decision)| verifier.before_decision(state, &decision).err());
+        // A changed reply comes first, because it names the method.
         state.apply(index, PreparedEntry::new(&entry)).map_err(ReplayError::Halted)?;
+        if let Some(changed) = changed.or_else(|| verifier.as_ref()?.after_entry(state).err()) {
+            return Err(ReplayError::Changed(changed));
+        }
         if state.handles.tables.fills_memory() {
             let is_checkpoint_waiting = false;
             state.freeze_for_spill().run(is_checkpoint_waiting).map_err(|error| failed_spill(opened, &error))?;
@@ -132,19 +148,25 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
         supported.can_run(&header.versions)?;
         last = header.versions;
     }
-    for decision in opened.restored.entries.iter().filter_map(Decision::peek) {
+    let entries = (opened.restored.first_in_memory()..).zip(&opened.restored.entries);
+    let decisions: Vec<_> = entries.filter_map(|(index, entry)| Some((index, Decision::peek(entry)?))).collect();
+    let is_aborted = |raise: Index| {
+        decisions.iter().any(|(_, decision)| matches!(decision, Decision::Abort { index, .. } if *index == raise))
+    };
+    for (index, decision) in &decisions {
         match decision {
             Decision::Begin(versions) | Decision::Bootstrap { versions, .. } => {
-                for (name, version) in &versions {
+                for (name, version) in versions {
                     supported.knows(name, *version)?;
                     last.set(name, *version);
                 }
             }
-            Decision::Raise { service, to } => {
-                supported.knows(&service, to)?;
-                last.set(&service, to);
+            Decision::Raise { service, to, .. } if !is_aborted(*index) => {
+                supported.knows(service, *to)?;
+                last.set(service, *to);
             }
-            Decision::BeginCheck { .. }
+            Decision::Raise { .. }
+            | Decision::BeginCheck { .. }
             | Decision::EndCheck(_)
             | Decision::Abort { .. }
             | Decision::Ran { .. }
@@ -160,13 +182,13 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
 }
 
 /// Checks that this binary would drop no data by accident: neither of the snapshot, nor of the fields that the previous
-/// binary has filled since. The error is a message for the operator.
+/// binary has filled since. Returns the fields that it drops. The error is a message for the operator.
 pub(in crate::rsm) fn check_fields(
     state: &AppliedState,
     opened: &Opened,
     rules: &DropRules,
     previous: &KnownFields,
-) -> Result<(), String> {
+) -> Result<BTreeSet<String>, String> {
     let machine_type = state.machine.machine_type();
     // A snapshot that cannot be read stops the node when it is restored, with a better message.
     let check = |meta| machine_type.check_for(Use::Start, &mut read_snapshot(opened, meta)).ok();
@@ -207,34 +229,51 @@ fn check_saved_timers(
     header.read_plain(&mut snapshot, &mut |plain| header.effects.check(plain, check_timer))
 }
 
+/// How a start repeats the entries that the node had applied when it last ran.
+#[derive(Clone, Copy)]
+pub(in crate::rsm) enum Replay {
+    /// With the same binary. At the deadline it stops as if the marker were older, and leaves the other entries to the
+    /// running node.
+    Until(Instant),
+    /// With another binary, on the node with this id.
+    OfNewBinary(NodeId),
+}
+
 /// Applies the entries that the node had applied when it last ran, and checks that this binary gives them the same
-/// replies: by the checks in the log, and after the last of those by the marker.
-///
-/// At the deadline it stops as if the marker were older, and leaves the other entries to the running node.
+/// replies: by the checks in the log, and after the last of those by the marker. A new binary must store the same too.
 pub(in crate::rsm) fn verify_replay(
     state: &mut AppliedState,
     opened: &Opened,
     marker: &AppliedMarker,
-    deadline: Option<Instant>,
+    replay: Replay,
 ) -> Result<(), Unfit> {
-    match replay_to(state, opened, marker.index, deadline) {
-        Ok(()) if state.position.index < marker.index => return Ok(()),
-        Ok(()) => {}
+    // Whether the node has started with `NodeConfig::accept_changed_results`.
+    let are_accepted = state.lookahead.accepted_replies_end > 0;
+    let (deadline, verifier) = match replay {
+        Replay::Until(deadline) => (Some(deadline), None),
+        Replay::OfNewBinary(_) if are_accepted => (None, None),
+        Replay::OfNewBinary(node) => (None, Some(DataVerifier::new(node, marker))),
+    };
+    let changed_data = match replay_to(state, opened, marker.index, deadline, verifier) {
+        Ok(()) => None,
+        Err(ReplayError::Changed(changed)) => Some(changed),
         Err(ReplayError::Disk(error)) => return Err(Unfit::Fails(error)),
         Err(ReplayError::Halted(halt)) => return Err(unfit_for(halt)),
-    }
-    // Whether the node has started with `NodeConfig::accept_changed_replies`.
-    let are_accepted = state.lookahead.accepted_replies_end > 0;
+    };
     // The marker covers the replies from the entry `first_reply` on, which is 0 if it has none to check. If the
     // restored snapshot holds some of them, the replay has not repeated those.
-    let is_comparable = marker.digest_format == DIGEST_FORMAT && marker.first_reply > state.restored.index;
+    let is_comparable = state.position.index == marker.index
+        && marker.digest_format == DIGEST_FORMAT
+        && marker.first_reply > state.restored.index;
     if is_comparable
         && !are_accepted
         && let Some(calls) = state.digests.unconfirmed().describe_changes(&marker.replies)
     {
         return Err(changed_replies(&calls));
     }
-    Ok(())
+    let Some(ChangedData { field, index }) = changed_data else { return Ok(()) };
+    let field = Excerpt(&field);
+    Err(changed(&format!("stores something else in `{field}` than was recorded for the commands up to entry {index}")))
 }
 
 /// What it means for a start that an entry cannot be applied, although the last binary has applied it.
@@ -242,17 +281,23 @@ fn unfit_for(halt: Halt) -> Unfit {
     match halt {
         Halt::Differs(Mismatch { calls, .. }) => changed_replies(&calls),
         Halt::Panicked { index, command } => changed_replies(&format!("entry {index}, which panics: {command}")),
-        Halt::Version { reason, .. } => Unfit::Refused(reason),
+        Halt::Version { reason, .. } | Halt::Upgrade { reason, .. } => Unfit::Refused(reason),
         Halt::Unknown { .. } | Halt::Unreadable(_) => Unfit::Fails(halt.into()),
     }
 }
 
 /// The refusal to start a binary whose replies differ from the recorded ones. `calls` names the methods or entries.
 fn changed_replies(calls: &str) -> Unfit {
+    changed(&format!("gives other replies than those that were recorded for {calls}"))
+}
+
+/// The refusal to start a binary that would change the past. `what` says what it does.
+fn changed(what: &str) -> Unfit {
     Unfit::Refused(format!(
-        "this binary gives other replies than those that were recorded for {calls}. Nothing was changed: start the \
-         previous binary again. To change what a command does or which timer it sets, raise `version` in `#[service]`, \
-         and keep the old rule while `cx.version()` is lower. If the method is unchanged, it is not deterministic"
+        "this binary {what}. Nothing was changed: start the previous binary again. To change what a command does or \
+         which timer it sets, raise `version` in `#[service]`, and keep the old rule while `cx.version()` is lower. If \
+         the method is unchanged, it is not deterministic. To change the past on purpose, start once with \
+         `--accept-changed-results`"
     ))
 }
 

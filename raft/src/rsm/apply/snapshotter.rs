@@ -17,8 +17,8 @@ use crate::rsm::machine::cbor::WithoutCbor;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::failures::WriteFailures;
 use crate::rsm::snapshots::policy::{
-    LastSnapshot, ShutdownInputs, SnapshotCost, SnapshotInputs, Step, followers_need_check, last_snapshot, log_limit,
-    next_step, replay_is_slow, retry_pause, snapshot_due,
+    KeepInputs, LastSnapshot, ShutdownInputs, SnapshotCost, SnapshotInputs, Step, followers_need_check, keeps_snapshot,
+    last_snapshot, log_limit, next_step, replay_is_slow, retry_pause, snapshot_due,
 };
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::snapshots::tables::Flush;
@@ -173,8 +173,9 @@ impl Snapshotter {
     /// Decides whether the node takes a last snapshot. `seen` is the last entry that Raft has delivered as committed.
     pub(super) fn begin_shutdown(&mut self, state: &AppliedState, seen: Index) {
         let has_stale_timers = self.has_stale_timers(state);
+        let is_enabled = self.is_enabled() && !self.keeps_newest(state);
         self.shutdown = Some(last_snapshot(&ShutdownInputs {
-            is_enabled: self.is_enabled(),
+            is_enabled,
             applied: state.position.index,
             seen,
             newest_snapshot: self.newest.index,
@@ -192,6 +193,11 @@ impl Snapshotter {
             Some(LastSnapshot::Due) => Instant::now() < check_deadline,
             Some(LastSnapshot::Begun) => self.is_saving(),
         }
+    }
+
+    /// The index of the newest snapshot that was begun or restored.
+    pub(super) fn newest_index(&self) -> Index {
+        self.newest.index
     }
 
     pub(super) fn is_saving(&self) -> bool {
@@ -259,8 +265,13 @@ impl Snapshotter {
 impl Snapshotter {
     /// Freezes the state or begins to save it, as far as that is due and allowed. Returns what the other tasks must
     /// know, such as that a snapshot waits for a consistency check or for another leader.
-    pub(super) fn step(&mut self, state: &AppliedState) -> SnapshotSummary {
-        self.resolve_unconfirmed(state);
+    pub(super) fn step(&mut self, state: &AppliedState, holds_version: bool) -> SnapshotSummary {
+        let keeps_newest = self.keeps_newest(state);
+        // While the previous release may have to return, a snapshot holds only a state that a check has compared.
+        let may_roll_back = holds_version || state.digests.is_on_trial;
+        let lacks_comparison =
+            may_roll_back && state.versions.rsm().compares_states_on_request() && !state.digests.is_state_compared();
+        self.resolve_unconfirmed(state, !keeps_newest && !lacks_comparison);
         let limit = self.log_limit(state);
         let replies = state.digests.check_state();
         // A snapshot may hold only confirmed replies. Followers cannot begin a check, so the leader begins one for them
@@ -268,17 +279,24 @@ impl Snapshotter {
         let mut needs = LeaderNeeds {
             check: replies == CheckState::Unchecked && followers_need_check(self.config, self.log.since_check),
             state_check: limit.is_some_and(|limit| self.log.since_state_check >= limit),
+            state_check_now: false,
             successor: false,
         };
-        if let Some(reason) = self.reason(state, limit) {
+        if let Some(reason) = self.reason(state, limit).filter(|_| !keeps_newest) {
             // A leader whose freeze takes so long that it might lose its leadership hands over first. A node that stops
             // hands over anyway.
             let needs_successor = self.shutdown.is_none() && state.handles.freeze_time.needs_successor(&self.raft);
+            let is_comparing = state.digests.open_check.as_ref().is_some_and(|digests| digests.state.is_some());
             match next_step(replies, needs_successor) {
                 Step::HandOver => needs.successor = true,
+                Step::Save if lacks_comparison => needs.state_check_now = true,
+                Step::FreezeUntilConfirmed(_) if lacks_comparison && !is_comparing => needs.state_check_now = true,
                 Step::Save => self.save(self.freeze(state, reason)),
                 Step::FreezeUntilConfirmed(check) => self.unconfirmed = Some((check, self.freeze(state, reason))),
-                Step::AwaitCheck => needs.check = true,
+                Step::AwaitCheck => {
+                    needs.check = true;
+                    needs.state_check_now = lacks_comparison;
+                }
                 // The replies are disputed, and no snapshot is taken until a check finds a quorum for them.
                 Step::AwaitAgreement => {}
             }
@@ -291,8 +309,26 @@ impl Snapshotter {
         }
     }
 
-    /// Saves the frozen state if its check has confirmed it, and drops it if that check has failed or was given up.
-    fn resolve_unconfirmed(&mut self, state: &AppliedState) {
+    /// Whether the newest snapshot must stay, because the data has begun to differ after it.
+    fn keeps_newest(&self, state: &AppliedState) -> bool {
+        let differences = &state.digests.differences;
+        if !differences.is_after(self.newest.index) {
+            return false;
+        }
+        let tables = &state.handles.tables;
+        // A leader that differs from a quorum is about to hand over.
+        let stays_leader = self.raft.is_leader() && !differences.is_outvoted();
+        keeps_snapshot(&KeepInputs {
+            log_bytes: self.log.since_snapshot as u64,
+            changed_row_bytes: tables.unflushed_bytes(),
+            are_files_in_need: state.handles.snapshot_requests.lock().highest_request_about_files() > self.newest.index,
+            would_stall_cluster: stays_leader && tables.checkpoint_due().is_some(),
+        })
+    }
+
+    /// Saves the frozen state if its check has confirmed it and `may_save` allows that. Otherwise drops it, once that
+    /// check has ended or was given up.
+    fn resolve_unconfirmed(&mut self, state: &AppliedState, may_save: bool) {
         let Some((check, _)) = self.unconfirmed else { return };
         // A check is known by the index at which it begins, its `mark`. It is open until its result is applied.
         let is_open = state.digests.open_check.as_ref().is_some_and(|digests| digests.mark == check);
@@ -302,6 +338,7 @@ impl Snapshotter {
         }
         if let Some((_, mut frozen)) = self.unconfirmed.take()
             && is_confirmed
+            && may_save
         {
             // The base must get only the frozen changes, since a start applies the later entries again. Only a test of
             // the simulator switches on this bug, which flushes the later changes too.

@@ -3,12 +3,33 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout_at;
+
 use crate::bugs::RsmBug;
+use crate::bugs::versions::VersionBug;
 use crate::rsm::log::entry::Action;
-use crate::rsm::{DynRsm, entry_id};
+use crate::rsm::log::known_commands::Inquiries;
+use crate::rsm::{DynRsm, deadline_within, entry_id};
 use crate::services::rsm::ReplyErr;
 
+/// How long a command waits while the leader finds out whether all members know it. That includes the rise of a version.
+const ASKING_WAIT_MAX: Duration = Duration::from_secs(3);
+
 impl DynRsm {
+    /// Refuses a command with a variant that needs a later version of its service. Some voter may not know it.
+    pub(super) async fn check_version_is_in_force(&self, command: &str) -> Result<(), ReplyErr> {
+        let check = || {
+            let versions = self.status.versions();
+            (self.machine_type.check_command_version)(command, &|service| versions.get(service))
+        };
+        if check().is_ok() || VersionBug::NewVariantPasses.is_seeded() {
+            return Ok(());
+        }
+        // This node may be a follower, or may not have applied the entry that has raised the version.
+        self.confirm_read().await?;
+        check().map_err(|refusal| ReplyErr::NotYetKnown(refusal.0))
+    }
+
     /// Refuses a command whose method `name` some voter may not know. Applying it would stop that voter. In a new
     /// cluster, this first commits the entry that lists the known commands.
     pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
@@ -17,6 +38,11 @@ impl DynRsm {
         let mut is_known = commands.has(name);
         if is_known.is_none() {
             Box::pin(self.name_first_commands()).await?;
+            is_known = commands.has(name);
+        }
+        // The last member may have been upgraded a moment ago.
+        if is_known == Some(false) && self.raft.is_leader() {
+            let _ = Box::pin(timeout_at(deadline_within(ASKING_WAIT_MAX), commands.inquiries().ask())).await;
             is_known = commands.has(name);
         }
         // A state machine that lists no commands decides itself which ones it understands.
@@ -59,6 +85,21 @@ impl DynRsm {
     /// Whether the log says that every voter understands these commands.
     pub(crate) fn has_known_commands(&self, names: &[&str]) -> bool {
         self.handles.commands.has_all(names)
+    }
+
+    /// The requests of commands that wait until the members were asked which ones they know.
+    pub(crate) fn command_inquiries(&self) -> &Inquiries {
+        self.handles.commands.inquiries()
+    }
+
+    /// Whether each service has the newest version of this binary.
+    pub(crate) fn has_newest_services(&self) -> bool {
+        self.status.has_newest_services()
+    }
+
+    /// Whether an upgrade method of this binary has panicked, so that no version rises.
+    pub(crate) fn has_failed_upgrade(&self) -> bool {
+        self.status.summary().state.failed_upgrade.as_ref().is_some_and(|failed| failed.has_binary(self.status.binary))
     }
 
     /// Records in the log that every voter understands these commands.

@@ -13,7 +13,7 @@ use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
 use crate::rsm::waiters::WaitRefused;
 use crate::rsm::{DynRsm, deadline, entry_id, not_submitted, refused, stopping};
 use crate::services::raft::{Command, Index, Term};
-use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
+use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
 use crate::{RaftError, Status};
 
 /// A command for the log.
@@ -64,7 +64,7 @@ impl DynRsm {
     }
 
     /// Submits a client's batch of commands, which share a session and each have a serial number. Waits until they are
-    /// applied, and returns their outcomes in order. If one of them is refused, none is submitted.
+    /// applied, and returns their outcomes in order, as `submit_all` does.
     pub(crate) async fn submit_batch(&self, batch: SubmitBatchArgs) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let SubmitBatchArgs { session, answered_below, commands } = batch;
         self.raft.metrics().batched_commands.inc_by(commands.len() as u64);
@@ -77,8 +77,8 @@ impl DynRsm {
         self.submit_all(&mut submissions).await
     }
 
-    /// Submits commands as consecutive entries, waits until they are applied, and returns their outcomes in order. If
-    /// one of them is refused, none is submitted.
+    /// Submits commands in order, waits until they are applied, and returns their outcomes. If one of them is invalid,
+    /// none is submitted.
     ///
     /// This changes the submissions: it fills in their methods, and replaces the names of sessions by their ids.
     pub(crate) async fn submit_all(&self, submissions: &mut [Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
@@ -89,7 +89,50 @@ impl DynRsm {
         // A new leader or a new cluster may not be ready for commands yet.
         self.wait_until_begun().await?;
         self.check_against_log(submissions).await?;
+        match self.admit_to_memory(submissions).await {
+            Ok(admitted) if admitted.count == submissions.len() => self.submit_together(submissions).await,
+            Err(refusal) if submissions.len() == 1 => Err(refusal),
+            partly_admitted => {
+                drop(partly_admitted);
+                Box::pin(self.submit_in_parts(submissions)).await
+            }
+        }
+    }
 
+    /// Submits commands for which there is no memory at once. Each part waits until the one before is applied.
+    async fn submit_in_parts(&self, submissions: &[Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        let mut outcomes = Vec::with_capacity(submissions.len());
+        let mut reply_bytes = 0;
+        while outcomes.len() < submissions.len() {
+            let rest = &submissions[outcomes.len()..];
+            let admitted = match self.admit_to_memory(rest).await {
+                Ok(admitted) => admitted,
+                Err(refusal) => {
+                    outcomes.push(Err(refusal).into());
+                    continue;
+                }
+            };
+            let part = match self.submit_together(&rest[..admitted.count]).await {
+                Ok(part) => part,
+                Err(error) if outcomes.is_empty() => return Err(error),
+                Err(error) => {
+                    outcomes.extend((0..admitted.count).map(|_| Err(error.clone()).into()));
+                    // The others have not been tried, and their callers repeat them alone.
+                    outcomes.resize(submissions.len(), BatchOutcome::Omitted);
+                    break;
+                }
+            };
+            for outcome in part {
+                let is_omitted = reply_bytes >= BATCH_REPLY_BYTES && matches!(outcome, BatchOutcome::Reply(_));
+                reply_bytes += outcome.bytes();
+                outcomes.push(if is_omitted { BatchOutcome::Omitted } else { outcome });
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Submits commands as consecutive entries. If one of them is refused, none is submitted.
+    async fn submit_together(&self, submissions: &[Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
         // Three limits may delay or refuse the commands: the changed rows that wait for the disk, the bytes that are on
         // their way to the leader's log, and the space budget.
         self.wait_for_changed_rows(submissions.len()).await?;
@@ -115,13 +158,16 @@ impl DynRsm {
         Ok(())
     }
 
-    /// Checks that every voter knows each method, and that the cluster can keep each idempotency key. Also replaces the
-    /// name of each session, the random number that its client knows, by the id that it has in the log.
+    /// Checks that every voter knows each method and variant, and that the cluster can keep each idempotency key. Also
+    /// replaces the name of each session, the random number that its client knows, by the id that it has in the log.
     async fn check_against_log(&self, submissions: &mut [Submission<'_>]) -> Result<(), ReplyErr> {
         // Neighbours mostly have the same method and the same session, so the last of each is not looked up again.
         let mut last_method = None;
         let mut last_session: Option<(u64, Index)> = None;
         for submission in submissions {
+            if !self.status.has_newest_services() {
+                Box::pin(self.check_version_is_in_force(submission.command.get())).await?;
+            }
             if let Some(method) = submission.checked
                 && last_method != Some(method)
             {

@@ -17,6 +17,10 @@ const STATE_VALUES_PER_S: u64 = 20_000;
 /// A larger state holds up commands noticeably, so it is compared only as often as snapshots are taken.
 const STATE_VALUES_MAX: u64 = 1_000_000;
 
+/// A member's request for a comparison of the states waits this long after the last one. It may keep asking while the
+/// others are too far behind to answer.
+const WANTED_INTERVAL_MIN: Duration = Duration::from_millis(200);
+
 /// What the leader knows when it considers a check.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::rsm) struct CheckInputs {
@@ -30,11 +34,16 @@ pub(in crate::rsm) struct CheckInputs {
     pub(in crate::rsm) snapshot_needs_check: bool,
     /// Whether the log has grown by as much as between two snapshots since the states were compared.
     pub(in crate::rsm) log_needs_state_check: bool,
+    /// Whether a member waits for a comparison of the states, to become ready or to take a snapshot.
+    pub(in crate::rsm) is_state_check_wanted: bool,
 }
 
 /// Whether the leader should begin a check now. A snapshot hastens it only while replies are unconfirmed, because it
 /// needs no check otherwise.
 pub(in crate::rsm) fn is_check_due(inputs: &CheckInputs) -> bool {
+    if inputs.is_state_check_wanted && inputs.since_last_state_check.is_none_or(|time| time >= WANTED_INTERVAL_MIN) {
+        return true;
+    }
     if inputs.has_unconfirmed_replies {
         inputs.snapshot_needs_check || inputs.since_last_check >= BUSY_INTERVAL
     } else {
@@ -44,11 +53,11 @@ pub(in crate::rsm) fn is_check_due(inputs: &CheckInputs) -> bool {
 
 /// Whether the next check also compares the states. Commands wait while a state is hashed, so a larger one is compared
 /// less often: one of 200,000 values every ten seconds. Whatever its size, it is also compared once the log has grown
-/// by as much as between two snapshots. Above `STATE_VALUES_MAX` values, that is the only occasion.
+/// by as much as between two snapshots. Above `STATE_VALUES_MAX` values, that and a member's request are the only occasions.
 pub(in crate::rsm) fn includes_state(inputs: &CheckInputs) -> bool {
     // Only hashing the state tells how large it is.
     let Some(values) = inputs.state_values else { return true };
-    if inputs.log_needs_state_check {
+    if inputs.log_needs_state_check || inputs.is_state_check_wanted {
         return true;
     }
     if values > STATE_VALUES_MAX {
@@ -77,6 +86,20 @@ mod tests {
             let inputs =
                 CheckInputs { has_unconfirmed_replies, snapshot_needs_check, since_last_check, ..Default::default() };
             assert_eq!(is_check_due(&inputs), expected, "{inputs:?}");
+        }
+    }
+
+    #[test]
+    fn a_member_gets_a_comparison_of_any_state_soon() {
+        for (ms, expected) in [(None, true), (Some(199), false), (Some(200), true)] {
+            let inputs = CheckInputs {
+                is_state_check_wanted: true,
+                since_last_state_check: ms.map(Duration::from_millis),
+                state_values: Some(5_000_000),
+                ..Default::default()
+            };
+            assert_eq!(is_check_due(&inputs), expected, "{inputs:?}");
+            assert!(includes_state(&inputs));
         }
     }
 

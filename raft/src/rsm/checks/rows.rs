@@ -4,6 +4,8 @@
 //! is by how much this node's rows differ. That goes back to zero once the rows are equal again.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::rsm::machine::digest::Sums;
@@ -27,6 +29,16 @@ impl RowSums {
         self.before_check = added(&self.before_check, &std::mem::take(&mut self.since_check));
         self.check = check;
         added(&self.differences, &self.before_check)
+    }
+
+    /// All changes that no quorum has matched.
+    pub(in crate::rsm) fn total(&self) -> Sums {
+        added(&added(&self.differences, &self.before_check), &self.since_check)
+    }
+
+    /// Notes that this node has not changed the tables that only `agreed` has; see [`with_unwritten_tables`].
+    pub(in crate::rsm) fn add_unwritten_tables(&mut self, agreed: &Sums, has_table: impl Fn(&str) -> bool) {
+        self.before_check = with_unwritten_tables(std::mem::take(&mut self.before_check), agreed, has_table);
     }
 
     /// Subtracts the sums on which a quorum has agreed for a check. Does nothing if that is not the last one to begin.
@@ -67,6 +79,22 @@ impl RowSums {
     }
 }
 
+/// Adds a zero to `own` for each field of a table that `other` has written, and that this node has and has not written.
+///
+/// Only the fields that both have are compared, and a node learns the fields of a table by writing it. So without this,
+/// a release that leaves out the only write of a table would look equal.
+pub(in crate::rsm) fn with_unwritten_tables(mut own: Sums, other: &Sums, has_table: impl Fn(&str) -> bool) -> Sums {
+    let table_of = |path: &'_ str| path.split('/').next().unwrap_or_default().to_owned();
+    let written: BTreeSet<String> = own.keys().map(|path| table_of(path)).collect();
+    for path in other.keys() {
+        let table = table_of(path);
+        if !written.contains(&table) && has_table(&table) {
+            own.insert(path.clone(), 0);
+        }
+    }
+    own
+}
+
 fn added(one: &Sums, other: &Sums) -> Sums {
     let mut sums = one.clone();
     for (path, sum) in other {
@@ -84,6 +112,14 @@ mod tests {
     fn sums(text: &str) -> Sums {
         let sum = |word: &str| (word[..1].to_owned(), word[1..].parse::<i32>().unwrap().cast_unsigned());
         text.split_whitespace().map(sum).collect()
+    }
+
+    #[test]
+    fn a_table_that_only_the_others_have_written_counts_as_unchanged() {
+        let paths = |paths: &[&str]| -> Sums { paths.iter().map(|path| ((*path).to_owned(), 7)).collect() };
+        let other = paths(&["written/new", "unwritten/cents", "unknown/cents"]);
+        let own = with_unwritten_tables(paths(&["written/old"]), &other, |table| table != "unknown");
+        assert_eq!(own, Sums::from([("unwritten/cents".to_owned(), 0), ("written/old".to_owned(), 7)]));
     }
 
     #[test]

@@ -5,34 +5,32 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use traitwire::log::Excerpt;
 
+use super::differences::{Data, Difference, Differences};
 use super::rows::RowSums;
+use crate::error::SEE_GUIDE;
 use crate::rsm::Digest;
 use crate::rsm::log::decision::{CheckResult, Comparison};
 use crate::rsm::machine::digest::{Calls, DIGEST_FORMAT, Sums, difference, differences};
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::machine::version::MACHINERY;
-use crate::rsm::machine::written::WrittenRows;
+use crate::rsm::runner::RunDigests;
 use crate::services::raft::{Index, MarkDigests, NodeId};
 use crate::services::rsm::{Agreement, StateCheck};
 
 /// A message names at most this many methods, so that it stays one readable line.
 const NAMED_METHODS_MAX: usize = 3;
 
-/// Why states or rows differ.
-const CAUSE: &str = "A command depends on its node, or stores something else than before without a new `version`";
-
 /// Invariant: each reply since the last confirmed check is in either `since_check` or `before_check`.
 #[derive(Default)]
 pub(in crate::rsm) struct DigestTracker {
-    /// The replies since the last check began. `None` if there were none.
-    pub(in crate::rsm) since_check: Option<Box<Digest>>,
+    /// The replies and the changes to rows since the last check began.
+    pub(in crate::rsm) since_check: RunDigests,
     /// The replies before that check which no quorum has confirmed yet.
     before_check: ReplyDigests,
-    /// The changes to rows since the last check began. `None` until a command has run.
-    pub(in crate::rsm) written_rows: Option<Box<WrittenRows>>,
-    /// The earlier ones that no quorum has matched.
+    /// The changes to rows before that check which no quorum has matched.
     row_sums: RowSums,
     /// What this node reports for the check that has begun, until its result.
     pub(in crate::rsm) open_check: Option<Arc<MarkDigests>>,
@@ -45,7 +43,20 @@ pub(in crate::rsm) struct DigestTracker {
     /// The digest of format 1: the CRC-32 of the text of all replies. Snapshots keep it while everything has version 1,
     /// because the first release continues it.
     pub(in crate::rsm) first_format_crc: u32,
-    findings: Findings,
+    /// The state when it was last hashed.
+    pub(in crate::rsm) hashed_state: Option<HashedState>,
+    /// Whether the binary is new, and no check has compared its data since this process started.
+    pub(in crate::rsm) is_on_trial: bool,
+    pub(in crate::rsm) differences: Differences,
+    /// The last check that has ended; 0 if none has.
+    ended_check: Index,
+    /// Describes a dispute about the replies.
+    dispute: Option<String>,
+    /// Those since the last confirmed check.
+    refusals: Option<Refusals>,
+    /// The last check before which the state may have changed, and the last one that has compared it.
+    changed_before: Index,
+    compared_at: Index,
 }
 
 /// The digests of some replies, by method.
@@ -56,17 +67,26 @@ pub(in crate::rsm) struct ReplyDigests {
     pub(in crate::rsm) calls: Calls,
 }
 
-/// What the checks so far have found.
-#[derive(Default)]
-struct Findings {
-    /// The last check that has ended; 0 if none has.
-    check: Index,
-    /// Describes a dispute about the replies.
-    replies: Option<String>,
-    /// Describes a difference in the states. It stays until a later check compares them again.
-    state: Option<(Agreement, String)>,
-    /// Describes a difference in the rows of tables.
-    rows: Option<(Agreement, String)>,
+/// The digest of the state at an index. The applied marker saves it, so the names of the fields are stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(in crate::rsm) struct HashedState {
+    pub(in crate::rsm) index: Index,
+    pub(in crate::rsm) sums: Sums,
+}
+
+/// The commands that this node has refused for lack of memory while it applied them.
+#[derive(Clone, Copy)]
+struct Refusals {
+    first: Index,
+    last: Index,
+    count: u64,
+}
+
+/// What a check has shown in which this node took part.
+pub(in crate::rsm) struct EndedCheck {
+    /// Whether it has confirmed replies of services, and not only Traitwire's own steps.
+    pub(in crate::rsm) has_confirmed_replies: bool,
+    pub(in crate::rsm) has_compared_state: bool,
 }
 
 /// Where the replies of a node stand.
@@ -102,14 +122,28 @@ pub(in crate::rsm) struct Mismatch {
 impl DigestTracker {
     /// Adds what Traitwire itself has done at an index, such as skipping a command. Nodes must agree on that too.
     pub(in crate::rsm) fn add_own_step(&mut self, index: Index, step: &impl serde::Serialize) {
-        self.since_check.get_or_insert_default().add_reply(MACHINERY, index, step);
+        self.since_check.replies.get_or_insert_default().add_reply(MACHINERY, index, step);
     }
 
-    /// Forgets the replies, because a snapshot has replaced the state. A snapshot holds only confirmed ones. It has its
-    /// own sums of rows.
-    pub(in crate::rsm) fn reset(&mut self, row_sums: RowSums) {
+    /// Notes that the command at an index was refused for lack of memory. Under version 5 of `rsm`, nodes may differ in
+    /// that, and an operator must then know where.
+    pub(in crate::rsm) fn note_refusal(&mut self, index: Index) {
+        let refusals = self.refusals.get_or_insert(Refusals { first: index, last: index, count: 0 });
+        refusals.last = index;
+        refusals.count += 1;
+    }
+
+    /// Forgets the replies, because the snapshot at `index` has replaced the state. A snapshot holds only confirmed
+    /// ones. It has its own sums of rows.
+    pub(in crate::rsm) fn reset(&mut self, index: Index, row_sums: RowSums) {
         self.replace_row_sums(row_sums);
-        self.since_check = None;
+        if self.differences.is_empty() {
+            self.note_row_difference(index);
+            self.differences.mark_as_older();
+        }
+        self.refusals = None;
+        self.changed_before = 0;
+        self.since_check.replies = None;
         self.before_check = ReplyDigests::default();
         self.open_check = None;
     }
@@ -117,7 +151,7 @@ impl DigestTracker {
     /// All changes to rows that no quorum has matched. `supported` names the tables.
     pub(in crate::rsm) fn row_sums(&self, supported: &SupportedVersions) -> RowSums {
         let mut sums = self.row_sums.clone();
-        if let Some(written) = &self.written_rows {
+        if let Some(written) = &self.since_check.rows {
             written.add_sums_to(&mut sums.since_check, |row_type| supported.table_name(row_type));
         }
         sums
@@ -125,18 +159,18 @@ impl DigestTracker {
 
     fn replace_row_sums(&mut self, sums: RowSums) {
         self.row_sums = sums;
-        if let Some(written) = &mut self.written_rows {
+        if let Some(written) = &mut self.since_check.rows {
             written.clear_sums();
         }
     }
 
     /// Whether a quorum has confirmed this node's replies so far, and if not, what they wait for.
     pub(in crate::rsm) fn check_state(&self) -> CheckState {
-        let has_new_replies = self.since_check.is_some();
+        let has_new_replies = self.since_check.replies.is_some();
         if !has_new_replies && self.before_check.sums.is_empty() {
             return CheckState::Confirmed;
         }
-        if self.findings.replies.is_some() {
+        if self.dispute.is_some() {
             return CheckState::Disputed;
         }
         // An open check covers only the replies before its `mark`, the index at which it has begun.
@@ -146,10 +180,15 @@ impl DigestTracker {
         }
     }
 
+    /// Whether a check has compared the state as it was when the last check began.
+    pub(in crate::rsm) fn is_state_compared(&self) -> bool {
+        self.compared_at >= self.changed_before
+    }
+
     /// The replies that no quorum has confirmed yet.
     pub(in crate::rsm) fn unconfirmed(&self) -> ReplyDigests {
         let mut replies = self.before_check.clone();
-        if let Some(digest) = &self.since_check {
+        if let Some(digest) = &self.since_check.replies {
             digest.add_sums_to(&mut replies.sums);
             digest.add_calls_to(&mut replies.calls);
             // Only sums that both nodes have are compared. A node that has skipped a command has a sum under
@@ -166,7 +205,10 @@ impl DigestTracker {
         self.replace_row_sums(self.row_sums(supported));
         let rows = self.row_sums.begin_check(check);
         self.before_check = self.unconfirmed();
-        self.since_check = None;
+        if self.since_check.replies.is_some() {
+            self.changed_before = check;
+        }
+        self.since_check.replies = None;
         if let Some(state) = &state {
             self.state_values = Some(state.values());
         }
@@ -179,22 +221,34 @@ impl DigestTracker {
         }));
     }
 
-    /// Compares this node's digests with the result of a check, and records what that finds. Returns whether the check
-    /// has confirmed replies of services, and not only Traitwire's own steps.
+    /// Compares this node's digests with the result of a check, and records what that finds. `None` if this node has no
+    /// digests for it.
     ///
     /// # Errors
-    /// If a quorum has other replies, unless `on_mismatch` accepts that. A different state is only recorded.
-    pub(in crate::rsm) fn end_check(&mut self, result: CheckResult, on_mismatch: OnMismatch) -> Result<bool, Mismatch> {
+    /// If a quorum has other replies, unless `on_mismatch` accepts that. Different data is only recorded.
+    pub(in crate::rsm) fn end_check(
+        &mut self,
+        result: CheckResult,
+        on_mismatch: OnMismatch,
+        supported: &SupportedVersions,
+    ) -> Result<Option<EndedCheck>, Mismatch> {
         let CheckResult { check, digest_format, replies, state, rows } = result;
         // A release with another format of digests has written this result. It cannot be held against this node.
         let is_comparable = digest_format == DIGEST_FORMAT;
-        self.compare_rows(check, if is_comparable { rows } else { None });
+        let rows = rows.filter(|_| is_comparable);
         // A snapshot is taken where a check begins. A node that has restored it meets the result without digests.
-        let Some(own) = self.open_check.take_if(|digests| digests.mark == check) else { return Ok(false) };
+        let own = self.open_check.take_if(|digests| digests.mark == check);
+        if own.is_some()
+            && let Some(Comparison::Agreed { sums, .. }) = &rows
+        {
+            self.row_sums.add_unwritten_tables(sums, |table| supported.has_table(table));
+        }
+        self.compare_rows(check, rows);
+        let Some(own) = own else { return Ok(None) };
+        self.ended_check = check;
+
         // Traitwire's own steps are recorded under the name `MACHINERY`.
         let has_service_replies = self.before_check.calls.keys().any(|method| method != MACHINERY);
-        self.findings.check = check;
-
         match replies {
             Comparison::Agreed { nodes, sums } => {
                 if is_comparable
@@ -205,61 +259,58 @@ impl DigestTracker {
                 }
                 self.confirmed_check = check;
                 self.before_check = ReplyDigests::default();
-                self.findings.replies = None;
+                self.dispute = None;
+                self.refusals = self.refusals.filter(|refusals| refusals.last > check);
             }
-            Comparison::Disputed { field } => self.findings.replies = Some(describe_dispute(check, &field)),
+            Comparison::Disputed { field } => self.dispute = Some(describe_dispute(check, &field, self.refusals)),
         }
         if is_comparable
             && let Some(comparison) = state
             && let Some(own_state) = &own.state
         {
-            self.findings.state = describe_state_difference(check, comparison, own_state);
+            self.compared_at = check;
+            self.differences.set(Data::State, state_difference(check, comparison, own_state));
         }
-        Ok(has_service_replies && self.confirmed_check == check)
+        Ok(Some(EndedCheck {
+            has_confirmed_replies: has_service_replies && self.confirmed_check == check,
+            has_compared_state: self.compared_at == check,
+        }))
     }
 
     /// Compares the changes to rows with the result of a check, and records what that finds.
     fn compare_rows(&mut self, check: Index, comparison: Option<Comparison>) {
         let agreed = match comparison {
             Some(Comparison::Disputed { field }) => {
-                let text = format!(
-                    "at index {check} the rows of the nodes differ in `{}`, and no majority has the same. {CAUSE}: \
-                     correct that, and rewrite those rows, or else restore a backup of the right node",
-                    Excerpt(&field)
-                );
-                self.findings.rows = Some((Agreement::Disputed, text));
+                self.differences.set(Data::Rows, Some(Difference { check, field, is_disputed: true }));
                 return;
             }
             Some(Comparison::Agreed { sums, .. }) => sums,
             None => Sums::new(),
         };
         self.row_sums.end_check(check, &agreed);
-        self.findings.rows = self.row_sums.first_difference().map(|field| {
-            let field = Excerpt(field);
-            let text = format!(
-                "at index {check} the rows of this node differ in `{field}` from those of a majority. {CAUSE}: correct \
-                 that, and rewrite those rows, or else start this node with an empty directory"
-            );
-            (Agreement::Differs, text)
-        });
+        self.note_row_difference(check);
     }
 
-    /// The result of the last check, for the status. `None` before the first.
+    fn note_row_difference(&mut self, check: Index) {
+        let field = self.row_sums.first_difference();
+        let found = field.map(|field| Difference { check, field: field.to_owned(), is_disputed: false });
+        self.differences.set(Data::Rows, found);
+    }
+
+    /// The result of the last check, for the status. `None` before the first, unless a difference is remembered.
     pub(in crate::rsm) fn last_result(&self) -> Option<StateCheck> {
-        if self.findings.check == 0 {
-            return None;
-        }
-        let agreement = self.problem().map_or(Agreement::Agreed, |(agreement, _)| agreement);
-        Some(StateCheck { index: self.findings.check, agreement })
+        let (check, agreement) = match self.differences.result() {
+            _ if self.dispute.is_some() => (self.ended_check, Agreement::Disputed),
+            Some((check, agreement)) => (check.max(self.ended_check), agreement),
+            None => (self.ended_check, Agreement::Agreed),
+        };
+        if check == 0 { None } else { Some(StateCheck { index: check, agreement }) }
     }
 
-    /// What the checks have found wrong. Disputed replies come first, since they also stop all snapshots.
-    pub(in crate::rsm) fn problem(&self) -> Option<(Agreement, &str)> {
-        if let Some(text) = &self.findings.replies {
-            return Some((Agreement::Disputed, text));
-        }
-        let (agreement, text) = self.findings.state.as_ref().or(self.findings.rows.as_ref())?;
-        Some((*agreement, text))
+    /// What the checks have found wrong, at a node whose newest snapshot has this index. Disputed replies come first,
+    /// since they also stop all snapshots.
+    pub(in crate::rsm) fn problem(&self, snapshot: Index) -> Option<String> {
+        self.dispute.clone().or_else(|| self.differences.describe(snapshot))
     }
 }
 
@@ -293,34 +344,29 @@ fn is_path_of(method: &str, path: &str) -> bool {
     path.strip_prefix(method).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn describe_dispute(check: Index, field: &str) -> String {
+fn describe_dispute(check: Index, field: &str, refusals: Option<Refusals>) -> String {
+    let remedy = match refusals {
+        Some(Refusals { first, last, count }) => format!(
+            "This node has refused {count} commands for lack of memory, from index {first} to {last}. If the others \
+             name other numbers, they have run other commands there: keep the node that led then"
+        ),
+        None => "Start the missing nodes, or the binary that all ran before, or keep the right node. If all run one \
+                 binary, that method is not deterministic"
+            .to_owned(),
+    };
     format!(
         "up to index {check} the nodes have different replies (`{}`), and no majority has the same. No node takes \
-         snapshots: start the missing nodes, or the binary that all ran before, or restore a backup. If all run one \
-         binary, that method is not deterministic",
+         snapshots. {remedy}. {SEE_GUIDE}",
         Excerpt(field)
     )
 }
 
-/// How the state of this node differs, with a message for the operator. `None` if it is that of a quorum.
-fn describe_state_difference(check: Index, comparison: Comparison, own: &Sums) -> Option<(Agreement, String)> {
+/// How the state of this node differs. `None` if it is that of a quorum.
+fn state_difference(check: Index, comparison: Comparison, own: &Sums) -> Option<Difference> {
     match comparison {
-        Comparison::Agreed { nodes, sums } => {
-            // Without a field that differs, this node agrees with the quorum.
-            let field = Excerpt(difference(own, &sums)?);
-            let text = format!(
-                "at index {check} the state of this node differs in `{field}` from that of the nodes {nodes:?}, which \
-                 are a majority. {CAUSE}: correct that, and start this node with an empty directory"
-            );
-            Some((Agreement::Differs, text))
+        Comparison::Agreed { sums, .. } => {
+            difference(own, &sums).map(|field| Difference { check, field: field.to_owned(), is_disputed: false })
         }
-        Comparison::Disputed { field } => {
-            let field = Excerpt(&field);
-            let text = format!(
-                "at index {check} the states of the nodes differ in `{field}`, and no majority has the same. {CAUSE}: \
-                 correct that, and restore a backup of the right node"
-            );
-            Some((Agreement::Disputed, text))
-        }
+        Comparison::Disputed { field } => Some(Difference { check, field, is_disputed: true }),
     }
 }

@@ -16,8 +16,8 @@ use crate::services::rsm::TimerCount;
 /// With this many pending timers, a cluster accepts only commands that free space.
 pub const TIMERS_MAX: usize = 10_000_000;
 
-/// About how much memory a timer takes besides its key and its call.
-const OVERHEAD_BYTES: u64 = 112;
+/// About how much memory a timer takes besides its key and its call. It decides which commands run, so it never changes.
+pub(super) const OVERHEAD_BYTES: u64 = 112;
 
 /// What a timer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,14 +152,14 @@ impl Timers {
         self.queues[queue as usize].insert(ByTime(timer));
     }
 
-    /// Removes the timer with this key, if there is one.
-    pub(super) fn cancel(&mut self, key: &str) {
-        if let Some(ByKey(timer)) = self.by_key.take(key) {
-            let queue = timer.queue as usize;
-            self.bytes -= timer.bytes();
-            self.counts.get_mut(method_of(timer.call())).expect("it was counted")[queue] -= 1;
-            self.queues[queue].remove(&ByTime(timer));
-        }
+    /// Removes the timer with this key and returns it, if there is one.
+    pub(super) fn cancel(&mut self, key: &str) -> Option<Arc<Timer>> {
+        let ByKey(timer) = self.by_key.take(key)?;
+        let queue = timer.queue as usize;
+        self.bytes -= timer.bytes();
+        self.counts.get_mut(method_of(timer.call())).expect("it was counted")[queue] -= 1;
+        self.queues[queue].remove(&ByTime(timer.clone()));
+        Some(timer)
     }
 
     /// Removes the first timer, if it is due at this log time.
@@ -169,8 +169,7 @@ impl Timers {
             return None;
         }
         let timer = first.clone();
-        self.cancel(timer.key());
-        Some(timer)
+        self.cancel(timer.key())
     }
 
     /// The log time at which the first timer is due.

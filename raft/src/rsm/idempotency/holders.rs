@@ -7,6 +7,12 @@ use std::sync::Arc;
 /// A caller may hold up to this many times what is left. Alone, it gets eight ninths of the room.
 const HELD_PER_LEFT_MAX: u64 = 8;
 
+/// A caller that holds less than this part of the limit is *small*.
+const SMALL_PART: u64 = 128;
+
+/// Small callers have this part of the limit beyond it, so that a few large ones cannot block them.
+const SMALL_RESERVE_PART: u64 = 8;
+
 /// About how much memory a holder takes beside its name.
 const HOLDER_BYTES: u64 = 128;
 
@@ -33,6 +39,11 @@ pub(super) fn has_room(room: &KeyRoom) -> bool {
     let excess = room.largest.saturating_sub(share);
     let left = room.limit.saturating_sub(room.total - excess);
     room.own < left.saturating_mul(HELD_PER_LEFT_MAX)
+}
+
+/// Whether a caller that holds this much is small.
+pub(super) fn is_small(bytes: u64, limit: u64) -> bool {
+    bytes < limit / SMALL_PART
 }
 
 /// The keys of one caller.
@@ -93,6 +104,20 @@ impl Holders {
         }
     }
 
+    /// Whether any caller may lack room. With half of the limit left, nobody holds more than that.
+    pub(super) fn is_room_short(&self, limit: u64) -> bool {
+        self.total_bytes >= limit / 2
+    }
+
+    /// Whether a caller is small, and the reserve of those has room. A large caller takes as much of it as a small one
+    /// can.
+    pub(super) fn is_small_with_room(&self, room: &KeyRoom) -> bool {
+        let small_bytes = room.limit / SMALL_PART;
+        let large = self.by_bytes.iter().rev().take_while(|(bytes, _)| *bytes > small_bytes);
+        let excess: u64 = large.map(|(bytes, _)| bytes - small_bytes).sum();
+        is_small(room.own, room.limit) && self.total_bytes - excess < room.limit / SMALL_RESERVE_PART
+    }
+
     /// All holders by their names, the largest first.
     pub(super) fn largest_first(&self) -> impl Iterator<Item = (&[u8], Held)> {
         self.by_bytes.iter().rev().map(|(_, name)| (&**name, self.by_name[name]))
@@ -102,6 +127,28 @@ impl Holders {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_callers_do_not_block_small_ones() {
+        const LIMIT: u64 = 1 << 20;
+        for (case, others, each_bytes, own_bytes, expected) in [
+            ("two callers are far beyond the limit", 2, LIMIT, 0, true),
+            ("the same, with some keys of its own", 2, LIMIT, 8_000, true),
+            ("it is no longer small", 2, LIMIT, 8_200, false),
+            ("many callers have filled the reserve", 16, LIMIT / 16, 0, false),
+        ] {
+            let mut holders = Holders::default();
+            for other in 0..others {
+                holders.charge(&[other], each_bytes);
+            }
+            if own_bytes > 0 {
+                holders.charge(b"own", own_bytes);
+            }
+            let room = holders.room_of(b"own", LIMIT);
+            assert!(!has_room(&room), "{case}");
+            assert_eq!(holders.is_small_with_room(&room), expected, "{case}");
+        }
+    }
 
     #[test]
     fn a_caller_may_not_hold_far_more_than_is_left() {

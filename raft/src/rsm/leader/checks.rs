@@ -1,5 +1,6 @@
 //! The leader's part in consistency checks and panics: it polls the members, and writes what their reports show.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -9,7 +10,7 @@ use super::{LeaderTasks, RETRY_PAUSE};
 use crate::rsm::checks::policy::{CheckInputs, includes_state, is_check_due};
 use crate::rsm::checks::tally::{Tally, decide_panic, is_lost, tally_check};
 use crate::rsm::log::decision::Decision;
-use crate::services::raft::{Index, Term};
+use crate::services::raft::{Index, NodeId, NodeReport, Term};
 use crate::services::rsm::Agreement;
 
 /// How long a dispute waits for voters that are behind, before it is written to the log. They may still make a quorum.
@@ -28,6 +29,8 @@ struct CheckHistory {
     open: Option<Index>,
     last_check_at: Instant,
     last_state_check_at: Option<Instant>,
+    /// The index of that check; 0 if there was none.
+    last_state_check: Index,
 }
 
 impl LeaderTasks {
@@ -35,7 +38,9 @@ impl LeaderTasks {
     /// that this node's state differs, or if a snapshot needs that. Never returns.
     pub(super) async fn check_nodes(&self, term: Term) {
         let elected_at = Instant::now();
-        let mut history = CheckHistory { open: None, last_check_at: Instant::now(), last_state_check_at: None };
+        self.status.summary().checks.state_check_asked_at = None;
+        let mut history =
+            CheckHistory { open: None, last_check_at: Instant::now(), last_state_check_at: None, last_state_check: 0 };
         loop {
             // A snapshot may be waiting for another leader, because its freeze would block this one for too long.
             // A new leader stays for `TENURE_MIN` all the same, because the others need its checks for their snapshots.
@@ -56,6 +61,7 @@ impl LeaderTasks {
                 history.last_check_at = Instant::now();
                 if with_state {
                     history.last_state_check_at = Some(history.last_check_at);
+                    history.last_state_check = index;
                 }
             } else if let Decision::EndCheck(_) = decision {
                 history.open = None;
@@ -71,7 +77,10 @@ impl LeaderTasks {
         if history.open.is_some() || summary.checks.panicked.is_some() {
             return self.collect_reports(&mut history.open).await;
         }
+        // A member that asks before it has reached the last comparison is about to get that one.
+        let is_asked = summary.checks.state_check_asked_at.is_some_and(|applied| applied >= history.last_state_check);
         let inputs = CheckInputs {
+            is_state_check_wanted: is_asked || summary.wants_state_check(),
             has_unconfirmed_replies: summary.checks.has_unconfirmed_replies,
             since_last_check: history.last_check_at.elapsed(),
             since_last_state_check: history.last_state_check_at.map(|at| at.elapsed()),
@@ -106,6 +115,7 @@ impl LeaderTasks {
             // A member whose binary or transport has no reports (`unable`) counts as agreeing with this node, or it
             // would hold up all snapshots.
             let mut reports = poll.reports().clone();
+            self.note_requests(&reports);
             let own = reports[&self.raft.id()].clone();
             reports.extend(poll.unable().iter().map(|node| (*node, own.clone())));
 
@@ -136,6 +146,14 @@ impl LeaderTasks {
             }
         }
         None
+    }
+
+    /// Notes the members that ask for a comparison of the states.
+    pub(super) fn note_requests(&self, reports: &BTreeMap<NodeId, NodeReport>) {
+        let asking = reports.values().filter(|report| report.wants_state_check);
+        let asked_at = asking.map(|report| report.applied).max();
+        let checks = &mut self.status.summary().checks;
+        checks.state_check_asked_at = checks.state_check_asked_at.max(asked_at);
     }
 
     /// A leader sends its state to nodes that are behind, so one whose state differs from a quorum's must not lead.

@@ -3,7 +3,7 @@
 //! An entry is `{"format":2,"term":7,"at":1500,"decision":{…}}`. It counts only if it is in the log with that term: the
 //! leader knew the whole log before it, and nobody else has written since.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,8 @@ use crate::services::raft::{Command, Entry, Index, MemoryLimits, NodeId, Payload
 
 /// How the text of a decision begins. Each has the lowest format that knows its kind, so that an older release can read
 /// as many as possible. Commands have the formats 4 and 5 too, but no `term`.
-const PREFIXES: [&str; 3] = [r#"{"format":2,"#, r#"{"format":4,"term":"#, r#"{"format":5,"term":"#];
+const PREFIXES: [&str; 4] =
+    [r#"{"format":2,"#, r#"{"format":4,"term":"#, r#"{"format":5,"term":"#, r#"{"format":6,"term":"#];
 
 /// A release that knows only format 1 skips an entry that it cannot read, but exits at a command that it cannot read.
 /// It must not continue past a raised version, so such an entry ends like this. No type accepts the number.
@@ -37,14 +38,20 @@ pub(in crate::rsm) enum Decision {
     /// A new cluster begins with these versions.
     Begin(BTreeMap<String, u32>),
     /// All members know the next version of a service.
-    Raise { service: String, to: u32 },
+    Raise {
+        service: String,
+        to: u32,
+        /// The binaries that they run, if the upgrade method may be aborted. Only format 6 has this.
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        binaries: BTreeSet<u64>,
+    },
     /// A consistency check begins: each node keeps its digests at this entry, for the leader to collect.
     #[serde(rename = "mark")]
     BeginCheck { with_state: bool },
     /// A consistency check ends with this result.
     #[serde(rename = "verdict")]
     EndCheck(CheckResult),
-    /// The command at this index has panicked on these nodes, which are a quorum. It has no effect.
+    /// The command or upgrade at this index has panicked on these nodes, which are a quorum. It has no effect.
     #[serde(rename = "void")]
     Abort { index: Index, nodes: Vec<NodeId> },
     /// A quorum has run the command at this index without a panic.
@@ -60,7 +67,7 @@ pub(in crate::rsm) enum Decision {
     ExpireReplies { index: Index },
     /// Some idempotency keys that have expired are freed.
     FreeKeys,
-    /// The failed timers are due again.
+    /// All panics are forgotten: the failed timers are due again, and so is a failed upgrade.
     RetryTimers,
     /// The date is this one, in milliseconds since 1970, even if commands have seen a later one.
     ResetDate { wall: u64 },
@@ -125,6 +132,7 @@ impl Decision {
     /// The first format of entries that has this kind of decision.
     fn lowest_format(&self) -> u32 {
         match self {
+            Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
             Self::Begin(_)
             | Self::Raise { .. }
             | Self::BeginCheck { .. }
@@ -204,8 +212,12 @@ mod tests {
 
     #[test]
     fn a_decision_counts_only_in_its_term() {
-        for decision in [Decision::BeginCheck { with_state: true }, Decision::Raise { service: "seats".into(), to: 2 }]
-        {
+        let raise = |binaries: &[u64]| Decision::Raise {
+            service: "seats".into(),
+            to: 2,
+            binaries: binaries.iter().copied().collect(),
+        };
+        for decision in [Decision::BeginCheck { with_state: true }, raise(&[]), raise(&[7, u64::MAX])] {
             let entry = decision.clone().encode(7, 1_500);
             assert!(Decision::is_in(&entry));
             assert_eq!(Decision::read(&entry, 7).unwrap(), Some((decision, 1_500)));

@@ -41,6 +41,8 @@ pub struct ApplyContext {
     running_timer: Option<Box<str>>,
     /// Set while a timer runs, if that must not starve the others.
     timer_turn: Option<TimerTurn>,
+    /// Whether a timer whose arguments cannot be read back makes its command panic.
+    refuses_unreadable_timers: bool,
     has_read_time: Cell<bool>,
     /// The state of the random number generator.
     random: Cell<u64>,
@@ -112,6 +114,7 @@ impl ApplyContext {
             lag_ms: 0,
             running_timer: None,
             timer_turn: None,
+            refuses_unreadable_timers: true,
             has_read_time: Cell::new(false),
             random: Cell::new(seed),
             version: Cell::new(1),
@@ -306,7 +309,7 @@ impl ApplyContext {
     }
 
     /// Notes that a timer runs, so that those which it sets cannot stay ahead of all others.
-    pub(crate) fn set_timer_turn(&mut self, turn: TimerTurn) {
+    pub(in crate::rsm) fn set_timer_turn(&mut self, turn: TimerTurn) {
         self.timer_turn = Some(turn);
     }
 
@@ -353,9 +356,25 @@ impl ApplyContext {
         self.record(Effect::SetDate { key: key.clone(), date_ms, call }, method, &(key, date_ms));
     }
 
-    /// Whether a timer whose arguments cannot be read back makes its command panic. Without a log, it does.
+    /// Adds the arguments of a timer to the digest, below the name of its method.
+    pub(crate) fn add_timer_arguments<T: Serialize>(&self, method: &str, arguments: &T) {
+        /// Gives the arguments fields of their own. Earlier releases lack those, and so are not compared in them.
+        #[derive(Serialize)]
+        struct Timer<'a, T> {
+            arguments: &'a T,
+        }
+        if let Some(mut digest) = self.recorded.digest.take() {
+            digest.add_reply(method, self.revision, &Timer { arguments });
+            self.recorded.digest.set(Some(digest));
+        }
+    }
+
     pub(crate) fn refuses_unreadable_timers(&self) -> bool {
-        self.versions.as_ref().is_none_or(|versions| versions.rsm().refuses_unreadable_writes())
+        self.refuses_unreadable_timers
+    }
+
+    pub(in crate::rsm) fn set_refuses_unreadable_timers(&mut self, refuses: bool) {
+        self.refuses_unreadable_timers = refuses;
     }
 
     /// Records that the timer with this key is removed.
@@ -393,20 +412,21 @@ impl ApplyContext {
     /// Runs a command, and returns its reply. Meanwhile the context borrows `digest`, which is created if it is `None`.
     ///
     /// The context adds each timer and event to it as the command records them, and generated code adds the typed
-    /// reply. For any other state machine, this function adds the reply's JSON afterwards.
-    pub(crate) fn run_with_digest<E>(
+    /// reply. For any other state machine, this function adds the reply's `json` afterwards.
+    pub(in crate::rsm) fn run_with_digest<T, E>(
         &self,
         digest: &mut Option<Box<Digest>>,
-        run: impl FnOnce() -> Result<String, E>,
-    ) -> Result<String, E> {
+        run: impl FnOnce() -> Result<T, E>,
+        json: fn(&T) -> &str,
+    ) -> Result<T, E> {
         // The context holds the digest while the command runs, and hands it back below.
         self.recorded.digest.set(Some(digest.take().unwrap_or_default()));
         let reply = run();
         // `has_reply` is set if the state machine has added the reply itself, with its type.
-        if let Ok(json) = &reply
+        if let Ok(reply) = &reply
             && !self.recorded.has_reply.get()
         {
-            self.add_json_reply(json);
+            self.add_json_reply(json(reply));
         }
         *digest = self.recorded.digest.take();
         reply

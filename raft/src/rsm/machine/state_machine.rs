@@ -133,6 +133,15 @@ pub trait RawStateMachine: Snapshot {
         false
     }
 
+    /// Checks that a valid command uses nothing that needs a later version than `version_of` returns for its service.
+    #[doc(hidden)]
+    fn check_command_version(_command: &str, _version_of: &dyn Fn(&str) -> u32) -> Result<(), InvalidInput>
+    where
+        Self: Sized,
+    {
+        Ok(())
+    }
+
     /// Checks that the call of a pending timer can run.
     #[doc(hidden)]
     fn check_timer_call(_call: &str) -> Result<(), InvalidInput>

@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 
 use traitwire::log::Excerpt;
 
-use super::version::{MACHINERY, TABLE, Versions};
+use super::version::{MACHINERY, RsmVersion, TABLE, Versions};
 use crate::rsm::RawStateMachine;
 use crate::services::rsm::VersionInfo;
 
-/// Traitwire's own versions. [`RsmVersion`](super::version::RsmVersion) has the rules of each.
+/// Traitwire's own versions. [`RsmVersion`] has the rules of each.
 ///
 /// | version | the formats that it adds |
 /// |---|---|
@@ -18,7 +18,8 @@ use crate::services::rsm::VersionInfo;
 /// | 3 | entries and snapshot headers of format 3: callers, dates, timers and events |
 /// | 4 | entries and snapshot headers of format 4: idempotency keys, tables, and further kinds of timers |
 /// | 5 | entries and snapshot headers of format 5: limits, callers of idempotency keys, gaps, and sums of rows |
-const RSM_VERSIONS: RangeInclusive<u32> = 1..=5;
+/// | 6 | entries and snapshot headers of format 6: the binaries of an upgrade, and an upgrade that has failed |
+const RSM_VERSIONS: RangeInclusive<u32> = 1..=RsmVersion::NEWEST.0;
 
 /// A table is a map in memory with version 1, and on disk with version 2.
 const TABLE_VERSIONS: RangeInclusive<u32> = 1..=2;
@@ -69,6 +70,13 @@ impl SupportedVersions {
         self.fields.tables.keys().map(|name| name.trim_start_matches(TABLE))
     }
 
+    /// Whether the initial state has the table whose version has this name, such as `table:jobs.open`.
+    pub(crate) fn has_table(&self, name: &str) -> bool {
+        let own_name = self.fields.tables.get(name).map(|row_type| self.table_name(row_type));
+        // Tables with the same types share one name in digests.
+        own_name.is_some_and(|own_name| own_name == name)
+    }
+
     /// Those tables, and the other fields of the states themselves. A table may come twice.
     pub(crate) fn named_fields(&self) -> impl Iterator<Item = &str> {
         self.tables().chain(self.fields.outermost.iter().map(String::as_str))
@@ -103,10 +111,14 @@ impl SupportedVersions {
         self.all().all(|(name, range)| log.get(name) >= *range.end())
     }
 
-    /// Each name with its range, in the order in which versions rise.
+    /// Whether a log has the newest version of each service.
+    pub(crate) fn are_services_reached_by(&self, log: &Versions) -> bool {
+        self.ranges.iter().skip(1).all(|(name, range)| log.get(name) >= *range.end())
+    }
+
+    /// Each name with its range: `rsm`, the tables, and the services.
     fn all(&self) -> impl Iterator<Item = (&str, RangeInclusive<u32>)> {
         let tables = self.fields.tables.keys().map(|name| (name.as_str(), TABLE_VERSIONS));
-        // Tables rise before services, whose upgrade methods may fill them.
         let (rsm, services) = self.ranges.split_at(1);
         rsm.iter().cloned().chain(tables).chain(services.iter().cloned())
     }
@@ -137,7 +149,9 @@ impl SupportedVersions {
     /// The first step from the versions of a log towards those of this binary that `is_allowed` accepts: a name, and
     /// its next version.
     pub(crate) fn next(&self, log: &Versions, is_allowed: impl Fn(&str, u32) -> bool) -> Option<(&str, u32)> {
-        for (name, range) in self.all() {
+        // Tables come last. If an upgrade method fails, the previous release can then return although it has maps.
+        let others = self.all().filter(|(name, _)| !name.starts_with(TABLE));
+        for (name, range) in others.chain(self.all().filter(|(name, _)| name.starts_with(TABLE))) {
             let current = log.get(name);
             if current < *range.end() && is_allowed(name, current + 1) {
                 return Some((name, current + 1));

@@ -70,6 +70,11 @@ impl Versions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RsmVersion(pub(crate) u32);
 
+impl RsmVersion {
+    /// The version of a new cluster.
+    pub(crate) const NEWEST: Self = Self(6);
+}
+
 /// The rules of version 2.
 impl RsmVersion {
     /// The nodes compare their replies and their states.
@@ -216,5 +221,24 @@ impl RsmVersion {
     /// A timer that sets one which is not later than itself makes that one due now, behind all that are due.
     pub(crate) fn queues_backdated_timers_last(self) -> bool {
         self.0 >= 5
+    }
+}
+
+/// The rules of version 6.
+impl RsmVersion {
+    /// Only the leader refuses a command for the size of replies or timers, before the log. Those sizes belong to the
+    /// binary.
+    pub(crate) fn leaves_sizes_to_leader(self) -> bool {
+        self.0 >= 6
+    }
+
+    /// An upgrade method that panics on a quorum is aborted. Without this, each node exits at it.
+    pub(crate) fn aborts_panicked_upgrades(self) -> bool {
+        self.0 >= 6
+    }
+
+    /// Every leader compares the states as soon as a member asks for that.
+    pub(crate) fn compares_states_on_request(self) -> bool {
+        self.0 >= 6
     }
 }

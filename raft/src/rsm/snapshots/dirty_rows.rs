@@ -105,6 +105,11 @@ impl DirtyRows {
         self.largest_change = self.largest_change.max(dirty_bytes);
     }
 
+    /// How much memory the changed rows took that the base lacks, also if they were spilled since.
+    pub(super) fn changed_since_flush(&self) -> u64 {
+        self.sums.dirty - self.flushed_dirty
+    }
+
     pub(super) fn note_freeze(&mut self, checkpoint_bytes: u64) {
         self.sums.freezes += checkpoint_bytes / FREEZES_MAX;
     }

@@ -26,6 +26,10 @@ const RETRY_DOUBLINGS_MAX: u32 = 3;
 /// The pause is also this many times what the failed snapshot took, so that a large one does not keep the disk busy.
 const RETRY_PAUSE_PER_ATTEMPT: u32 = 4;
 
+/// A node whose data has begun to differ keeps its snapshot from before until this much log has come after it, or this
+/// much of changed rows. That is about an hour of 500 small commands a second.
+const KEPT_BYTES_MAX: u64 = 256 << 20;
+
 /// All that the decision about a snapshot depends on.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::rsm) struct SnapshotInputs<'a> {
@@ -115,6 +119,25 @@ pub(in crate::rsm) fn snapshot_due(inputs: &SnapshotInputs<'_>) -> Option<Snapsh
         return Some(SnapshotReason::LogSize);
     }
     None
+}
+
+/// All that it depends on whether a node keeps its snapshot from before its data began to differ.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::rsm) struct KeepInputs {
+    /// The size of the entries after that snapshot, and of the rows that they have changed.
+    pub(in crate::rsm) log_bytes: u64,
+    pub(in crate::rsm) changed_row_bytes: u64,
+    /// Whether a file is damaged, or the disk or the quota needs a snapshot.
+    pub(in crate::rsm) are_files_in_need: bool,
+    /// Whether this node leads, has no better successor, and needs a checkpoint to go on taking commands.
+    pub(in crate::rsm) would_stall_cluster: bool,
+}
+
+/// Whether a node takes no snapshot, so that the previous release can still bring the right data back. The service
+/// counts for more than that: beyond these bounds, the node must be replaced instead.
+pub(in crate::rsm) fn keeps_snapshot(inputs: &KeepInputs) -> bool {
+    let is_within_bounds = inputs.log_bytes < KEPT_BYTES_MAX && inputs.changed_row_bytes < KEPT_BYTES_MAX;
+    is_within_bounds && !inputs.are_files_in_need && !inputs.would_stall_cluster
 }
 
 /// How long no snapshot begins after this many have failed in a row, of which the last one `took` so long.
@@ -368,6 +391,20 @@ mod tests {
         }
         for (snapshot_log_bytes, unchecked, needs) in [(400, 99, false), (400, 100, true), (0, 100, false)] {
             assert_eq!(followers_need_check(RsmConfig { snapshot_log_bytes, snapshot_ratio: 4 }, unchecked), needs);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_from_before_a_difference_is_kept_within_bounds() {
+        let none = KeepInputs::default();
+        for (inputs, expected) in [
+            (KeepInputs { log_bytes: KEPT_BYTES_MAX - 1, changed_row_bytes: KEPT_BYTES_MAX - 1, ..none }, true),
+            (KeepInputs { log_bytes: KEPT_BYTES_MAX, ..none }, false),
+            (KeepInputs { changed_row_bytes: KEPT_BYTES_MAX, ..none }, false),
+            (KeepInputs { are_files_in_need: true, ..none }, false),
+            (KeepInputs { would_stall_cluster: true, ..none }, false),
+        ] {
+            assert_eq!(keeps_snapshot(&inputs), expected, "{inputs:?}");
         }
     }
 }

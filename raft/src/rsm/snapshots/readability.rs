@@ -37,6 +37,17 @@ impl Readability {
         self.due_count == 0
     }
 
+    /// Whether every stored row is known to be readable.
+    pub(in crate::rsm) fn are_all_readable(&self) -> bool {
+        self.unreadable_rows == Some(0) && self.due_audit.is_none()
+    }
+
+    /// Notes that this binary has found all rows readable when it last ran. Only another one can make them unreadable,
+    /// so its own checkpoint needs no audit.
+    pub(in crate::rsm) fn trust_own_rows(&mut self) {
+        self.due_count += 1;
+    }
+
     /// Notes that the command at `index` has stored an unreadable row.
     pub(in crate::rsm) fn note_unreadable_row(&mut self, index: Index) {
         self.note_new_rows(index, None);

@@ -215,6 +215,11 @@ impl Tables {
         self.update(|changes, checkpoint_bytes| changes.dirty_rows.checkpoint_due(checkpoint_bytes))
     }
 
+    /// About the size of the changed rows that the base lacks, in memory and in scratch trees.
+    pub(in crate::rsm) fn unflushed_bytes(&self) -> u64 {
+        self.changes.lock().dirty_rows.changed_since_flush()
+    }
+
     /// Whether a leader must delay commands, because the base is too far behind.
     pub(in crate::rsm) fn stalls_writes(&self) -> bool {
         self.stalls_writes.load(Ordering::Relaxed)

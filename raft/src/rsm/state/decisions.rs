@@ -7,15 +7,10 @@ use super::AppliedState;
 use super::dropped::KnownFields;
 use super::halt::Halt;
 use super::panics::Panics;
-use super::run::silence_tracing;
-use crate::bugs::versions::VersionBug;
-use crate::rows::meter::{self, Limit};
-use crate::rsm::checks::tracker::OnMismatch;
+use crate::rsm::checks::tracker::{HashedState, OnMismatch};
 use crate::rsm::log::decision::{CheckResult, Decision, InitialState};
 use crate::rsm::machine::parts::SavedParts;
 use crate::rsm::machine::snapshot::read_now;
-use crate::rsm::machine::version::is_service;
-use crate::rsm::machine::written;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::{Digest, Snapshot};
 use crate::services::raft::{Command, Index, SnapshotBytes, Term};
@@ -40,11 +35,11 @@ impl AppliedState {
                     self.set_limits(limits);
                 }
             }
-            Decision::Raise { service, to } => self.raise(index, &service, to)?,
+            Decision::Raise { service, to, binaries } => self.raise(index, &service, to, binaries)?,
             Decision::BeginCheck { with_state } => {
                 // Hashing holds up commands, and no leader asks for the digest of a check that is only replayed.
-                let is_state_hashed = with_state && !self.lookahead.is_replayed(index);
-                let state = if is_state_hashed { Some(self.hash_state()) } else { None };
+                let is_compared = !self.lookahead.is_replayed(index) || self.lookahead.hashed_checks.contains(&index);
+                let state = if with_state && is_compared { Some(self.hash_state(index)) } else { None };
                 self.digests.begin_check(index, state, &self.supported);
             }
             Decision::EndCheck(result) => self.end_check(index, result)?,
@@ -54,7 +49,7 @@ impl AppliedState {
             Decision::FreeKeys => self.dedup.keys.free(now_ms),
             Decision::DropKeys { caller } => self.dedup.keys.drop_keys_of(caller.as_deref(), now_ms),
             Decision::Limits(limits) => self.set_limits(limits),
-            Decision::RetryTimers => self.retry_timers(),
+            Decision::RetryTimers => self.forget_panics(),
             Decision::ResetDate { wall } => {
                 self.handles.calendar.reset(now_ms, wall);
                 // The timers that wait for a date are now due at other log times.
@@ -95,71 +90,16 @@ impl AppliedState {
         Ok(())
     }
 
-    /// Raises the version of a service, of a table or of `rsm`, runs the upgrade method of a service, and requests a
-    /// snapshot. Timers that have panicked get another try. Versions rise by single steps, so any other is ignored.
-    fn raise(&mut self, index: Index, name: &str, to: u32) -> Result<(), Halt> {
-        if self.versions.get(name).checked_add(1) != Some(to) {
-            return Ok(());
-        }
-        // This fails if the new version is too new for this binary.
-        self.supported.knows(name, to).map_err(|reason| Halt::Version { index, reason })?;
-        self.mark_as_used(index)?;
-        // Whatever is raised, the rules of `rsm` that were in force before decide what else happens.
-        let rsm_before = self.versions.rsm();
-        if rsm_before.keeps_failed_timers() {
-            // The new version may have fixed the timers that panicked.
-            self.retry_timers();
-        }
-        if !rsm_before.holds_command_time() {
-            // This may be the raise after which command time is held. Calls have seen log time so far, so that becomes
-            // the time behind which it never goes.
-            self.time.last_seen_ms = self.handles.clock.applied_ms();
-        }
-        self.versions.set(name, to);
-        self.include_new_services();
-        self.handles.snapshot_requests.request(SnapshotReason::VersionRaised, index);
-        if is_service(name) {
-            self.upgrade(index, name, to)?;
-        }
-        Ok(())
-    }
-
-    /// Runs the upgrade method of a service.
-    fn upgrade(&mut self, index: Index, service: &str, to: u32) -> Result<(), Halt> {
-        // This counts as an unconfirmed reply, so no snapshot holds the upgraded state before a check.
-        self.digest_own_step(index, &to);
-        // The index also serves as the random seed.
-        let cx = self.command_context(index, self.handles.clock.applied_ms(), index);
-        let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
-        // A panic here stops all nodes, so the changes to tables have no limit.
-        let rules = self.write_rules();
-        let upgrade = || {
-            if !VersionBug::UpgradeLeftOut.is_seeded() {
-                self.machine.upgrade_service(&cx, service, to);
-            }
-        };
-        let (returned, meter) =
-            written::run(&mut self.digests.written_rows, rules, || meter::run(Limit::None, upgrade));
-        // `meter` has what the call did to tables, and this fails if it could not read a row. `returned` is an error if
-        // the call has panicked.
-        self.account_for_rows(index, &meter)?;
-        if returned.is_err() {
-            let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
-            return Err(Halt::Version { index, reason });
-        }
-        self.commit_effects(&cx);
-        Ok(())
-    }
-
-    /// The digest of the state. This reads no rows: tables contribute their totals, which it also notes for the quota.
-    /// It notes which fields have data too.
-    pub(in crate::rsm) fn hash_state(&mut self) -> Digest {
+    /// The digest of the state, which is that at `index`. This reads no rows: tables contribute their totals, which it
+    /// also notes for the quota. For the next binary, it notes the digest and the fields that have data.
+    pub(in crate::rsm) fn hash_state(&mut self, index: Index) -> Digest {
         let (mut digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
         if !self.versions.rsm().compares_changed_rows() {
             digest.add_table_totals(&totals);
         }
         self.handles.tables.update_totals(totals);
         self.known_fields = KnownFields::new(&self.supported, &self.parts.names_with_data(&digest));
+        self.digests.hashed_state = Some(HashedState { index, sums: digest.sums() });
         digest
     }
 
@@ -168,12 +108,22 @@ impl AppliedState {
     fn end_check(&mut self, index: Index, result: CheckResult) -> Result<(), Halt> {
         let on_mismatch =
             if index <= self.lookahead.accepted_replies_end { OnMismatch::Accept } else { OnMismatch::Fail };
-        // True only if the check has confirmed replies of services, and not just Traitwire's own steps.
-        let has_confirmed_replies = self.digests.end_check(result, on_mismatch)?;
-        // Only a result that was written after this process started, and so after `history_end`, shows that its binary
-        // gives the right replies.
-        if has_confirmed_replies && index > self.lookahead.history_end {
+        let check = result.check;
+        let did_differ = !self.digests.differences.is_empty();
+        let ended = self.digests.end_check(result, on_mismatch, &self.supported)?;
+        // An operator has accepted what this binary makes of the log, or the snapshot had the difference already.
+        let is_excused = self.lookahead.accepted_replies_end > 0 || check <= self.restored.index;
+        if is_excused && !did_differ {
+            self.digests.differences.mark_as_older();
+        }
+        // Only a result that was written after this process started says anything about its binary.
+        let Some(ended) = ended.filter(|_| index > self.lookahead.history_end) else { return Ok(()) };
+        if ended.has_confirmed_replies {
             self.digests.is_binary_confirmed = true;
+        }
+        // An older leader may never compare a large state.
+        if ended.has_compared_state || !self.versions.rsm().compares_states_on_request() {
+            self.digests.is_on_trial = false;
         }
         Ok(())
     }
@@ -239,8 +189,9 @@ impl AppliedState {
         self.parts.note_used(self.handles.commands.get().as_ref(), &self.versions)
     }
 
-    /// Makes the failed timers due again, and forgets all panics, so that their methods are not refused.
-    fn retry_timers(&mut self) {
+    /// Forgets all panics, so that their methods are not refused, and failed timers and upgrades get another try.
+    pub(super) fn forget_panics(&mut self) {
+        self.failed_upgrade = None;
         self.panics = Panics::default();
         self.handles.effects.retry_failed(self.handles.clock.applied_ms());
     }

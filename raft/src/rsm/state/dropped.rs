@@ -25,24 +25,19 @@ pub(in crate::rsm) struct KnownFields {
     empty: BTreeSet<String>,
     /// Those of both that are tables.
     tables: BTreeSet<String>,
-    /// Whether the node has noted this as it stopped. Otherwise a later command may have filled an empty field.
-    #[serde(default)]
-    pub(in crate::rsm) is_final: bool,
 }
 
 impl KnownFields {
     pub(in crate::rsm) fn new(binary: &SupportedVersions, names_with_data: &BTreeSet<String>) -> Self {
         let names = binary.named_fields().map(str::to_owned);
         let (with_data, empty) = names.partition(|name| names_with_data.contains(name));
-        Self { with_data, empty, tables: binary.tables().map(str::to_owned).collect(), is_final: false }
+        Self { with_data, empty, tables: binary.tables().map(str::to_owned).collect() }
     }
 
-    /// After a crash, counts each table as having data whose version has risen, so that all members have had it. A
-    /// rollback never lacks such a table, whereas it must be free to drop the empty ones of a held release.
-    pub(in crate::rsm) fn assume_unnoted_rows(&mut self, versions: &Versions) {
-        if self.is_final {
-            return;
-        }
+    /// Counts each table as having data whose version has risen, so that all members have had it: other nodes may have
+    /// rows that this one has yet to receive. A rollback never lacks such a table, whereas it must be free to drop the
+    /// empty ones of a held release.
+    pub(in crate::rsm) fn assume_rows(&mut self, versions: &Versions) {
         for table in &self.tables {
             if versions.get(&format!("{TABLE}{table}")) > 1 {
                 self.empty.remove(table);
@@ -67,13 +62,13 @@ struct Dropped {
 
 impl DropRules {
     /// Checks that a binary would drop nothing by accident, of a snapshot or of the fields of the previous binary. Logs
-    /// what it would drop. The error is a message for the operator.
+    /// what it would drop, and returns the names. The error is a message for the operator.
     pub(in crate::rsm) fn check(
         &self,
         snapshot: Option<&CheckedSnapshot>,
         previous: &KnownFields,
         binary: &SupportedVersions,
-    ) -> Result<(), String> {
+    ) -> Result<BTreeSet<String>, String> {
         let mut dropped = snapshot.map_or(Vec::new(), |snapshot| dropped_fields(snapshot, binary));
         // The snapshot knows better: the number of rows, and whether serde reads the field under an alias.
         let is_in_snapshot = |name: &String| {
@@ -86,10 +81,10 @@ impl DropRules {
         if let Some(refusal) = dropped.iter().find_map(|field| self.refusal(field)) {
             return Err(refusal);
         }
-        for field in dropped {
+        for field in &dropped {
             tracing::warn!("this binary lacks {}, so its next snapshot drops that data", field.describe());
         }
-        Ok(())
+        Ok(dropped.into_iter().map(|field| field.name).collect())
     }
 
     /// Why a field must not be dropped. `None` if it may.

@@ -37,6 +37,8 @@ impl dyn DynMachine {
     }
 }
 
+type CheckVersion = fn(&str, &dyn Fn(&str) -> u32) -> Result<(), InvalidInput>;
+
 /// The functions of [`RawStateMachine`] that take no `self`, which a trait object cannot offer.
 pub(crate) struct MachineType {
     pub(crate) name: fn() -> &'static str,
@@ -45,6 +47,7 @@ pub(crate) struct MachineType {
     pub(crate) emits_events: fn() -> bool,
     pub(crate) serializes_answers: fn() -> bool,
     pub(crate) check_command: fn(&str) -> Result<Option<&'static str>, InvalidInput>,
+    pub(crate) check_command_version: CheckVersion,
     pub(crate) check_timer: fn(&str) -> Result<(), InvalidInput>,
     pub(crate) part_types: fn() -> Option<Tree<PartType>>,
     /// Checks the state machine's own part of a snapshot.
@@ -64,6 +67,7 @@ impl MachineType {
                 emits_events: M::emits_events,
                 serializes_answers: M::serializes_answers,
                 check_command: M::check_command,
+                check_command_version: M::check_command_version,
                 check_timer: M::check_timer_call,
                 part_types: M::state_part_types,
                 check_snapshot: M::check_snapshot,

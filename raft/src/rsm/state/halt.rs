@@ -17,6 +17,8 @@ pub(in crate::rsm) enum Halt {
     Version { index: Index, reason: String },
     /// A command has panicked. The text is shortened.
     Panicked { index: Index, command: String },
+    /// An upgrade method has panicked, or this binary lacks its version. A later entry may abort it.
+    Upgrade { index: Index, reason: String },
     /// A quorum has other replies.
     Differs(Mismatch),
     /// A row cannot be read from the disk.
@@ -38,7 +40,9 @@ impl From<Mismatch> for Halt {
 impl From<Halt> for FatalError {
     fn from(halt: Halt) -> Self {
         match halt {
-            Halt::Unknown { index, reason } | Halt::Version { index, reason } => Self::Command { index, reason },
+            Halt::Unknown { index, reason } | Halt::Version { index, reason } | Halt::Upgrade { index, reason } => {
+                Self::Command { index, reason }
+            }
             Halt::Unreadable(damage) => Self::Disk(damage.into()),
             Halt::Panicked { index, command } => Self::CommandPanicked { index, command },
             Halt::Differs(Mismatch { check, quorum, calls }) => {

@@ -7,6 +7,7 @@
 //! | 3 | `calendar`, and `effects`, whose records follow the header |
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //! | 5 | `limits`, `row_sums`, `unreadable_rows`, `gaps`, `splits_values`, the callers of keys, the dates of events |
+//! | 6 | `failed_upgrade` |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::Limits;
 use super::panics::Panics;
 use super::sessions::Sessions;
+use super::upgrades::FailedUpgrade;
 use crate::rows::TablesHeader;
 use crate::rsm::checks::rows::RowSums;
 use crate::rsm::effects::{EffectsHeader, RecordReader};
@@ -30,7 +32,7 @@ use crate::storage::format;
 
 pub(in crate::rsm) type Reader = Box<dyn Read + Send>;
 
-const NEWEST_FORMAT: u32 = 5;
+const NEWEST_FORMAT: u32 = 6;
 
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
 const HEADER_BYTES_MAX: u64 = 256 << 20;
@@ -75,6 +77,8 @@ pub(in crate::rsm) struct SnapshotHeader {
     /// How many stored rows the binary that has saved this could not decode, if it knew.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) unreadable_rows: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) failed_upgrade: Option<FailedUpgrade>,
     pub(super) sessions: Sessions,
 }
 
@@ -102,7 +106,9 @@ impl SnapshotHeader {
         calendar: CalendarSetting,
         effects: EffectsHeader,
     ) -> Self {
-        let format = if versions.rsm().has_limits_in_log() {
+        let format = if versions.rsm().aborts_panicked_upgrades() {
+            Some(6)
+        } else if versions.rsm().has_limits_in_log() {
             Some(5)
         } else if versions.rsm().names_state_parts() {
             Some(4)
@@ -134,6 +140,7 @@ impl SnapshotHeader {
             limits: None,
             row_sums: None,
             unreadable_rows: None,
+            failed_upgrade: None,
             sessions: Sessions::default(),
         }
     }

@@ -1,7 +1,11 @@
-//! Refuses commands for lack of memory while they are applied.
+//! The limits on what commands leave behind: the replies of sessions, idempotency keys, and timers.
 //!
-//! A small command can have a large reply, or set a large timer. So no check before the log can know what the commands
-//! in flight will take. The limits are in the log instead, and every node refuses the same commands.
+//! The limits are in the log. What counts against them depends on the version of `rsm`:
+//!
+//! | | each node, while it applies a command | the leader, before the log |
+//! |---|---|---|
+//! | 5 | refuses by its own bytes | |
+//! | 6 | refuses by the numbers of replies and timers, and drops the text of a reply that has no room | refuses by its own bytes |
 
 use std::collections::BTreeSet;
 
@@ -11,9 +15,11 @@ use traitwire_raft_client::replicated::call::first_member;
 
 use super::AppliedState;
 use super::run::KeyedCommand;
+use super::sessions::ReplyLimit;
 use crate::bugs::bounds::BoundBug;
-use crate::rsm::ApplyContext;
+use crate::rsm::calls::footprints::Footprint;
 use crate::rsm::idempotency::limit_for;
+use crate::rsm::{ApplyContext, Submission};
 use crate::services::raft::MemoryLimits;
 use crate::services::rsm::ReplyErr;
 
@@ -24,53 +30,77 @@ const REFUSED_METHODS_MAX: usize = 256;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::rsm) struct Limits {
     pub(in crate::rsm) bytes: MemoryLimits,
-    /// The methods that have added to the timers since those went beyond their limit.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    refused_methods: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "RefusedMethods::is_empty")]
+    refused_methods: RefusedMethods,
+    /// The same by the sizes in this binary. Only a leader consults it, before the log.
+    #[serde(skip)]
+    refused_here: RefusedMethods,
 }
 
-impl Limits {
-    pub(super) fn new(bytes: MemoryLimits) -> Self {
-        Self { bytes, refused_methods: BTreeSet::new() }
+/// The methods that have added to the timers since those went beyond their limit.
+///
+/// Only running a command shows whether it sets a timer. So each method may add to the timers once beyond their limit,
+/// and is then refused until they are within it again. Methods that cancel timers or set none keep working.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct RefusedMethods(BTreeSet<String>);
+
+impl RefusedMethods {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Forgets the methods if the timers are within their limit. Call this before each command.
+    fn forget_if_within(&mut self, bytes: u64, limit: u64) {
+        if bytes <= limit {
+            self.0.clear();
+        }
     }
 
     /// Notes how a command has changed the size of the timers.
-    ///
-    /// Only running a command shows whether it sets a timer. So each method may add to the timers once beyond their
-    /// limit, and is then refused until they are within it again. Methods that cancel timers or set none keep working.
-    pub(super) fn note_timers(&mut self, command: &str, bytes_before: u64, bytes_after: u64) {
-        if bytes_after > bytes_before && self.exceeded_timer_limit(bytes_after).is_some() {
-            self.refused_methods.insert(method_of(command).to_owned());
+    fn note(&mut self, command: &str, bytes_before: u64, bytes_after: u64, limit: u64) {
+        if bytes_after > bytes_before && bytes_after > limit && self.0.len() < REFUSED_METHODS_MAX {
+            self.0.insert(method_of(command).to_owned());
         }
     }
 
     /// Checks that a command may run while the timers have this size.
-    fn check_timers(&mut self, command: &str, timer_bytes: u64) -> Result<(), ReplyErr> {
-        let Some(limit) = self.exceeded_timer_limit(timer_bytes) else {
-            self.refused_methods.clear();
+    fn check(&self, command: &str, bytes: u64, limit: u64) -> Result<(), ReplyErr> {
+        if bytes <= limit {
             return Ok(());
-        };
+        }
         let method = method_of(command);
-        if !self.refused_methods.contains(method) && self.refused_methods.len() < REFUSED_METHODS_MAX {
+        if !self.0.contains(method) && self.0.len() < REFUSED_METHODS_MAX {
             return Ok(());
         }
         Err(ReplyErr::Exhausted(format!(
-            "timers take {timer_bytes} bytes, and their limit is {limit}. So `{}`, which sets timers, is refused until \
-             some have run or are cancelled",
+            "timers take {bytes} bytes, and their limit is {limit}. So `{}`, which sets timers, is refused until some \
+             have run or are cancelled",
             Excerpt(method)
         )))
     }
+}
 
-    fn exceeded_timer_limit(&self, timer_bytes: u64) -> Option<u64> {
-        self.bytes.timer_bytes.filter(|limit| timer_bytes > *limit)
+impl Limits {
+    fn timer_bytes(&self) -> u64 {
+        self.bytes.timer_bytes.unwrap_or(u64::MAX)
     }
 }
 
+/// The size of all timers at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct TimerSizes {
+    /// What decides whether a command runs.
+    counted: u64,
+    /// What they take in this binary.
+    own: u64,
+}
+
 /// The method of a command: `jobs.add` for `{"jobs.add":{…}}`. Commands of any other form count as one method.
-fn method_of(command: &str) -> &str {
+pub(in crate::rsm) fn method_of(command: &str) -> &str {
     first_member(command).map_or("", |(method, _)| method)
 }
 
+/// What each node does while it applies a command.
 impl AppliedState {
     /// Applies new limits from the log. Nothing that is kept already is dropped for them.
     pub(super) fn set_limits(&mut self, mut bytes: MemoryLimits) {
@@ -79,7 +109,25 @@ impl AppliedState {
         if BoundBug::OwnLimitsApply.is_seeded() {
             bytes = crate::bugs::bounds::tiny_limits().unwrap_or(bytes);
         }
-        self.limits = Some(Limits::new(bytes));
+        let refused_methods = RefusedMethods::default();
+        self.limits = Some(Limits { bytes, refused_methods, refused_here: RefusedMethods::default() });
+    }
+
+    /// Whether the sizes in this binary decide which commands run. They did in version 5 of `rsm`.
+    pub(super) fn refuses_by_own_sizes(&self) -> bool {
+        !self.versions.rsm().leaves_sizes_to_leader() || BoundBug::OwnSizesApply.is_seeded()
+    }
+
+    pub(super) fn timer_sizes(&self) -> TimerSizes {
+        let own = self.handles.effects.timer_bytes();
+        let counted = if self.refuses_by_own_sizes() { own } else { self.handles.effects.timer_bytes_min() };
+        TimerSizes { counted, own }
+    }
+
+    pub(super) fn reply_limit(&self) -> ReplyLimit {
+        let Some(limits) = &self.limits else { return ReplyLimit::None };
+        let bytes = usize::try_from(limits.bytes.reply_bytes).unwrap_or(usize::MAX);
+        if self.refuses_by_own_sizes() { ReplyLimit::ByLength(bytes) } else { ReplyLimit::ByCount(bytes) }
     }
 
     /// Checks that there is memory for what a new command may leave behind. Any command passes while the log has no
@@ -89,12 +137,65 @@ impl AppliedState {
         cx: &ApplyContext,
         keyed: Option<KeyedCommand>,
         command: &str,
-        timer_bytes: u64,
+        timers: TimerSizes,
     ) -> Result<(), ReplyErr> {
         let Some(limits) = &mut self.limits else { return Ok(()) };
-        limits.check_timers(command, timer_bytes)?;
-        let Some(keyed) = keyed else { return Ok(()) };
-        self.dedup.keys.check_room(cx.caller(), limit_for(limits.bytes.key_bytes, keyed.frees_space), cx.time_ms())
+        let timer_limit = limits.timer_bytes();
+        limits.refused_methods.forget_if_within(timers.counted, timer_limit);
+        limits.refused_here.forget_if_within(timers.own, timer_limit);
+        limits.refused_methods.check(command, timers.counted, timer_limit)?;
+        let key_bytes = limits.bytes.key_bytes;
+        match keyed {
+            Some(keyed) if self.refuses_by_own_sizes() => {
+                self.dedup.keys.check_room(cx.caller(), limit_for(key_bytes, keyed.frees_space), cx.time_ms())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Notes what a command has left behind: a reply of this length, and timers that had the sizes `before`.
+    pub(super) fn note_footprint(&mut self, command: &str, reply_bytes: usize, before: TimerSizes) {
+        let after = self.timer_sizes();
+        let timer_bytes = after.own.saturating_sub(before.own);
+        self.handles.footprints.note(method_of(command), Footprint { reply_bytes: reply_bytes as u64, timer_bytes });
+        if let Some(limits) = &mut self.limits {
+            let limit = limits.timer_bytes();
+            limits.refused_methods.note(command, before.counted, after.counted, limit);
+            limits.refused_here.note(command, before.own, after.own, limit);
+        }
+    }
+}
+
+/// What the leader does before the log.
+impl AppliedState {
+    /// Whether [`AppliedState::check_own_memory`] may refuse anything. Otherwise it needs no lock of the state.
+    pub(in crate::rsm) fn is_memory_short(&self) -> bool {
+        let Some(limits) = &self.limits else { return false };
+        self.dedup.keys.is_room_short(limits.bytes.key_bytes)
+            || self.dedup.sessions.is_room_short(limits.bytes.reply_bytes)
+            || self.handles.effects.timer_bytes() > limits.timer_bytes()
+    }
+
+    /// Checks that this node has memory for what a command may leave behind, at this log time.
+    pub(in crate::rsm) fn check_own_memory(&self, submission: &Submission<'_>, now_ms: u64) -> Result<(), ReplyErr> {
+        let Some(limits) = &self.limits else { return Ok(()) };
+        let Submission { command, ticket: request_id, caller, key, .. } = *submission;
+        let command = command.get();
+        // A copy of a command that has run only fetches its reply.
+        let has_run = request_id.is_some_and(|id| self.dedup.sessions.has_reply(&id))
+            || key.is_some_and(|key| self.dedup.keys.has(key, now_ms));
+        if has_run {
+            return Ok(());
+        }
+        limits.refused_here.check(command, self.handles.effects.timer_bytes(), limits.timer_bytes())?;
+        if key.is_some() {
+            let frees_space = || self.machine.frees_space_raw(command);
+            self.dedup.keys.admit(caller, limits.bytes.key_bytes, frees_space)?;
+        }
+        if request_id.is_some_and(|id| !self.dedup.sessions.admits(&id, limits.bytes.reply_bytes)) {
+            return Err(ReplyErr::TooManyUnanswered);
+        }
+        Ok(())
     }
 }
 
@@ -104,7 +205,8 @@ mod tests {
 
     #[test]
     fn a_method_adds_to_full_timers_once_and_others_keep_working() {
-        let mut limits = Limits::new(MemoryLimits { key_bytes: 0, reply_bytes: 0, timer_bytes: Some(100) });
+        const LIMIT: u64 = 100;
+        let mut refused = RefusedMethods::default();
         let mut timer_bytes = 0;
         for (method, change, runs) in [
             ("hold", 100, true),
@@ -121,10 +223,11 @@ mod tests {
             ("hold", 1, true),
         ] {
             let command = format!(r#"{{"{method}":{{}}}}"#);
-            assert_eq!(limits.check_timers(&command, timer_bytes).is_ok(), runs, "{method} at {timer_bytes}");
+            refused.forget_if_within(timer_bytes, LIMIT);
+            assert_eq!(refused.check(&command, timer_bytes, LIMIT).is_ok(), runs, "{method} at {timer_bytes}");
             if runs {
                 let after = timer_bytes.strict_add_signed(change);
-                limits.note_timers(&command, timer_bytes, after);
+                refused.note(&command, timer_bytes, after, LIMIT);
                 timer_bytes = after;
             }
         }

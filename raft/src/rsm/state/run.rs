@@ -14,13 +14,13 @@ use crate::bugs::RsmBug;
 use crate::bugs::bounds::BoundBug;
 use crate::bugs::effects::EffectBug;
 use crate::bugs::keys::KeyBug;
-use crate::rows::meter::{self, Limit, Meter};
+use crate::rows::meter::Meter;
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::Queue;
-use crate::rsm::idempotency::LoggedKey;
+use crate::rsm::idempotency::{LoggedKey, limit_for};
 use crate::rsm::log::calendar::system_ms;
-use crate::rsm::machine::written::{self, WriteRules};
 use crate::rsm::outcome::{CommandOutcome, NOT_RUN, Outcome};
+use crate::rsm::runner::{Ran, Rules, Step};
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
 
@@ -43,7 +43,7 @@ impl AppliedState {
     /// to the next entry.
     pub(super) fn run_once(
         &mut self,
-        cx: &ApplyContext,
+        cx: &mut ApplyContext,
         request_id: Option<&Ticket>,
         keyed: Option<KeyedCommand>,
         command: &str,
@@ -54,26 +54,25 @@ impl AppliedState {
             return Ok(outcome);
         }
 
-        let timer_bytes = self.handles.effects.timer_bytes();
+        let timers = self.timer_sizes();
         // A copy of a command that has run only fetches its reply, and needs no memory.
-        if let Err(refusal) = self.check_memory(cx, keyed, command, timer_bytes)
+        if let Err(refusal) = self.check_memory(cx, keyed, command, timers)
             && !request_id.is_some_and(|id| self.dedup.sessions.has_reply(id))
         {
             // A refused command must not run. Only a test of the simulator switches on this bug.
             if BoundBug::RefusedCommandRuns.is_seeded() {
-                self.run(cx, command)?;
+                self.run(cx, Step::Command, command)?;
             }
+            self.digests.note_refusal(cx.revision());
             return Ok(self.answer_without_running(cx, "no memory", CommandOutcome::Error(refusal)));
         }
 
         let outcome = self.run_in_session(cx, request_id, command)?;
-        if let Some(limits) = &mut self.limits {
-            limits.note_timers(command, timer_bytes, self.handles.effects.timer_bytes());
-        }
-        if let Some(KeyedCommand { key, .. }) = keyed
-            && let CommandOutcome::Reply(reply) = &outcome
-        {
-            self.keep_reply(cx, key, reply);
+        if let CommandOutcome::Reply(reply) = &outcome {
+            self.note_footprint(command, reply.len(), timers);
+            if let Some(keyed) = keyed {
+                self.keep_reply(cx, keyed, reply);
+            }
         }
         Ok(outcome)
     }
@@ -97,16 +96,21 @@ impl AppliedState {
     }
 
     /// Stores the reply to a command under its idempotency key.
-    fn keep_reply(&mut self, cx: &ApplyContext, key: LoggedKey, reply: &str) {
+    fn keep_reply(&mut self, cx: &ApplyContext, KeyedCommand { key, frees_space }: KeyedCommand, reply: &str) {
         // A refusal for the panics of others passes, so it must not be the answer to every retry. An abort stays.
         let is_refused = reply.starts_with(NOT_RUN) && !self.lookahead.aborted.contains(&cx.revision());
         if is_refused && self.versions.rsm().frees_keys_of_refused_commands() {
             return;
         }
-        if self.limits.is_some() {
-            self.dedup.keys.keep(key, cx.caller(), key_time_ms(cx), reply);
-        } else {
-            self.dedup.keys.keep_uncharged(key, key_time_ms(cx), reply);
+        let now_ms = key_time_ms(cx);
+        match &self.limits {
+            None => self.dedup.keys.keep_uncharged(key, now_ms, reply),
+            // The command would have been refused without room.
+            Some(_) if self.refuses_by_own_sizes() => self.dedup.keys.keep(key, cx.caller(), now_ms, reply),
+            Some(limits) => {
+                let limit = limit_for(limits.bytes.key_bytes, frees_space);
+                self.dedup.keys.keep_within(key, cx.caller(), now_ms, reply, limit);
+            }
         }
     }
 
@@ -124,25 +128,30 @@ impl AppliedState {
     /// id, it returns that instead. A command without a request id always runs.
     fn run_in_session(
         &mut self,
-        cx: &ApplyContext,
+        cx: &mut ApplyContext,
         request_id: Option<&Ticket>,
         command: &str,
     ) -> Result<CommandOutcome, Halt> {
-        let Some(request_id) = request_id else { return self.run(cx, command).map(CommandOutcome::Reply) };
+        let Some(request_id) = request_id else {
+            return self.run(cx, Step::Command, command).map(CommandOutcome::Reply);
+        };
         // The revision is the entry's index. `reason` is the word that enters the digest if the command does not run.
-        let limit = self.limits.as_ref().map(|limits| limits.bytes.reply_bytes);
+        let limit = self.reply_limit();
         let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command, limit) {
             SessionCheck::Run => {
-                let reply = self.run(cx, command)?;
-                self.dedup.sessions.keep(request_id, command, &reply);
+                let reply = self.run(cx, Step::Command, command)?;
+                self.dedup.sessions.keep(request_id, command, &reply, limit);
                 return Ok(CommandOutcome::Reply(reply));
             }
             SessionCheck::Done(_) if RsmBug::TicketRunsTwice.is_seeded() => {
-                return self.run(cx, command).map(CommandOutcome::Reply);
+                return self.run(cx, Step::Command, command).map(CommandOutcome::Reply);
             }
             SessionCheck::Done(reply) => ("copy", CommandOutcome::Reply(reply)),
             SessionCheck::NoSession => ("no session", CommandOutcome::Error(ReplyErr::NoSession)),
-            SessionCheck::TooManyUnanswered => ("too many", CommandOutcome::Error(ReplyErr::TooManyUnanswered)),
+            SessionCheck::TooManyUnanswered => {
+                self.digests.note_refusal(cx.revision());
+                ("too many", CommandOutcome::Error(ReplyErr::TooManyUnanswered))
+            }
             SessionCheck::NumberTaken => {
                 let number = request_id.number;
                 let message = format!(
@@ -180,13 +189,9 @@ impl AppliedState {
             self.handles.effects.put_back(&timer, Queue::Time, timer.due_ms);
         }
 
-        // This timer no longer holds the time back.
-        self.set_command_time(cx, now_ms);
-        cx.set_running_timer(timer.key());
-        if self.versions.rsm().queues_backdated_timers_last() {
-            cx.set_timer_turn(self.handles.effects.turn_of(&timer, now_ms));
-        }
-        let is_aborted = self.run(cx, timer.call())?.starts_with(NOT_RUN);
+        // This timer no longer holds the time back, even if it is aborted.
+        self.runner.set_command_time(self.versions.rsm(), cx);
+        let is_aborted = self.run(cx, Step::Timer(&timer), timer.call())?.starts_with(NOT_RUN);
         if is_aborted && !self.lookahead.is_replayed(index) {
             tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
         }
@@ -216,7 +221,7 @@ impl AppliedState {
     ///
     /// # Errors
     /// If the command panics, is not understood, or cannot read a row, or if this binary lacks the rules of the log.
-    fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, Halt> {
+    fn run(&mut self, cx: &mut ApplyContext, step: Step<'_>, command: &str) -> Result<String, Halt> {
         let index = cx.revision();
         self.mark_as_used(index)?;
         if let Some(message) = self.reason_not_to_run(cx, command) {
@@ -228,43 +233,25 @@ impl AppliedState {
         // An entry that is applied again would only repeat its log lines.
         let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
 
-        // The limit is on how much one command may change in tables. A member whose older binary has maps in their
-        // place has no such limit, so this node must not have one either.
-        let may_meet_maps = self.supported.may_meet_maps(&self.versions);
-        let limit = if may_meet_maps { Limit::None } else { Limit::Command };
-        let mut rules = self.write_rules();
-        // Nor does that member refuse a row.
-        rules.refuses_unreadable_rows &= !may_meet_maps;
-        let command_of_machine = || {
-            if self.versions.rsm().checks_consistency() {
-                // This also adds the reply and the effects to the digest for the next consistency check.
-                cx.run_with_digest(&mut self.digests.since_check, || self.machine.apply_raw(cx, command))
-            } else {
-                self.machine.apply_raw(cx, command)
-            }
-        };
-        // This catches a panic, and records in `meter` what the command does to tables.
-        let (returned, meter) =
-            written::run(&mut self.digests.written_rows, rules, || meter::run(limit, command_of_machine));
+        let rules = self.rules();
+        let method = |cx: &ApplyContext| self.machine.apply_raw(cx, command);
+        let Ran { result, meter } = self.runner.run(rules, step, cx, &mut self.digests.since_check, method);
         self.account_for_rows(index, &meter)?;
-        let reply = match returned {
+        let reply = match result {
             Ok(Ok(reply)) => reply,
             Ok(Err(invalid)) => return Err(Halt::Unknown { index, reason: invalid.0 }),
             Err(_panic) => return Err(Halt::Panicked { index, command: Excerpt(command).to_string() }),
         };
         // The first release compares a CRC-32 of the replies instead. This does nothing once no member can run it.
         self.digest_in_first_format(&reply);
-        self.commit_effects(cx);
+        self.position.change_count += 1;
         Ok(reply)
     }
 
-    /// The rules for rows under the present version of `rsm`.
-    pub(super) fn write_rules(&self) -> WriteRules {
-        let rsm = self.versions.rsm();
-        WriteRules {
-            refuses_unreadable_rows: rsm.refuses_unreadable_writes(),
-            digests_changes: rsm.compares_changed_rows(),
-        }
+    /// The rules under the versions in the log.
+    pub(super) fn rules(&self) -> Rules {
+        let may_meet_maps = self.supported.may_meet_maps(&self.versions);
+        Rules { rsm: self.versions.rsm(), may_meet_maps, needs_digests: true }
     }
 
     /// Notes what the call at an index has done to tables.
@@ -284,7 +271,7 @@ impl AppliedState {
             // The changes count toward the next checkpoint, and toward a write stall.
             tables.note_command(meter);
         }
-        if let Some(written) = &self.digests.written_rows {
+        if let Some(written) = &self.digests.since_check.rows {
             if written.has_stored_unreadable {
                 tables.readability.lock().note_unreadable_row(index);
             }

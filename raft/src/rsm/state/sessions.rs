@@ -3,6 +3,7 @@
 
 mod replies;
 mod reply_text;
+mod room;
 mod saved;
 #[cfg(test)]
 mod tests;
@@ -13,21 +14,17 @@ use std::sync::{Arc, MutexGuard};
 use serde::Deserialize;
 use traitwire::sync::Mutex;
 
-use self::replies::{KeptReply, Replies};
+use self::replies::{KeptReply, Replies, is_droppable};
 use self::reply_text::ReplyText;
+pub(in crate::rsm) use self::room::ReplyLimit;
 use self::saved::SavedSession;
+use crate::rsm::outcome::REPLY_DROPPED;
 use crate::services::raft::Index;
 use crate::services::rsm::Ticket;
 use crate::services::rsm::input::REPLIES_MAX;
 
 /// The greatest number of sessions. Opening more ends others; see [`Sessions::evict_one`].
 const SESSIONS_MAX: usize = 10_000;
-
-/// The greatest size of all kept replies while the log has no limits; see [`KeptReply::bytes`].
-const REPLY_BYTES_MAX: usize = 64 << 20;
-
-/// A session's share is this part of the limit in the log. So four followers can forward commands at once.
-const SHARE_PART: usize = 4;
 
 /// A client with at most this many sessions is protected from clients that open many; see [`Sessions::evict_one`].
 const PROTECTED_PER_CLIENT: usize = 32;
@@ -254,14 +251,12 @@ impl Sessions {
 
     /// Decides whether the command with this request id runs, in the entry at `index`. This counts as a use of its
     /// session, and drops the replies that the client acknowledges. If the command runs, call [`Sessions::keep`] next.
-    ///
-    /// `limit` is what the log allows for the replies of all sessions, if it has limits.
     pub(in crate::rsm) fn check(
         &mut self,
         ticket: &Ticket,
         index: Index,
         command: &str,
-        limit: Option<u64>,
+        limit: ReplyLimit,
     ) -> SessionCheck {
         let id = ticket.session;
         let Some(session) = self.by_id.get_mut(&id) else { return SessionCheck::NoSession };
@@ -281,57 +276,26 @@ impl Sessions {
         if checked != SessionCheck::Run {
             return checked;
         }
+        if self.make_room(ticket, limit) { SessionCheck::Run } else { SessionCheck::TooManyUnanswered }
+    }
+
+    /// Keeps the reply of a command that was new. If only the number of replies is limited in the log, a long one may
+    /// lose its text. A copy of its command still does not run, and only learns less.
+    pub(in crate::rsm) fn keep(&mut self, ticket: &Ticket, command: &str, reply: &str, limit: ReplyLimit) {
+        let Some(session) = self.by_id.get(&ticket.session) else { return };
+        let command_crc = Some(crc32fast::hash(command.as_bytes()));
         let has_room = match limit {
-            Some(limit) => self.make_room_within(usize::try_from(limit).unwrap_or(usize::MAX), ticket),
-            None => self.make_room_without_limits(id),
+            ReplyLimit::ByCount(limit) => self.has_room_for_text(session, ticket.number, limit),
+            ReplyLimit::None | ReplyLimit::ByLength(_) => true,
         };
-        if has_room { SessionCheck::Run } else { SessionCheck::TooManyUnanswered }
-    }
-
-    /// Returns whether there is room for the reply to a command, and ends idle sessions to make it.
-    ///
-    /// A session that holds its share must wait until its client has fetched some replies. Its oldest unanswered
-    /// command still runs, because no later reply can be dropped before that one is answered.
-    fn make_room_within(&mut self, limit: usize, ticket: &Ticket) -> bool {
-        let share = limit / SHARE_PART;
-        let own = &self.by_id[&ticket.session];
-        let is_oldest = ticket.number <= own.answered_below;
-        if own.replies.bytes() >= share && !is_oldest {
-            return false;
-        }
-        // The last replies of a session may take it beyond its share. That excess ends no other session, whose client
-        // may be just as busy.
-        let counted = |session: &Session| session.replies.bytes().min(share);
-        while self.reply_bytes > limit && self.by_id.values().map(counted).sum::<usize>() > limit {
-            // The session of this command was used last, and its share alone is within the limit. So it never ends.
-            let holders = self.by_id.iter().filter(|(_, session)| session.replies.bytes() > 0);
-            let Some((&idlest, _)) = holders.min_by_key(|(_, session)| session.last_used) else { break };
-            self.end(idlest);
-        }
-        true
-    }
-
-    /// The rule while the log has no limits: ends the session with the most bytes of replies for as long as all replies
-    /// together are too large. Returns whether there is room then for another reply of session `id`. There is none if
-    /// its own replies are the largest.
-    fn make_room_without_limits(&mut self, id: Index) -> bool {
-        while self.reply_bytes >= REPLY_BYTES_MAX {
-            let largest = self.by_id.iter().max_by_key(|(_, session)| session.replies.bytes());
-            match largest {
-                Some((&largest_id, _)) if largest_id != id => self.end(largest_id),
-                Some(_) | None => return false,
-            }
-        }
-        true
-    }
-
-    /// Keeps the reply of a command that was new.
-    pub(in crate::rsm) fn keep(&mut self, ticket: &Ticket, command: &str, reply: &str) {
+        let text = if has_room || !is_droppable(reply) { reply } else { REPLY_DROPPED };
+        let kept = KeptReply { number: ticket.number, reply: ReplyText::new(text), command_crc };
+        self.reply_bytes += kept.bytes();
         if let Some(session) = self.by_id.get_mut(&ticket.session) {
-            let command_crc = Some(crc32fast::hash(command.as_bytes()));
-            let kept = KeptReply { number: ticket.number, reply: ReplyText::new(reply), command_crc };
-            self.reply_bytes += kept.bytes();
             session.replies.add(kept);
+        }
+        if let ReplyLimit::ByCount(limit) = limit {
+            self.drop_idle_texts(limit);
         }
     }
 

@@ -149,9 +149,10 @@ impl AppliedState {
             header.limits.clone_from(&self.limits);
         }
         header.time_ms = self.handles.clock.applied_ms();
-        header.held_ms = self.held_time_ms(header.time_ms);
+        header.held_ms = self.runner.held_time_ms(self.versions.rsm(), header.time_ms);
         header.commands = self.handles.commands.get();
         header.panics = self.panics.clone();
+        header.failed_upgrade.clone_from(&self.failed_upgrade);
         header.row_sums = self.digests.row_sums(&self.supported).into_saved();
         if self.versions.rsm().names_state_parts() {
             header.parts = self.parts.layout();
@@ -188,7 +189,7 @@ impl AppliedState {
         self.note_restored_rows(index, &header);
         self.handles.effects.restore(effects, index);
         self.machine.note_restored(index);
-        self.restore_from_header(header);
+        self.restore_from_header(index, header);
         self.position = Position { index, term, is_used: index > 0, change_count: self.position.change_count + 1 };
         // Services that the snapshot lacks go into the next one, if its commands or versions show that they are in use.
         self.include_new_services();
@@ -227,19 +228,20 @@ impl AppliedState {
 
     /// Restores what the header itself holds, such as the clocks, the sessions and the versions. Forgets the digests of
     /// earlier replies.
-    fn restore_from_header(&mut self, mut header: SnapshotHeader) {
-        self.digests.reset(header.row_sums.take().unwrap_or_default());
+    fn restore_from_header(&mut self, index: Index, mut header: SnapshotHeader) {
+        self.digests.reset(index, header.row_sums.take().unwrap_or_default());
         self.digests.first_format_crc = header.first_format_crc();
         self.handles.calendar.restore(header.calendar);
         // The calendar decides at which log time the timers that wait for a date are due.
         self.move_date_timers();
         self.handles.clock.restore(header.time_ms);
         // This is the command time: the log time, unless an overdue timer has held it back.
-        self.time.last_seen_ms = header.held_ms.unwrap_or(header.time_ms);
+        self.runner.last_seen_ms = header.held_ms.unwrap_or(header.time_ms);
         header.sessions.install_into(&mut self.dedup.sessions);
         self.handles.commands.restore(header.commands);
         self.versions = header.versions;
         self.limits = header.limits;
         self.panics = header.panics;
+        self.failed_upgrade = header.failed_upgrade;
     }
 }

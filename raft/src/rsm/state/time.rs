@@ -1,7 +1,4 @@
 //! The contexts that commands and queries get, and the time that they see in them.
-//!
-//! A timer runs a little after it is due, because its entry must be committed first. If commands saw log time, one
-//! could find a deadline passed whose timer has not run. So *command time* waits at the first pending timer.
 
 use std::time::Duration;
 
@@ -11,13 +8,6 @@ use crate::rsm::ApplyContext;
 use crate::rsm::log::entry::Stamp;
 use crate::rsm::machine::version::Versions;
 use crate::services::raft::Index;
-
-/// Invariant: command time never goes back, and is never after log time.
-#[derive(Default)]
-pub(super) struct StateTime {
-    /// The command time that the last command has seen.
-    pub(super) last_seen_ms: u64,
-}
 
 impl AppliedState {
     /// The context for a query: the revision, the time and the versions of the state, and the caller of the current
@@ -29,10 +19,7 @@ impl AppliedState {
         let log_time_ms = self.handles.clock.applied_ms();
         // The index also serves as the random seed.
         let mut cx = self.new_context(versions, index, log_time_ms, index);
-        if let Some(held_ms) = self.held_time_ms(log_time_ms) {
-            // `cx.time()` then returns this earlier time.
-            cx.hold_at(held_ms);
-        }
+        self.runner.set_query_time(self.versions.rsm(), &mut cx);
         cx.for_current_call(self.cluster.clone())
     }
 
@@ -66,21 +53,8 @@ impl AppliedState {
         let versions =
             if VersionBug::ProgramVersionApplies.is_seeded() { self.supported.newest() } else { self.versions.clone() };
         let mut cx = self.new_context(versions, index, log_time_ms, seed);
-        self.set_command_time(&mut cx, log_time_ms);
+        self.runner.set_command_time(self.versions.rsm(), &mut cx);
         cx
-    }
-
-    /// Gives a command at this log time its command time.
-    pub(super) fn set_command_time(&mut self, cx: &mut ApplyContext, log_time_ms: u64) {
-        self.time.last_seen_ms = self.held_time_ms(log_time_ms).unwrap_or(log_time_ms);
-        cx.hold_at(self.time.last_seen_ms);
-    }
-
-    /// The command time at this log time, if an overdue timer holds it back.
-    pub(super) fn held_time_ms(&self, log_time_ms: u64) -> Option<u64> {
-        // A timer may be set for a time that commands have seen already.
-        let held_ms = self.handles.effects.first_time_ms().max(self.time.last_seen_ms);
-        if held_ms < log_time_ms && self.versions.rsm().holds_command_time() { Some(held_ms) } else { None }
     }
 
     /// A context with these versions, and with the date at this log time. Its time is not held back at a timer yet.

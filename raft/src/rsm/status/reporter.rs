@@ -1,7 +1,6 @@
 //! What a node answers when its leader polls it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::ApplyStatus;
 use crate::rsm::machine::supported::SupportedVersions;
@@ -16,8 +15,6 @@ pub(in crate::rsm) struct Reporter {
     pub(in crate::rsm) limits: MemoryLimits,
     pub(in crate::rsm) problems: Arc<Problems>,
     pub(in crate::rsm) supported: SupportedVersions,
-    /// Whether an operator keeps the cluster from raising its versions, so that the previous release can return.
-    pub(in crate::rsm) holds_version: AtomicBool,
 }
 
 impl Reporter {
@@ -27,8 +24,8 @@ impl Reporter {
         // This is read before the summary, so that a command that has panicked is never taken for applied.
         let applied = self.status.applied.get();
         let summary = self.status.summary().clone();
-        let offers =
-            if self.holds_version.load(Ordering::Relaxed) { summary.state.versions } else { self.supported.newest() };
+        let wants_state_check = summary.wants_state_check();
+        let offers = if self.status.holds_version() { summary.state.versions } else { self.supported.newest() };
         let space = self.budget.allowance().own_limits;
         NodeReport {
             applied,
@@ -39,6 +36,8 @@ impl Reporter {
             quota_bytes: space.quota,
             room_bytes: space.room,
             has_disk_fault: self.problems.has_disk_fault(),
+            binary: Some(self.status.binary),
+            wants_state_check,
         }
     }
 }

@@ -33,6 +33,12 @@ pub struct NodeReport {
     /// Whether its disk keeps failing, or its rows are damaged. Such a node is not chosen as the next leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_disk_fault: bool,
+    /// A checksum of its binary. An upgrade that has failed is not tried again with the same binaries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binary: Option<u64>,
+    /// Whether it waits for a consistency check that compares the states.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_state_check: bool,
 }
 
 /// How much memory the nodes give to what commands leave behind. The leader writes the lowest limits of all members

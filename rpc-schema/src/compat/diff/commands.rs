@@ -51,6 +51,9 @@ impl Upgrade<'_> {
             Rule::BoundsLoosened => {
                 self.needs_version(Severity::Warning, "old nodes may treat the new values otherwise")
             }
+            Rule::VariantAdded if breaks.forward || matches!(change.detail, Detail::Since(_)) => {
+                self.needs_mark(change)
+            }
             _ if breaks.forward => needs_new_command("old nodes cannot read new calls, whatever the version"),
             Rule::OptionalFieldAdded | Rule::VariantAdded => {
                 self.needs_version(Severity::Note, "old nodes ignore it, so the states would differ")
@@ -65,6 +68,23 @@ impl Upgrade<'_> {
             }
             _ => return None,
         })
+    }
+
+    /// The impact of a new variant in the arguments. The leader keeps it out of the log until the version in its mark is
+    /// in force, so that must be one which the old binary lacks, and the new one has.
+    fn needs_mark(&self, change: &Change) -> ClusterImpact {
+        let next = self.old.version + 1;
+        if let Detail::Since(since) = change.detail
+            && (next..=self.new.version).contains(&since)
+        {
+            let text = format!("the leader refuses calls with it until version {since} is in force");
+            return ClusterImpact { severity: Severity::Note, text };
+        }
+        let version = next.max(self.new.version);
+        ClusterImpact::error(format!(
+            "old nodes cannot read calls with it: set `version = {version}`, and mark the variant with \
+             `#[schemars(extend(\"x-since\" = {version}))]`. In an untagged enum or the key of a map, {NEW_COMMAND}"
+        ))
     }
 
     /// The impact of a change of the reply or of the method's own error, or `None` if it is harmless.

@@ -52,6 +52,8 @@ pub(super) enum Detail {
     NumberForm,
     /// A string has another format.
     TextFormat,
+    /// A new variant is marked as needing this version of its service.
+    Since(u32),
 }
 
 impl Change {

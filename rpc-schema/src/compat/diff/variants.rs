@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::message::{Change, MessageDiff, NARROWED, WIDENED};
+use super::message::{Change, Detail, MessageDiff, NARROWED, WIDENED};
 use super::{Breaks, Effect, Rule};
 use crate::schema::bounds::Moved;
 use crate::schema::shape::{More, Object, Shape};
@@ -13,6 +13,8 @@ use crate::schema::{Definitions, Schema};
 struct Tagging {
     style: Style,
     variants: BTreeMap<String, Variant>,
+    /// The version that each marked variant needs.
+    since: BTreeMap<String, u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +82,9 @@ impl MessageDiff<'_> {
             }
         }
         for name in new_tagging.variants.keys().filter(|name| !old_tagging.variants.contains_key(*name)) {
-            self.report_variant_added(&format!("{path}/{name}"), &format!("`{name}`"), old.open);
+            let change = self.variant_added(&format!("{path}/{name}"), &format!("`{name}`"), old.open);
+            let mark = new_tagging.since.get(name).map_or(Detail::None, |since| Detail::Since(*since));
+            self.report(change.with_detail(mark));
         }
         if old.open && !new.open {
             self.report_no_longer_open(path);
@@ -166,8 +170,12 @@ impl MessageDiff<'_> {
 
     /// Reports a value that can occur from now on.
     pub(super) fn report_variant_added(&mut self, path: &str, name: &str, reader_is_open: bool) {
+        self.report(self.variant_added(path, name, reader_is_open));
+    }
+
+    fn variant_added(&self, path: &str, name: &str, reader_is_open: bool) -> Change {
         let breaks = if reader_is_open { Breaks::default() } else { self.role.breaks(WIDENED) };
-        self.report(Change::new(Rule::VariantAdded, breaks, path, format!("{name} is new")).became(name));
+        Change::new(Rule::VariantAdded, breaks, path, format!("{name} is new")).became(name)
     }
 
     /// Reports that the enum no longer accepts unlisted values.
@@ -208,8 +216,11 @@ fn taggings(shape: &Shape, definitions: &Definitions) -> Vec<Tagging> {
 /// Reads a shape as an externally tagged enum, if each variant is `"Name"` or `{"Name": content}` with a unique name.
 fn external(shape: &Shape) -> Option<Tagging> {
     let mut variants = BTreeMap::new();
-    for value in shape.values.values() {
-        variants.insert(value.as_str()?.to_owned(), Variant::Unit);
+    let mut since = BTreeMap::new();
+    for (json, value) in &shape.values {
+        let name = value.as_str()?;
+        variants.insert(name.to_owned(), Variant::Unit);
+        since.extend(shape.since.get(json).map(|version| (name.to_owned(), *version)));
     }
     for object in &shape.objects {
         if object.properties.len() != 1 {
@@ -223,16 +234,18 @@ fn external(shape: &Shape) -> Option<Tagging> {
             return None;
         }
         variants.insert(name.clone(), Variant::Content(Box::new(content.clone())));
+        since.extend(object.since.map(|version| (name.clone(), version)));
     }
     if variants.is_empty() {
         return None;
     }
-    Some(Tagging { style: Style::External, variants })
+    Some(Tagging { style: Style::External, variants, since })
 }
 
 /// Reads a shape as an internally tagged enum, if each variant requires a fixed, unique string in the field `tag`.
 fn internal(shape: &Shape, tag: &str, definitions: &Definitions) -> Option<Tagging> {
     let mut variants = BTreeMap::new();
+    let mut since = BTreeMap::new();
     for object in &shape.objects {
         if !object.required.contains(tag) {
             return None;
@@ -249,6 +262,7 @@ fn internal(shape: &Shape, tag: &str, definitions: &Definitions) -> Option<Taggi
         fields.properties.remove(tag);
         fields.required.remove(tag);
         variants.insert(name.to_owned(), Variant::Fields(fields));
+        since.extend(object.since.map(|version| (name.to_owned(), version)));
     }
-    Some(Tagging { style: Style::Internal { tag: tag.to_owned() }, variants })
+    Some(Tagging { style: Style::Internal { tag: tag.to_owned() }, variants, since })
 }

@@ -12,6 +12,7 @@ use traitwire::{Code, RpcClient};
 use traitwire_raft::rsm::{ApplyContext, Effect};
 use traitwire_raft::services::raft::{Index, NodeId};
 
+use super::alike;
 use super::log::RunLog;
 use crate::violation::{Rule, Violation, ensure};
 
@@ -46,7 +47,9 @@ impl Expected {
         let (index, call) = (cx.revision(), format!(r#"{{"{method}":{arguments}}}"#));
         let mut what = format!("the timer {call} ran at index {index}, although it was not the first one that is set");
         for (timers, now) in [(&mut self.timers, cx.time()), (&mut self.dated, date_of(cx))] {
-            let Some((key, (due, _))) = first_in(timers).filter(|(_, (_, own))| *own == call) else { continue };
+            // Another release may have set it, whose arguments have further fields.
+            let first = first_in(timers).filter(|(_, (_, own))| alike::replies(own, &call));
+            let Some((key, (due, _))) = first else { continue };
             if due <= now {
                 timers.remove(&key);
                 return Ok(());

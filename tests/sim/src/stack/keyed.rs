@@ -9,6 +9,7 @@ use traitwire::http::HeaderValue;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, Code, Executed, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, RpcError, RpcResult, Transport};
 
+use super::alike;
 use super::log::RunLog;
 use super::world::World;
 use crate::violation::{Rule, Violation};
@@ -72,7 +73,10 @@ impl KeyedCaller {
         let earlier = fastrand::choice(&self.sent.lock().answered).cloned();
         let Some((_, mut call, first)) = earlier.filter(|(began, ..)| self.is_kept(*began)) else { return };
         call.deadline = None;
-        if let Some(again) = self.attempt(call).await.ok().filter(|again| *again != first) {
+        // Another release may have answered, whose reply has further fields.
+        let is_alike =
+            |again: &Bytes| alike::replies(&String::from_utf8_lossy(again), &String::from_utf8_lossy(&first));
+        if let Some(again) = self.attempt(call).await.ok().filter(|again| !is_alike(again)) {
             self.log.broken(Violation::new(Rule::AppliedOnce, format!("one key has got {first:?} and {again:?}")));
         }
     }

@@ -199,7 +199,7 @@ impl<R: Replicated> Simulation<R> {
         Self { key_lifetime: R::services().iter().map(|service| service.extensions().keep_keys()).min(), ..self }
     }
 
-    /// Lets commands panic. Each that does must have no effect.
+    /// Lets commands and upgrade methods panic. Each that does must have no effect.
     pub fn allowing_panics(self) -> Self {
         Self { expects: Expects { panics: true, ..self.expects }, ..self }
     }
@@ -355,11 +355,14 @@ async fn finish_upgrade(
 ) -> Result<(), Violation> {
     world.restart_the_rest().await?;
     let end = Instant::now() + RAISE_MAX;
-    while !world.nodes().flat_map(|node| node.versions()).all(|it| it.version == it.newest) {
+    let are_newest = |world: &World| world.nodes().flat_map(|node| node.versions()).all(|it| it.version == it.newest);
+    while !are_newest(world) && !witness.has_upgrade_panicked() {
         world.check_alive().await?;
         ensure(Instant::now() < end, Rule::Liveness, || format!("the versions have not risen in {RAISE_MAX:?}"))?;
         sleep(Duration::from_millis(50)).await;
     }
+    // An upgrade that has panicked is decided by then.
+    converge(world).await?;
     let after = world.nodes().flat_map(|node| node.versions()).filter(|it| it.name != MACHINERY);
     for VersionInfo { name, version, .. } in after {
         let began = before.iter().flatten().find(|it| it.name == name).map_or(version, |it| it.version);
@@ -370,7 +373,7 @@ async fn finish_upgrade(
             ));
         }
     }
-    converge(world).await
+    Ok(())
 }
 
 fn watched_nodes<R: Replicated>(first: First<R>, tasks: Vec<Task>, witness: Arc<Witness>) -> Program {

@@ -83,7 +83,10 @@ impl<R: Replicated> Replicated for Watched<R> {
         to: u32,
     ) {
         let before = cx.clone();
-        R::upgrade_service(state, cx, service, to);
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| R::upgrade_service(state, cx, service, to))) {
+            witness.upgrade_panicked(service, to);
+            resume_unwind(panic);
+        }
         witness.applied(*node, before, (Step::Upgrade { service: service.to_owned(), to }, effects_in(cx)), state);
     }
 

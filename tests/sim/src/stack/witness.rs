@@ -46,6 +46,7 @@ struct Records {
     moment: Moment,
     applied: BTreeMap<Index, Applied>,
     calls: Vec<ClientCall>,
+    has_upgrade_panicked: bool,
     /// The context of the first query, for its versions.
     first_query: Option<ApplyContext>,
 }
@@ -184,6 +185,15 @@ impl Witness {
     pub(super) fn has_upgraded(&self, service: &str, to: u32) -> bool {
         let step = Step::Upgrade { service: service.to_owned(), to };
         self.records().applied.values().any(|applied| applied.step == step)
+    }
+
+    pub(super) fn upgrade_panicked(&self, service: &str, to: u32) {
+        self.records().has_upgrade_panicked = true;
+        self.panicked(&format!("the upgrade of `{service}`"), &format!("to version {to}"));
+    }
+
+    pub(super) fn has_upgrade_panicked(&self) -> bool {
+        self.records().has_upgrade_panicked
     }
 
     pub(super) fn panicked(&self, method: &str, arguments: &str) {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bounds;
+mod careless;
 mod effects;
 mod keys;
 mod simulate;

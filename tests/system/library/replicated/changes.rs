@@ -202,7 +202,7 @@ async fn a_skipped_timer_entry_takes_its_timer_along() {
     }
     node.stop().await;
     skip_entry(folder.path(), index).unwrap();
-    let (node, _) = open::<First>(&config(folder.path()).accept_changed_replies());
+    let (node, _) = open::<First>(&config(folder.path()).accept_changed_results());
     soon(lots(&node).bid()).await.unwrap();
     has_timers(&node, &[]).await;
     assert_eq!(soon(lots(&node).bid()).await, Ok(0));

@@ -1,5 +1,6 @@
 //! Replicated services: one trait is the state machine, the node and the client.
 mod batches;
+mod careless;
 mod changes;
 mod consistency;
 mod contract;
@@ -14,6 +15,7 @@ mod queries;
 mod queue;
 mod releases;
 mod restart;
+mod runners;
 mod safety;
 mod same_command;
 mod tables;
@@ -311,7 +313,7 @@ async fn a_command_that_panics_is_void_on_a_single_node() {
 #[tokio::test]
 async fn an_entry_that_no_program_can_run_ends_the_node_until_it_is_passed_over() {
     for (entry, said) in [
-        (r#"{"format":6,"something":"new"}"#, "format 6, and this binary reads up to format 5"),
+        (r#"{"format":7,"something":"new"}"#, "format 7, and this binary reads up to format 6"),
         (r#"{"format":2,"term":2,"at":0,"decision":"new"}"#, "unknown variant `new`"),
         (r#"{"id":1,"action":"new"}"#, "unknown variant `new`"),
         (r#"{"id":1,"action":"open_session","caller":"ada"}"#, "the field `caller`"),

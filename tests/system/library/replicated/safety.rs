@@ -191,7 +191,7 @@ async fn an_unreadable_row_from_before_is_reported_kept_and_repaired() {
     let (node, client) = open::<BookCalls<InTable>>(&config(folder.path()).hold_version());
     soon(BookStub::new(client.clone()).write(2, tags(0))).await.unwrap();
     node.node().rsm().hold_version(false);
-    reaches(&node, "rsm 5, table:book.rows 2, book 1").await;
+    reaches(&node, "rsm 6, table:book.rows 2, book 1").await;
     let report = "cannot decode 1 of the rows; in `table:book.rows`, the stored row (2)";
     reports(&node, report).await;
     soon(BookStub::new(client.clone()).write(3, tags(1))).await.unwrap();
@@ -274,29 +274,33 @@ async fn neither_is_one_whose_data_no_snapshot_has_yet() {
     is_not_dropped_from_the_log::<BookCalls<InTable>, BookCalls<Renamed<Table<u32, Row>>>>().await;
 }
 
-/// The marker from before the first row stands for a crash right after it.
+/// Other nodes may have rows that this one has yet to receive.
 #[tokio::test]
-async fn a_table_counts_as_empty_only_after_a_clean_stop() {
-    for has_crashed in [false, true] {
-        let folder = tempfile::tempdir().unwrap();
-        let config = NodeConfig::new("notes", 1, folder.path());
-        let marker = folder.path().join("answers.json");
-        let (node, client) = open::<BookCalls<InTable>>(&config);
-        reaches(&node, "rsm 5, table:book.rows 2, book 1").await;
-        let is_whole = |text: &String| serde_json::from_str::<serde_json::Value>(text).is_ok();
-        let read_marker = || Some(std::fs::read_to_string(&marker).ok()?.lines().next()?.to_owned());
-        let before_row = until(PATIENCE, "a marker", async || read_marker().filter(is_whole)).await;
-        if has_crashed {
-            soon(BookStub::new(client).write(1, tags(1))).await.unwrap();
-            node.stop().await;
-            std::fs::write(&marker, before_row).unwrap();
-            let said = BookReplica::open(&config.hold_version(), Removed {}).unwrap_err().to_string();
-            assert!(said.contains("`book.rows`, which may have data"), "{said}");
-        } else {
-            node.stop().await;
-            open::<BookCalls<Removed>>(&config.hold_version()).0.stop().await;
-        }
-    }
+async fn an_empty_table_is_dropped_only_on_purpose() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = NodeConfig::new("notes", 1, directory.path());
+    let held = config.clone().hold_version();
+    let (node, _) = open::<BookCalls<InTable>>(&config);
+    reaches(&node, "rsm 6, table:book.rows 2, book 1").await;
+    node.stop().await;
+    let said = BookReplica::open(&held, Removed {}).unwrap_err().to_string();
+    assert!(said.contains("`book.rows`, which may have data"), "{said}");
+    let said = BookReplica::open(&config, Renamed::<Table<u32, Row>>::default()).unwrap_err().to_string();
+    assert!(said.contains("looks like a rename"), "{said}");
+}
+
+#[tokio::test]
+async fn the_next_release_need_not_declare_a_drop_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let (node, client) = open::<BookCalls<InTable>>(&config(directory.path()));
+    soon(BookStub::new(client).write(1, tags(1))).await.unwrap();
+    stop_saved(node).await;
+    // With these settings there is no further snapshot, so the last one keeps the rows.
+    let held = NodeConfig::new("notes", 1, directory.path()).hold_version();
+    let (node, client) = open::<BookCalls<Removed>>(&held.clone().drop_field("book.rows"));
+    soon(BookStub::new(client).repair(1)).await.unwrap();
+    node.stop().await;
+    open::<BookCalls<Renamed<Table<u32, Row>>>>(&held).0.stop().await;
 }
 
 #[tokio::test]
@@ -363,10 +367,8 @@ where
     soon(book.shuffle(1)).await.unwrap();
     reports(&odd, &format!("in `{name}/tags/[]`")).await;
 
-    // The difference is in the snapshot too.
-    let applied = odd.node().status().applied_index;
+    // The node remembers the difference.
     soon(book.write(2, tags(1))).await.unwrap();
-    until(PATIENCE, "a snapshot", async || (odd.node().status().snapshot_index > applied).then_some(())).await;
     nodes.stop(0).await;
     drop(odd);
     (odd, _) = open::<Odd>(&nodes.config(0));

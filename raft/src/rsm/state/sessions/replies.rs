@@ -3,9 +3,13 @@
 use std::collections::VecDeque;
 
 use super::reply_text::ReplyText;
+use crate::rsm::outcome::{NOT_RUN, REPLY_DROPPED};
 
 /// The approximate memory that a reply takes beside its text. It decides when sessions end, so it never changes.
 const REPLY_OVERHEAD: usize = 64;
+
+/// A reply counts as if it had this length, so one that is no longer always keeps its text. It never changes either.
+const COUNTED_TEXT_BYTES: usize = 64;
 
 /// The queue shrinks once it has room for this many times its replies, so that a burst leaves no memory behind.
 const SPARE_FACTOR_MAX: usize = 4;
@@ -27,6 +31,11 @@ impl KeptReply {
     }
 }
 
+/// Whether a node that is short of memory may drop the text of a reply. It must remember that a command has not run.
+pub(super) fn is_droppable(reply: &str) -> bool {
+    reply.len() > COUNTED_TEXT_BYTES && !reply.starts_with(NOT_RUN)
+}
+
 /// Replies in the order of their numbers. Nearly all arrive and leave in that order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Replies {
@@ -36,8 +45,32 @@ pub(super) struct Replies {
 }
 
 impl Replies {
+    /// [`Replies::counted_bytes`] is at most this many times [`Replies::bytes`].
+    pub(super) const COUNTED_PER_BYTE_MAX: usize = (REPLY_OVERHEAD + COUNTED_TEXT_BYTES).div_ceil(REPLY_OVERHEAD);
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Their size as it follows from their number, which is the same in every release.
+    pub(super) fn counted_bytes(&self) -> usize {
+        self.queue.len() * (REPLY_OVERHEAD + COUNTED_TEXT_BYTES)
+    }
+
+    /// The size of the replies from this number on.
+    pub(super) fn bytes_from(&self, number: u64) -> usize {
+        self.bytes - self.queue.range(..self.count_below(number)).map(KeptReply::bytes).sum::<usize>()
+    }
+
+    /// Drops the texts that may be dropped, and returns by how much the size has fallen.
+    pub(super) fn drop_texts(&mut self) -> usize {
+        let before = self.bytes;
+        for kept in self.queue.iter_mut().filter(|kept| is_droppable(kept.reply.as_str())) {
+            self.bytes -= kept.bytes();
+            kept.reply = ReplyText::new(REPLY_DROPPED);
+            self.bytes += kept.bytes();
+        }
+        before - self.bytes
     }
 
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &KeptReply> {

@@ -1,5 +1,6 @@
 //! Sessions against what their clients know, and their bounds.
 
+use super::room::REPLY_BYTES_MAX;
 use super::*;
 use crate::test_volume::volume;
 
@@ -26,9 +27,9 @@ fn by(owner: u64) -> NewSession {
 
 /// Runs a command of a session, as a replica does.
 fn run(sessions: &mut Sessions, ticket: &Ticket, index: Index, command: &str) -> SessionCheck {
-    let checked = sessions.check(ticket, index, command, None);
+    let checked = sessions.check(ticket, index, command, ReplyLimit::None);
     if checked == SessionCheck::Run {
-        sessions.keep(ticket, command, command);
+        sessions.keep(ticket, command, command, ReplyLimit::None);
     }
     checked
 }
@@ -41,14 +42,14 @@ fn copy(sessions: &Sessions) -> Sessions {
 fn a_command_is_run_once_and_its_reply_kept_until_the_client_has_it() {
     let mut sessions = Sessions::default();
     sessions.open(5, by(1));
-    assert_eq!(sessions.check(&ticket(5, 1, 1), 6, "a", None), SessionCheck::Run);
-    sessions.keep(&ticket(5, 1, 1), "a", "one");
-    assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "a", None), SessionCheck::Done("one".into()));
-    assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "b", None), SessionCheck::NumberTaken);
-    assert_eq!(sessions.check(&ticket(5, 2, 2), 8, "c", None), SessionCheck::Run);
+    assert_eq!(sessions.check(&ticket(5, 1, 1), 6, "a", ReplyLimit::None), SessionCheck::Run);
+    sessions.keep(&ticket(5, 1, 1), "a", "one", ReplyLimit::None);
+    assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "a", ReplyLimit::None), SessionCheck::Done("one".into()));
+    assert_eq!(sessions.check(&ticket(5, 1, 1), 7, "b", ReplyLimit::None), SessionCheck::NumberTaken);
+    assert_eq!(sessions.check(&ticket(5, 2, 2), 8, "c", ReplyLimit::None), SessionCheck::Run);
     // A copy that comes after the client said that it has the reply is not run again.
-    assert_eq!(sessions.check(&ticket(5, 1, 1), 9, "a", None), SessionCheck::NoSession);
-    assert_eq!(sessions.check(&ticket(4, 1, 1), 9, "a", None), SessionCheck::NoSession);
+    assert_eq!(sessions.check(&ticket(5, 1, 1), 9, "a", ReplyLimit::None), SessionCheck::NoSession);
+    assert_eq!(sessions.check(&ticket(4, 1, 1), 9, "a", ReplyLimit::None), SessionCheck::NoSession);
 }
 
 #[test]
@@ -59,8 +60,8 @@ fn what_is_kept_of_a_session_is_bounded() {
         assert_eq!(run(&mut sessions, &ticket(1, number, 1), 2, ""), SessionCheck::Run);
     }
     let next = REPLIES_MAX as u64 + 1;
-    assert_eq!(sessions.check(&ticket(1, next, 1), 3, "", None), SessionCheck::TooManyUnanswered);
-    assert_eq!(sessions.check(&ticket(1, next, next), 4, "", None), SessionCheck::Run);
+    assert_eq!(sessions.check(&ticket(1, next, 1), 3, "", ReplyLimit::None), SessionCheck::TooManyUnanswered);
+    assert_eq!(sessions.check(&ticket(1, next, next), 4, "", ReplyLimit::None), SessionCheck::Run);
     assert_eq!(sessions.reply_bytes, 0);
 }
 
@@ -77,12 +78,12 @@ fn what_is_kept_of_all_sessions_is_bounded() {
         let _ = run(&mut sessions, &ticket(3, number, 1), 3 + number, &long);
         assert!(sessions.reply_bytes < REPLY_BYTES_MAX + 2 * long.len());
     }
-    assert_eq!(sessions.check(&ticket(3, 500, 1), 900, "more", None), SessionCheck::TooManyUnanswered);
+    assert_eq!(sessions.check(&ticket(3, 500, 1), 900, "more", ReplyLimit::None), SessionCheck::TooManyUnanswered);
     // Another client still gets space: the session that has most ends.
     sessions.open(1_000, by(3));
     assert_eq!(run(&mut sessions, &ticket(1_000, 1, 1), 1_001, &long), SessionCheck::Run);
-    assert_eq!(sessions.check(&ticket(3, 1, 1), 1_002, &long, None), SessionCheck::NoSession);
-    assert_eq!(sessions.check(&ticket(1, 1, 1), 1_003, "small", None), SessionCheck::Done("small".into()));
+    assert_eq!(sessions.check(&ticket(3, 1, 1), 1_002, &long, ReplyLimit::None), SessionCheck::NoSession);
+    assert_eq!(sessions.check(&ticket(1, 1, 1), 1_003, "small", ReplyLimit::None), SessionCheck::Done("small".into()));
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn of_too_many_sessions_the_one_unused_for_longest_ends() {
     assert_eq!(run(&mut sessions, &ticket(1, 2, 1), 3 * count, ""), SessionCheck::Run);
     sessions.open(3 * count + 1, by(2));
     assert_eq!(run(&mut sessions, &ticket(1, 3, 1), 3 * count + 2, ""), SessionCheck::Run);
-    assert_eq!(sessions.check(&ticket(2, 1, 1), 3 * count + 3, "", None), SessionCheck::NoSession);
+    assert_eq!(sessions.check(&ticket(2, 1, 1), 3 * count + 3, "", ReplyLimit::None), SessionCheck::NoSession);
     assert_eq!(sessions.by_id.len(), SESSIONS_MAX);
     assert_eq!(copy(&sessions), sessions);
 }
@@ -119,7 +120,7 @@ fn a_flood_of_sessions_does_not_end_those_of_others() {
             }
         }
         for client in 0..50 {
-            let again = sessions.check(&ticket(1 + client, 1, 1), 200_000 + client, "put", None);
+            let again = sessions.check(&ticket(1 + client, 1, 1), 200_000 + client, "put", ReplyLimit::None);
             assert_eq!(again, SessionCheck::Done("put".into()), "{owners} owners, {uses}");
         }
         assert!(sessions.by_id.len() <= SESSIONS_MAX);
@@ -179,8 +180,8 @@ fn sessions_of_before_are_read() {
     let text = r#"[[3,{"last_used":9,"answered_below":2,"replies":{"2":"\"ok\""}}]]"#;
     let mut sessions: Sessions = serde_json::from_str(text).unwrap();
     assert_eq!(sessions.names().find(3), Some(3));
-    assert_eq!(sessions.check(&ticket(3, 2, 1), 10, "any", None), SessionCheck::Done("\"ok\"".into()));
-    assert_eq!(sessions.check(&ticket(3, 3, 1), 11, "any", None), SessionCheck::Run);
+    assert_eq!(sessions.check(&ticket(3, 2, 1), 10, "any", ReplyLimit::None), SessionCheck::Done("\"ok\"".into()));
+    assert_eq!(sessions.check(&ticket(3, 3, 1), 11, "any", ReplyLimit::None), SessionCheck::Run);
 }
 
 /// Random work on two replicas, one of which is restored from a snapshot now and then, against what each client
@@ -231,9 +232,9 @@ fn a_busy_session_waits_at_its_share_and_idle_ones_make_room() {
         sessions.open(id, by(id));
     }
     let run = |sessions: &mut Sessions, ticket: Ticket, index| {
-        let checked = sessions.check(&ticket, index, "", Some(4_000));
+        let checked = sessions.check(&ticket, index, "", ReplyLimit::ByLength(4_000));
         if checked == SessionCheck::Run {
-            sessions.keep(&ticket, "", &reply);
+            sessions.keep(&ticket, "", &reply, ReplyLimit::None);
         }
         checked
     };
@@ -253,5 +254,65 @@ fn a_busy_session_waits_at_its_share_and_idle_ones_make_room() {
         (1, 4, 3, SessionCheck::Done(reply.clone())),
     ]) {
         assert_eq!(run(&mut sessions, ticket(session, number, answered_below), index), expected, "entry {index}");
+    }
+}
+
+/// Two releases whose replies differ in length get the same commands, far beyond their limit.
+#[test]
+fn the_lengths_of_replies_decide_nothing_and_stay_bounded() {
+    const LIMIT: usize = 20_000;
+    const LONG_BYTES: usize = 3_000;
+    let limit = ReplyLimit::ByCount(LIMIT);
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut short = Sessions::default();
+    let mut long = Sessions::default();
+    let mut next_numbers = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    for index in 1..5_000 {
+        if index % 100 == 1 {
+            short.open(index, by(index));
+            long.open(index, by(index));
+            next_numbers.insert(index, 1_u64);
+            continue;
+        }
+        let newest = next_numbers.len().min(6);
+        let (&session, next_number) = next_numbers.iter_mut().rev().nth(random.usize(..newest)).unwrap();
+        // One command in four is a copy, and a client seldom acknowledges its replies.
+        let number = if random.u8(..4) == 0 { random.u64(1..=*next_number) } else { *next_number };
+        let answered_below = if random.u8(..60) == 0 { number } else { 1 };
+        *next_number = (*next_number).max(number + 1);
+        let ticket = ticket(session, number, answered_below);
+
+        let outcomes = [(&mut short, 1), (&mut long, LONG_BYTES)].map(|(sessions, reply_bytes)| {
+            let checked = sessions.check(&ticket, index, "", limit);
+            if checked == SessionCheck::Run {
+                sessions.keep(&ticket, "", &"r".repeat(reply_bytes), limit);
+            }
+            match checked {
+                SessionCheck::Done(reply) if reply == REPLY_DROPPED => {
+                    seen.insert("dropped".to_owned());
+                    "done".to_owned()
+                }
+                SessionCheck::Done(_) => "done".to_owned(),
+                other => format!("{other:?}"),
+            }
+        });
+        assert_eq!(outcomes[0], outcomes[1], "entry {index}");
+        seen.extend(outcomes);
+        assert!(long.reply_bytes <= 4 * LIMIT, "{} bytes at entry {index}", long.reply_bytes);
+    }
+    assert_eq!(Vec::from_iter(seen), ["NoSession", "Run", "TooManyUnanswered", "done", "dropped"]);
+}
+
+#[test]
+fn a_leader_admits_a_session_below_its_share_and_its_oldest_command() {
+    let mut sessions = Sessions::default();
+    sessions.open(1, by(1));
+    for number in [1, 3] {
+        sessions.keep(&ticket(1, number, 1), "", &"r".repeat(600), ReplyLimit::ByCount(4_000));
+    }
+    assert!(sessions.is_room_short(4_000));
+    for (number, answered_below, expected) in [(4, 1, false), (2, 1, false), (2, 2, true), (4, 2, true)] {
+        assert_eq!(sessions.admits(&ticket(1, number, answered_below), 4_000), expected, "{number}, {answered_below}");
     }
 }

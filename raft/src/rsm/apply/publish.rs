@@ -1,0 +1,50 @@
+//! What the applier tells the other tasks and the operator about its state.
+
+use super::Applier;
+use crate::rsm::checks::tracker::CheckState;
+use crate::rsm::state::AppliedState;
+use crate::shared::problems::MachineProblem;
+
+impl Applier {
+    /// Copies what other tasks need to know of the state into the shared status. Does nothing while a rebuild is still
+    /// behind the applied index that they know.
+    pub(super) fn publish(&self, state: &AppliedState) {
+        if state.position.index < self.status.applied.get() {
+            return;
+        }
+        // A used state may differ from the initial one. Its cluster is not new, so commands need not wait for the entry
+        // that begins a cluster.
+        if state.position.is_used {
+            self.status.note_begun();
+        }
+        self.status.set_rsm_version(state.versions.rsm());
+        self.status.set_has_newest_services(state.supported.are_services_reached_by(&state.versions));
+        // A new count wakes the live queries.
+        self.handles.effects.note_changes(state.position.change_count);
+
+        let mut summary = self.status.summary();
+        summary.state.versions.clone_from(&state.versions);
+        summary.state.failed_upgrade.clone_from(&state.failed_upgrade);
+        summary.state.is_used = state.position.is_used;
+        summary.state.reply_bytes = state.dedup.sessions.reply_bytes();
+        summary.state.keys = state.dedup.keys.usage();
+        summary.state.limits = state.limits.as_ref().map(|limits| limits.bytes);
+        summary.state.is_memory_short = state.is_memory_short();
+        summary.checks.open_check.clone_from(&state.digests.open_check);
+        summary.checks.has_unconfirmed_replies = state.digests.check_state() != CheckState::Confirmed;
+        summary.checks.state_values = state.digests.state_values;
+        summary.checks.last_result = state.digests.last_result();
+        summary.checks.is_on_trial = state.digests.is_on_trial && state.versions.rsm().checks_consistency();
+        summary.checks.has_new_difference = state.digests.differences.fails_readiness();
+    }
+
+    /// Reports the problems that only a decision or a restore changes, or that they are over.
+    pub(super) fn report_problems(&self, state: &AppliedState) {
+        let problems = self.raft.problems();
+        let difference = state.digests.problem(self.snapshotter.newest_index());
+        problems.set(self.raft.id(), MachineProblem::ConsistencyCheck, difference);
+        // After a rollback, or with a corrected release, this node has no problem any more.
+        let failed = state.failed_upgrade.as_ref().filter(|failed| failed.has_binary(self.status.binary));
+        problems.set(self.raft.id(), MachineProblem::FailedUpgrade, failed.map(|failed| failed.describe()));
+    }
+}

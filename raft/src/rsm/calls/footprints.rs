@@ -1,0 +1,117 @@
+//! How much memory the commands of each method are expected to leave behind, and how many may therefore be in flight.
+//!
+//! This goes by the sizes in this binary, so it only ever delays commands before the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use traitwire::sync::Mutex;
+
+/// With this many methods, all further ones count as one. Only commands without fixed names get there.
+const METHODS_MAX: usize = 256;
+const NAME_BYTES_MAX: usize = 128;
+
+/// The room for commands in flight is handed out in this many parts. A command that needs less than one is not counted.
+pub(in crate::rsm) const ROOM_PARTS: u32 = 4_096;
+
+/// Until a method has run once, this many of its commands fill the room.
+const UNKNOWN_IN_FLIGHT_MAX: u32 = 4;
+
+/// What one command leaves behind, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(in crate::rsm) struct Footprint {
+    /// Only a session or an idempotency key keeps the reply.
+    pub(in crate::rsm) reply_bytes: u64,
+    pub(in crate::rsm) timer_bytes: u64,
+}
+
+impl Footprint {
+    /// What to expect after a command with the footprint `last`. It rises at once, and falls by half with each command,
+    /// so that a method whose commands differ in size counts with its large ones.
+    fn after(self, last: Self) -> Self {
+        Self {
+            reply_bytes: last.reply_bytes.max(self.reply_bytes / 2),
+            timer_bytes: last.timer_bytes.max(self.timer_bytes / 2),
+        }
+    }
+}
+
+/// The expected footprint of each method. The applier notes them, and the leader's callers read them.
+#[derive(Clone, Default)]
+pub(in crate::rsm) struct Footprints(Arc<Mutex<BTreeMap<Box<str>, Footprint>>>);
+
+impl Footprints {
+    pub(in crate::rsm) fn note(&self, method: &str, footprint: Footprint) {
+        let mut by_method = self.0.lock();
+        if let Some(expected) = by_method.get_mut(method) {
+            *expected = expected.after(footprint);
+            return;
+        }
+        let name = name_for_new(&by_method, method);
+        let expected = by_method.entry(name.into()).or_default();
+        *expected = expected.after(footprint);
+    }
+
+    /// `None` if the method has not run in this process.
+    pub(in crate::rsm) fn of(&self, method: &str) -> Option<Footprint> {
+        let by_method = self.0.lock();
+        by_method.get(method).or_else(|| by_method.get(name_for_new(&by_method, method))).copied()
+    }
+}
+
+/// The name under which a method counts that has no footprint of its own so far.
+fn name_for_new<'a>(by_method: &BTreeMap<Box<str>, Footprint>, method: &'a str) -> &'a str {
+    if by_method.len() < METHODS_MAX && method.len() <= NAME_BYTES_MAX { method } else { "" }
+}
+
+/// How many of the [`ROOM_PARTS`] a command takes while it is in flight, if all together may leave `room_bytes`.
+pub(in crate::rsm) fn parts_for(expected: Option<Footprint>, keeps_reply: bool, room_bytes: u64) -> u32 {
+    let Some(Footprint { reply_bytes, timer_bytes }) = expected else { return ROOM_PARTS / UNKNOWN_IN_FLIGHT_MAX };
+    let bytes = if keeps_reply { timer_bytes + reply_bytes } else { timer_bytes };
+    let parts = bytes.saturating_mul(ROOM_PARTS.into()) / room_bytes.max(1);
+    u32::try_from(parts).unwrap_or(u32::MAX).min(ROOM_PARTS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reply(reply_bytes: u64) -> Footprint {
+        Footprint { reply_bytes, timer_bytes: 0 }
+    }
+
+    #[test]
+    fn a_command_takes_the_part_of_the_room_that_it_is_expected_to_fill() {
+        let with_timer = Footprint { reply_bytes: 1 << 19, timer_bytes: 1 << 10 };
+        for (case, expected, keeps_reply, parts) in [
+            ("a method that has not run", None, false, 1_024),
+            ("a small reply", Some(reply(255)), true, 0),
+            ("a large reply", Some(reply(1 << 19)), true, 2_048),
+            ("one beyond the room", Some(reply(u64::MAX / 2)), true, ROOM_PARTS),
+            ("a reply that nothing keeps", Some(with_timer), false, 4),
+            ("a reply and a timer", Some(with_timer), true, 2_052),
+        ] {
+            assert_eq!(parts_for(expected, keeps_reply, 1 << 20), parts, "{case}");
+        }
+    }
+
+    #[test]
+    fn an_expectation_rises_at_once_and_falls_slowly() {
+        let footprints = Footprints::default();
+        assert_eq!(footprints.of("take"), None);
+        for (last, expected) in [(10, 10), (1_000, 1_000), (10, 500), (10, 250), (900, 900)] {
+            footprints.note("take", reply(last));
+            assert_eq!(footprints.of("take"), Some(reply(expected)));
+        }
+    }
+
+    #[test]
+    fn callers_who_choose_the_names_fill_no_memory() {
+        let footprints = Footprints::default();
+        for name in 0..1_000 {
+            footprints.note(&name.to_string(), reply(7));
+        }
+        assert_eq!(footprints.0.lock().len(), METHODS_MAX + 1);
+        assert_eq!(footprints.of("new"), Some(reply(7)));
+    }
+}

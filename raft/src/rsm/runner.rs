@@ -1,0 +1,180 @@
+//! Runs one command, timer or upgrade method, with all the rules for that.
+//!
+//! A node, the local server, recorded histories and `check` all use this, so a test meets what a node does. They supply
+//! the time, and keep the results.
+
+use super::effects::{Effects, Timer};
+use super::machine::context::ApplyContext;
+use super::machine::digest::Digest;
+use super::machine::version::RsmVersion;
+use super::machine::written::{self, WriteRules, WrittenRows};
+use crate::rows::meter::{self, Limit, Meter};
+
+/// Which rules are in force.
+#[derive(Clone, Copy)]
+pub(crate) struct Rules {
+    pub(crate) rsm: RsmVersion,
+    /// Whether another member may have maps in place of all tables. Those have no limit and refuse no row, so tables
+    /// must not either.
+    pub(crate) may_meet_maps: bool,
+    /// Whether anybody compares the digests. Making them takes time.
+    pub(crate) needs_digests: bool,
+}
+
+impl Rules {
+    /// The rules of a new cluster.
+    pub(crate) const NEWEST: Self = Self { rsm: RsmVersion::NEWEST, may_meet_maps: false, needs_digests: true };
+
+    fn limit(self, step: Step<'_>) -> Limit {
+        // An upgrade method cannot do its work in steps, since it runs only once.
+        if self.may_meet_maps || step.is_upgrade() { Limit::None } else { Limit::Command }
+    }
+
+    fn for_rows(self, step: Step<'_>) -> WriteRules {
+        let may_meet_maps = self.may_meet_maps && !step.is_upgrade();
+        WriteRules {
+            refuses_unreadable_rows: self.rsm.refuses_unreadable_writes() && !may_meet_maps,
+            digests_changes: self.needs_digests && self.rsm.compares_changed_rows(),
+        }
+    }
+
+    fn digests_reply(self, step: Step<'_>) -> bool {
+        self.needs_digests && self.rsm.checks_consistency() && !step.is_upgrade()
+    }
+}
+
+/// Why a method runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Step<'a> {
+    Command,
+    /// This timer was due, and has been taken out of the pending ones.
+    Timer(&'a Timer),
+    Upgrade,
+}
+
+impl Step<'_> {
+    fn is_upgrade(self) -> bool {
+        matches!(self, Self::Upgrade)
+    }
+}
+
+/// What the methods have added up, for a comparison with another node or release. Each is `None` until it is needed.
+#[derive(Default)]
+pub(crate) struct RunDigests {
+    /// Their replies, timers and events.
+    pub(crate) replies: Option<Box<Digest>>,
+    /// Their changes to the rows of tables.
+    pub(crate) rows: Option<Box<WrittenRows>>,
+}
+
+/// What a method returns.
+pub(crate) trait Reply {
+    /// What enters the digest, unless generated code has added the reply with its type.
+    fn json(&self) -> &str;
+}
+
+impl Reply for String {
+    fn json(&self) -> &str {
+        self
+    }
+}
+
+impl Reply for () {
+    fn json(&self) -> &str {
+        "null"
+    }
+}
+
+impl Reply for traitwire::RpcResult<String> {
+    fn json(&self) -> &str {
+        self.as_deref().unwrap_or_else(|error| error.code().as_str())
+    }
+}
+
+/// How a method has ended.
+pub(crate) struct Ran<T, E> {
+    /// The outer error is a panic, which may leave the state half changed. The inner one says that the call is invalid.
+    /// Neither has timers or events.
+    pub(crate) result: std::thread::Result<Result<T, E>>,
+    /// What it has done to tables.
+    pub(crate) meter: Meter,
+}
+
+/// The timers, the events and the command time of one state.
+///
+/// A timer runs a little after it is due. If commands saw log time, one could find a deadline passed whose timer has
+/// not run. So *command time* waits at the first pending timer.
+///
+/// Invariant: command time never goes back, and is never after log time.
+#[derive(Default)]
+pub(crate) struct Runner {
+    pub(crate) effects: Effects,
+    /// The command time that the last method has seen.
+    pub(in crate::rsm) last_seen_ms: u64,
+}
+
+impl Runner {
+    pub(crate) fn new(effects: Effects) -> Self {
+        Self { effects, last_seen_ms: 0 }
+    }
+
+    /// Calls `method` with the context `cx`, which has the revision, the log time and the caller. Adds what it does to
+    /// `digests`, and carries out its timers and events once it has returned.
+    pub(crate) fn run<T: Reply, E>(
+        &mut self,
+        rules: Rules,
+        step: Step<'_>,
+        cx: &mut ApplyContext,
+        digests: &mut RunDigests,
+        method: impl FnOnce(&ApplyContext) -> Result<T, E>,
+    ) -> Ran<T, E> {
+        self.prepare(rules.rsm, step, cx);
+        let cx = &*cx;
+        let RunDigests { replies, rows } = digests;
+        let call = || {
+            if rules.digests_reply(step) { cx.run_with_digest(replies, || method(cx), T::json) } else { method(cx) }
+        };
+        let (mut result, meter) = written::run(rows, rules.for_rows(step), || meter::run(rules.limit(step), call));
+        // The method may have caught the unwinding, and gone on without the row.
+        if meter.has_read_error && result.is_ok() {
+            result = Err(Box::new("a table cannot be read"));
+        }
+        if matches!(result, Ok(Ok(_))) {
+            self.effects.carry_out(cx);
+        }
+        Ran { result, meter }
+    }
+
+    /// Tells a context the rules that it enforces itself.
+    fn prepare(&mut self, rsm: RsmVersion, step: Step<'_>, cx: &mut ApplyContext) {
+        self.set_command_time(rsm, cx);
+        cx.set_refuses_unreadable_timers(rsm.refuses_unreadable_writes());
+        if let Step::Timer(timer) = step {
+            cx.set_running_timer(timer.key());
+            if rsm.queues_backdated_timers_last() {
+                cx.set_timer_turn(self.effects.turn_of(timer, cx.time_ms()));
+            }
+        }
+    }
+
+    /// Gives a context its command time, behind which no later one goes.
+    pub(in crate::rsm) fn set_command_time(&mut self, rsm: RsmVersion, cx: &mut ApplyContext) {
+        let log_time_ms = cx.time_ms();
+        self.last_seen_ms = self.held_time_ms(rsm, log_time_ms).unwrap_or(log_time_ms);
+        cx.hold_at(self.last_seen_ms);
+    }
+
+    /// Gives the context of a query its command time.
+    pub(crate) fn set_query_time(&self, rsm: RsmVersion, cx: &mut ApplyContext) {
+        if let Some(held_ms) = self.held_time_ms(rsm, cx.time_ms()) {
+            cx.hold_at(held_ms);
+        }
+    }
+
+    /// The command time at this log time, if an overdue timer holds it back.
+    pub(in crate::rsm) fn held_time_ms(&self, rsm: RsmVersion, log_time_ms: u64) -> Option<u64> {
+        // A timer may be set for a time that commands have seen already.
+        let held_ms = self.effects.first_time_ms().max(self.last_seen_ms);
+        if held_ms < log_time_ms && rsm.holds_command_time() { Some(held_ms) } else { None }
+    }
+}
