@@ -7,9 +7,10 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::timeout_at;
 
 use super::footprints::{ROOM_PARTS, parts_for};
+use super::limits::commit_deadline;
 use super::submit::Submission;
+use crate::rsm::DynRsm;
 use crate::rsm::state::limits::method_of;
-use crate::rsm::{DynRsm, deadline};
 use crate::services::raft::MemoryLimits;
 use crate::services::rsm::ReplyErr;
 
@@ -55,7 +56,8 @@ impl DynRsm {
         if !is_memory_short && self.fitting_at_once(commands, limits).1 == 0 || !self.raft.is_leader() {
             return Ok(all);
         }
-        let wait = Box::pin(timeout_at(deadline(0), self.wait_for_room(commands, limits)));
+        // This waits for the commits of others, and so as long as it would for its own.
+        let wait = Box::pin(timeout_at(commit_deadline(0), self.wait_for_room(commands, limits)));
         let too_late = |_| ReplyErr::Exhausted("too many commands with large replies or timers wait".into());
         let mut admitted = wait.await.map_err(too_late)?;
         admitted.count = self.count_within_limits(&commands[..admitted.count])?;
