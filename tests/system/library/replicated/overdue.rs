@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use traitwire::RpcClient;
 use traitwire_raft::core::RaftConfig;
@@ -66,7 +66,8 @@ fn node() -> (FeesReplica<u64>, FeesStub) {
 }
 
 async fn advance_until(what: &str, is_done: impl Fn() -> bool) {
-    let began = Instant::now();
+    // This is the paused clock, so a slow machine gets as many steps as a fast one.
+    let began = tokio::time::Instant::now();
     while !is_done() {
         assert!(began.elapsed() < PATIENCE, "waited in vain for {what}");
         tokio::time::advance(Duration::from_millis(5)).await;
