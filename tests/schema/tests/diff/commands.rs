@@ -58,21 +58,6 @@ fn arguments_stay_readable_for_both_programs() {
             schema! { struct T { #[serde(default = "two")] a: u32 } },
         ),
         check("a new variant", schema! { enum T { A, B } }, schema! { enum T { A, B, C } }),
-        check(
-            "a new variant with the mark of the next version",
-            schema! { enum T { A, B } },
-            schema! { enum T { A, B, #[schemars(extend("x-since" = 2))] C } },
-        ),
-        check(
-            "the same with a tag and fields",
-            schema! { #[serde(tag = "kind")] enum T { A { a: u32 }, B } },
-            schema! { #[serde(tag = "kind")] enum T { A { a: u32 }, B, #[schemars(extend("x-since" = 2))] C { c: u32 } } },
-        ),
-        check(
-            "a new variant with the mark of the old version",
-            schema! { enum T { A, B } },
-            schema! { enum T { A, B, #[schemars(extend("x-since" = 1))] C(u32) } },
-        ),
         check("a removed variant", schema! { enum T { A, B, C } }, schema! { enum T { A, B } }),
         check(
             "a new variant of an open enum",
@@ -99,6 +84,31 @@ fn arguments_stay_readable_for_both_programs() {
         ),
     ];
     expect_file!["replicated/arguments.txt"].assert_eq(&cases.concat());
+}
+
+#[test]
+fn a_new_variant_in_the_arguments_needs_the_mark_of_a_new_version() {
+    let check = |title, old, new| case(title, Program { arguments: old, ..FIRST }, Program { arguments: new, ..FIRST });
+    let cases = [
+        check(
+            "a new variant with the mark of the next version",
+            schema! { enum T { A, B } },
+            schema! { enum T { A, B, #[schemars(extend("x-since" = 2))] C } },
+        ),
+        check(
+            "the same with a tag and fields",
+            schema! { #[serde(tag = "kind")] enum T { A { a: u32 }, B } },
+            schema! {
+                #[serde(tag = "kind")] enum T { A { a: u32 }, B, #[schemars(extend("x-since" = 2))] C { c: u32 } }
+            },
+        ),
+        check(
+            "a new variant with the mark of the old version",
+            schema! { enum T { A, B } },
+            schema! { enum T { A, B, #[schemars(extend("x-since" = 1))] C(u32) } },
+        ),
+    ];
+    expect_file!["replicated/marked_variants.txt"].assert_eq(&cases.concat());
 }
 
 #[test]

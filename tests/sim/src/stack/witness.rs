@@ -96,7 +96,10 @@ impl Expects {
             (
                 Step::Command { method, arguments, outcome, .. },
                 Step::Command { method: m, arguments: a, outcome: o, .. },
-            ) => (method, arguments) == (m, a) && (outcome == o || (self.upgrade && alike::outcomes(outcome, o))),
+            ) if self.upgrade => {
+                // Each release writes the arguments of a timer itself, and may add fields.
+                method == m && alike::replies(arguments, a) && alike::outcomes(outcome, o)
+            }
             (one, other) => one == other,
         };
         let ran = || format!("at index {}, node {} ran {}", first.cx.revision(), first.node, first.step);

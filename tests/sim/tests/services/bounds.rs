@@ -1,6 +1,10 @@
 //! Nodes whose bounds on memory are tiny and differ, under all faults, and the bugs in those bounds that must be found.
 
+use std::time::Duration;
+
 use traitwire_raft::bugs::bounds::{self, BoundBug};
+use traitwire_raft::replicated::Replicated;
+use traitwire_sim::Simulation;
 
 use crate::tables::{InMemory, simulation};
 use crate::versions::seeds;
@@ -25,19 +29,49 @@ fn all_nodes_refuse_the_same_timers() {
     println!("{:?}", crate::effects::simulation().seeds(0..seeds().end / 2));
 }
 
+/// Its timers soon reach any limit, and stay there.
+#[traitwire::service(prefix = "alarms", replicated)]
+trait Alarms {
+    fn set(&mut self, cx: &AlarmsContext) -> u64;
+    #[rpc(timer)]
+    fn ring(&mut self);
+}
+
+impl Alarms for u64 {
+    fn set(&mut self, cx: &AlarmsContext) -> u64 {
+        for _ in 0..4 {
+            *self += 1;
+            cx.timer(*self).after(Duration::from_secs(86_400)).ring();
+        }
+        *self
+    }
+
+    fn ring(&mut self) {}
+}
+
 #[test]
 fn each_bug_of_bounds_is_found() {
     bounds::shrink(true);
-    let simulation = simulation(false).model::<InMemory>(Default::default).with_idempotency_keys();
+    // Timers are what all nodes still refuse while they apply a command.
+    let with_timers = traitwire_sim::simulate::<AlarmsCalls<u64>>(u64::default, async |client, _| {
+        drop(AlarmsStub::new(client).set().await);
+    });
     let with_panics = crate::tables::simulation(true).allowing_panics();
     for bug in BoundBug::ALL {
         let is_of_spills = matches!(bug, BoundBug::SpillLosesTombstones | BoundBug::SpillOutlivesRestore);
-        let simulation = if is_of_spills { &with_panics } else { &simulation };
-        bounds::seed(Some(*bug));
-        let found = simulation.try_seeds(0..300);
-        bounds::seed(None);
-        let failure = found.expect_err(&format!("{bug:?} is not found"));
-        println!("{bug:?}: seed {}: {}", failure.seed, failure.violation);
-        simulation.seeds([failure.seed]);
+        if is_of_spills {
+            assert_found(&with_panics, *bug);
+        } else {
+            assert_found(&with_timers, *bug);
+        }
     }
+}
+
+fn assert_found<R: Replicated>(simulation: &Simulation<R>, bug: BoundBug) {
+    bounds::seed(Some(bug));
+    let found = simulation.try_seeds(0..300);
+    bounds::seed(None);
+    let failure = found.expect_err(&format!("{bug:?} is not found"));
+    println!("{bug:?}: seed {}: {}", failure.seed, failure.violation);
+    simulation.seeds([failure.seed]);
 }

@@ -11,7 +11,10 @@ use traitwire_raft::replicated::Replicated;
 use traitwire_raft::table::Table;
 use traitwire_sim::{Simulation, simulate};
 
-use crate::versions::seeds;
+/// Each test also searches for a bug, so it runs fewer seeds.
+fn seeds() -> std::ops::Range<u64> {
+    0..crate::versions::seeds().end / 4
+}
 
 /// Defines a release. Its error, its reply, its row and its timer are as long as `$note` makes them.
 macro_rules! release {
@@ -53,7 +56,8 @@ macro_rules! release {
                     let mut count = self.counts.entry(item).or_default();
                     count.pieces += 1;
                     cx.timer(item).after(Duration::from_secs(1)).spoil(item, count.clone());
-                    if item.is_multiple_of(2) { Ok(count.clone()) } else { Err(RpcError::new(Code::NotFound, $message)) }
+                    let is_late = !item.is_multiple_of(2);
+                    if is_late { Err(RpcError::new(Code::NotFound, $message)) } else { Ok(count.clone()) }
                 }
 
                 fn spoil(&mut self, item: u8, _: Count) {
@@ -73,7 +77,7 @@ macro_rules! release {
 }
 
 release!(first, version = 1, "it is late", {}, {});
-release!(longer, version = 1, "it is late, and more words say so", { #[serde(default)] note_of_the_buyer: Option<u8> }, {});
+release!(longer, version = 1, "it is late, and more words say so", { note_of_the_buyer: Option<u8> }, {});
 release!(second, version = 2, "it is late", {}, {
     #[schemars(extend("x-since" = 2))]
     South

@@ -46,9 +46,10 @@ fn every_bug_of_versions_and_panics_is_found() {
         versions::seed(None);
         let failure = result.err().unwrap_or_else(|| panic!("{bug:?} is not found"));
         println!("{bug:?}: seed {}: {}", failure.seed, failure.violation.rule.name());
-        assert!(
-            matches!(failure.violation.rule, Rule::EqualReplicas | Rule::StaysUp | Rule::AppliedOnce),
-            "{bug:?}: {failure}"
-        );
+        let rule = failure.violation.rule;
+        // A follower that has restored such a snapshot stays at the first version for good.
+        let stays_behind = *bug == VersionBug::SnapshotForgetsVersions && rule == Rule::Liveness;
+        let differs = matches!(rule, Rule::EqualReplicas | Rule::StaysUp | Rule::AppliedOnce);
+        assert!(differs || stays_behind, "{bug:?}: {failure}");
     }
 }

@@ -163,8 +163,11 @@ async fn one_option_changes_the_past_on_purpose() {
     }
 }
 
-/// Every entry makes a snapshot due.
+/// Every entry makes a snapshot due at the first node. The others keep their logs, or they might repair it with theirs.
 fn saving_eagerly(config: NodeConfig) -> NodeConfig {
+    if config.id != 1 {
+        return config;
+    }
     config.rsm(RsmConfig { snapshot_log_bytes: 1, snapshot_ratio: 0 }).hold_version()
 }
 
@@ -198,7 +201,7 @@ async fn the_rollout_stops_and_is_taken_back(book: Book) {
     for _ in 0..2 {
         soon(till.visit()).await.unwrap();
         let applied = cluster.status(1).applied_index;
-        until(PATIENCE, "a snapshot", async || (cluster.status(1).snapshot_index >= applied).then_some(())).await;
+        until(PATIENCE, "a check", async || cluster.status(0).state_check.filter(|check| check.index > applied)).await;
         assert!(cluster.readiness(0).await.unwrap_err().contains("data failed: the data of this node differs"));
         assert_eq!(strict_status(&cluster).await, Some(exit::FAILED));
         cluster.replace::<Hotfix>(0).await;
@@ -259,7 +262,10 @@ async fn an_older_difference_does_not_stop_a_rollout() {
     let is_ready = async || cluster.readiness(0).await.ok();
     until(PATIENCE, "readiness", is_ready).await;
     soon(till.pay(Book::Row, 100)).await.unwrap();
-    let differs = async || node.node().status().problem.map(|_| node.node().status().applied_index);
+    let differs = async || {
+        let status = node.node().status();
+        status.problem?.contains("rows of this node differ").then_some(status.applied_index)
+    };
     let found_at = until(PATIENCE, "the difference", differs).await;
     soon(till.visit()).await.unwrap();
     until(PATIENCE, "a snapshot", async || (node.node().status().snapshot_index >= found_at).then_some(())).await;
