@@ -126,6 +126,8 @@ pub use self::replica::Replica;
 #[doc(hidden)]
 pub use self::timer::Due;
 pub use self::timer::Timer;
+#[doc(hidden)]
+pub use crate::rsm::machine::savepoint::atomically;
 pub use traitwire_raft_client::replicated::{CONSISTENCY, ConnectStub, Consistency, Emitted};
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the

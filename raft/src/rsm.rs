@@ -407,6 +407,11 @@ impl DynRsm {
         self.status.summary().checks.has_new_difference
     }
 
+    /// The size of the plain state when an atomic command last copied it.
+    pub(crate) fn copied_bytes(&self) -> Option<u64> {
+        self.status.summary().state.copied_bytes.map(|bytes| bytes as u64)
+    }
+
     /// The versions in the log beside those that this binary can run, and the number of timers of each method.
     pub(crate) fn versions(&self) -> VersionsReply {
         let versions = self.reporter.supported.beside(&self.status.versions());

@@ -25,6 +25,7 @@ const KEEP_KEYS_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct ServiceExtensions {
     version: u32,
     oldest: u32,
+    atomic_since: Option<u32>,
     state: Option<SchemaOf>,
     timers: &'static [&'static MethodDescriptor],
     client_streams: &'static [&'static str],
@@ -79,6 +80,12 @@ impl ServiceExtensions {
     /// The oldest version whose rules this binary still has: the option `oldest`, or 1.
     pub fn oldest(&self) -> u32 {
         self.oldest
+    }
+
+    /// The first version in which a command that returns `Err` changes nothing: the option `atomic_since`, or 1 for
+    /// `atomic`.
+    pub fn atomic_since(&self) -> Option<u32> {
+        self.atomic_since
     }
 
     /// The schema of the replicated state, if the option `state` names its type.
@@ -154,6 +161,13 @@ impl ServiceExtensions {
         Self { version, oldest, ..self }
     }
 
+    /// For generated code: sets the first version whose commands are atomic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_atomic_since(self, version: u32) -> Self {
+        Self { atomic_since: Some(version), ..self }
+    }
+
     /// For generated code: sets the schema of the state.
     #[doc(hidden)]
     #[must_use]
@@ -176,6 +190,7 @@ impl Default for ServiceExtensions {
         Self {
             version: 1,
             oldest: 1,
+            atomic_since: None,
             state: None,
             timers: &[],
             client_streams: &[],

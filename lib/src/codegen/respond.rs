@@ -103,7 +103,7 @@ pub(super) fn unencodable(method: &MethodDescriptor, what: &str, error: &dyn Dis
         .with_reason(UNENCODABLE)
 }
 
-/// The reason of that error. A replicated service passes its errors on as JSON, which a private cause would not survive.
+/// The reason of that error. A replicated service passes errors on as JSON, which has no private cause.
 const UNENCODABLE: &str = "unencodable";
 
 /// Whether [`unencodable`] has made this error.

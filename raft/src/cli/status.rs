@@ -18,6 +18,9 @@ use crate::services::rsm::{
     TimerCount, UnreachablePeer, VersionInfo, VersionsReply,
 };
 
+/// Copying this much plain state takes several times as long as the rest of a small command.
+const SLOW_COPY_BYTES: u64 = 16 << 10;
+
 /// Show the role and the progress of each node.
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. If a node needs attention, its line ends with
@@ -65,6 +68,15 @@ impl Status {
                 && space.keys > 0
             {
                 note(idempotency_keys(space, &survey.key_holders));
+            }
+            if let Some(bytes) = survey.leader().and_then(|leader| leader.copied_bytes)
+                && bytes >= SLOW_COPY_BYTES
+            {
+                note(format_args!(
+                    "note: each atomic command that can fail copies {} of plain state: keep large collections in a \
+                     `Table`",
+                    HumanBytes(bytes)
+                ));
             }
         }
         // Partial means that nodes have answered, but none has listed the members.

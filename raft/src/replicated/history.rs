@@ -8,7 +8,7 @@
 
 mod running;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use futures_util::future::LocalBoxFuture;
@@ -58,6 +58,9 @@ enum HistoryLine {
         versions: Versions,
         /// The state that the upgrade to these versions makes of the snapshot in each earlier file.
         upgraded: BTreeMap<String, Sums>,
+        /// The services whose failed commands are undone in these versions.
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        atomic: BTreeSet<String>,
     },
     Command {
         call: String,
@@ -157,7 +160,8 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
     // The old files must still hold. The header of a new one records what the upgrades make of their states.
     let upgraded = check_files(directory, &files, tested)?;
 
-    let mut lines = vec![HistoryLine::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
+    let atomic = atomic_services(tested, &newest);
+    let mut lines = vec![HistoryLine::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded, atomic }];
     // This runs the test's calls on today's code. It writes no file.
     lines.extend(record(tested, newest.clone(), calls)?);
     if files.iter().any(|file| file.versions == newest && has_same_commands(file, &lines, tested, mode)) {
@@ -208,12 +212,49 @@ fn check_files(
     for file in files {
         let with_path = |message| format!("{}: {message}", directory.join(&file.name).display());
         tested.supported.can_run(&file.versions).map_err(with_path)?;
+        check_atomic(file, tested).map_err(with_path)?;
         let runner = replay(file, tested.initial_state, ADVICE).map_err(with_path)?;
         if let Some(digest) = upgrade(runner, &tested.supported, file, files).map_err(with_path)? {
             upgraded.insert(file.name.clone(), digest);
         }
     }
     Ok(upgraded)
+}
+
+/// The services whose failed commands this release undoes in these versions.
+fn atomic_services(tested: &TestedServices<'_>, versions: &Versions) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for service in (tested.access.methods.services)() {
+        let name = service.version_name();
+        if service.extensions().atomic_since().is_some_and(|since| since <= versions.get(name)) {
+            names.insert(name.to_owned());
+        }
+    }
+    names
+}
+
+/// Checks that failed commands are undone as when a file was recorded. Its own calls need not show a difference.
+fn check_atomic(file: &HistoryFile, tested: &TestedServices<'_>) -> Result<(), String> {
+    let Some(HistoryLine::Header { atomic: recorded, .. }) = file.lines.first() else { return Ok(()) };
+    let today = atomic_services(tested, &file.versions);
+    for name in today.symmetric_difference(recorded) {
+        let version = file.versions.get(name);
+        if recorded.contains(name) {
+            return Err(format!("version {version} of `{name}` was `atomic`: keep that option"));
+        }
+        // A service that was added later has no calls in the file.
+        let is_of_service = |method: &str| {
+            let services = (tested.access.methods.services)();
+            services.iter().any(|service| service.version_name() == name && service.method(method).is_some())
+        };
+        if commands(&file.lines).filter_map(|call| first_member(call)).any(|(method, _)| is_of_service(method)) {
+            let next = version + 1;
+            return Err(format!(
+                "version {version} of `{name}` was not `atomic`: write `version = {next}, atomic_since = {next}`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Whether a file has the commands that were just recorded in `lines`, so that no new file is needed.
@@ -308,7 +349,7 @@ fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
     let FormatLine { format } = format::read(format_line.as_bytes(), FORMAT).map_err(|error| error.to_string())?;
     let lines: Result<Vec<HistoryLine>, _> = lines.map(|line| format::read(line.as_bytes(), FORMAT)).collect();
     let lines = lines.map_err(|error| error.to_string())?;
-    let [HistoryLine::Header { digests, versions, upgraded }, .., HistoryLine::Snapshot { .. }] = &lines[..] else {
+    let [HistoryLine::Header { digests, versions, upgraded, .. }, .., HistoryLine::Snapshot { .. }] = &lines[..] else {
         return Err("is not a whole history: take it from version control again".to_owned());
     };
     Ok(HistoryFile {

@@ -57,6 +57,8 @@ pub(crate) struct Meter {
     pub(crate) dirty_bytes: u64,
     /// By how much rows have shrunk, including those that were removed.
     pub(crate) freed_bytes: u64,
+    /// The size of the plain state, if a savepoint has copied it.
+    pub(crate) copied_bytes: Option<usize>,
     /// Whether a read from the disk has failed. The call's result is invalid then, even if it has caught the unwinding.
     pub(crate) has_read_error: bool,
 }
@@ -81,6 +83,7 @@ impl Meter {
             deadline: None,
             dirty_bytes: 0,
             freed_bytes: 0,
+            copied_bytes: None,
             has_read_error: false,
         }
     }
@@ -170,6 +173,19 @@ pub(super) fn note_dirty(bytes: u64) {
 /// Adds to [`Meter::freed_bytes`]. They make a checkpoint due too, because no compaction frees their space before one.
 pub(super) fn note_freed(bytes: u64) {
     METER.with_borrow_mut(|meter| meter.freed_bytes += bytes);
+}
+
+/// Notes that a savepoint has copied a plain state of this size.
+pub(crate) fn note_copied(bytes: usize) {
+    METER.with_borrow_mut(|meter| meter.copied_bytes = Some(bytes));
+}
+
+/// Notes that all writes of the call were taken back.
+pub(crate) fn note_undone() {
+    METER.with_borrow_mut(|meter| {
+        meter.dirty_bytes = 0;
+        meter.freed_bytes = 0;
+    });
 }
 
 /// Ends the call because the base cannot be read. Unlike a panic, this prints no message: the call is not at fault.

@@ -2,6 +2,7 @@
 //!
 //! Until a node stores the table, the current changes are all its rows.
 
+mod journal;
 mod probes;
 mod scan;
 
@@ -10,6 +11,8 @@ use std::sync::Arc;
 
 use traitwire::sync::Mutex;
 
+pub(crate) use self::journal::HeldTable;
+use self::journal::{Journal, JournalEntry};
 use self::probes::Probes;
 pub(crate) use self::scan::RawScan;
 use super::changes::Changes;
@@ -23,9 +26,21 @@ use super::totals::{RowHashes, Totals};
 
 /// A sorted map of bytes. If the base cannot be read, its methods unwind; see [`meter`].
 ///
-/// It has a lock because a freeze changes it from within `Serialize::serialize`, which takes `&self`.
+/// It has a lock because a freeze changes it from within `Serialize::serialize`, which takes `&self`. Only a
+/// [`HeldTable`] shares that with it.
 #[derive(Default)]
-pub(crate) struct RawTable(Mutex<Inner>);
+pub(crate) struct RawTable(Arc<Locked>);
+
+#[derive(Default)]
+struct Locked(Mutex<Inner>);
+
+impl std::ops::Deref for Locked {
+    type Target = Mutex<Inner>;
+
+    fn deref(&self) -> &Mutex<Inner> {
+        &self.0
+    }
+}
 
 #[derive(Default)]
 struct Inner {
@@ -39,6 +54,7 @@ struct Inner {
     totals: Totals,
     gaps: Gaps,
     probes: Probes,
+    journal: Journal,
 }
 
 /// Connects a table with its lower layers.
@@ -52,11 +68,15 @@ struct Stored {
 }
 
 impl RawTable {
+    fn new(inner: Inner) -> Self {
+        Self(Arc::new(Locked(Mutex::new(inner))))
+    }
+
     /// The table of a restored state, whose rows are all in the lower layers of `store`.
     pub(super) fn restored(store: Arc<RowStore>, id: TableId, info: &TableInfo) -> Self {
         let stored = Some(Stored { store, id, max_key: None });
         let gaps = Gaps::restore(&info.gaps);
-        let table = Self(Mutex::new(Inner { stored, totals: info.totals, gaps, ..Inner::default() }));
+        let table = Self::new(Inner { stored, totals: info.totals, gaps, ..Inner::default() });
         // A checkpoint of format 4 has no gaps, and a table that is used as a queue may begin with millions of
         // tombstones. Looking for its first and its last row passes them now, so that no command has to. With saved
         // gaps, it jumps over them. `meter::run` catches the unwinding of a read error. Its result is not needed,
@@ -76,13 +96,13 @@ impl RawTable {
     /// changes otherwise.
     pub(super) fn share(&self) -> Self {
         let inner = self.0.lock();
-        Self(Mutex::new(Inner {
+        Self::new(Inner {
             current: inner.current.clone(),
             stored: inner.stored.clone(),
             totals: inner.totals,
             gaps: inner.gaps.clone(),
             ..Inner::default()
-        }))
+        })
     }
 
     /// Its id in the row store. `None` while all its rows are in memory.
@@ -131,14 +151,18 @@ impl RawTable {
         if new.is_none() && inner.stored.is_some() {
             inner.probes.note_removal(&key, needs_tombstone, &inner.gaps);
         }
+        let journal_key = inner.journal.is_open().then(|| key.clone());
         let current = Arc::make_mut(&mut inner.current);
         let replaced = if new.is_some() || needs_tombstone { current.insert(key, new) } else { current.remove(key) };
 
         // The node learns by how much the changes in memory have grown, and the rows have shrunk. Both make a
         // checkpoint due.
-        let replaced_bytes = replaced.map_or(0, |value| change_bytes(key_bytes, value.as_ref()));
+        let replaced_bytes = replaced.as_ref().map_or(0, |value| change_bytes(key_bytes, value.as_ref()));
         meter::note_dirty(written_bytes.saturating_sub(replaced_bytes));
         meter::note_freed(old_totals.bytes.saturating_sub(new_totals.bytes));
+        if let Some(key) = journal_key {
+            inner.journal.push(JournalEntry { key, replaced, had_row: old.is_some() });
+        }
 
         // A stored table that has become empty starts over as a new one, and so gives up its id. serde may skip an
         // empty table, which would then never be frozen, so that its tombstones would never reach the base.
@@ -193,9 +217,9 @@ impl RawTable {
 }
 
 /// A command that drops a table frees all its rows.
-impl Drop for RawTable {
+impl Drop for Locked {
     fn drop(&mut self) {
-        meter::note_freed(self.totals().bytes);
+        meter::note_freed(self.lock().totals.bytes);
     }
 }
 

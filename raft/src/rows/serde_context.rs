@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::frozen::FrozenRows;
 use super::header::{TableId, TableInfo, TablesHeader};
 use super::key_kind;
-use super::raw::RawTable;
+use super::raw::{HeldTable, RawTable};
 use super::row_type::{InspectedType, RowType, RowTypes};
 use super::store::RowStore;
 use super::totals::Totals;
@@ -30,6 +30,10 @@ enum SerdeContext {
     Freeze { store: Arc<RowStore>, stores_new_tables: bool, header: TablesHeader, types: RowTypes },
     /// A saved state is loaded or checked. Each reference is looked up in `header`, and added to `types`.
     Restore { store: Arc<RowStore>, header: TablesHeader, types: RowTypes },
+    /// A savepoint is taken. Each table opens its journal, and is saved as its position in `tables`.
+    Savepoint { tables: Vec<HeldTable> },
+    /// The state returns to a savepoint. Each position becomes that table again, as it was.
+    Undo { tables: Vec<HeldTable> },
     /// The state is hashed. Each table adds its totals.
     Digest { totals: Totals },
     /// An operator looks into the state. Each table leaves itself here, in place of the one before.
@@ -115,6 +119,20 @@ pub(crate) fn restore<T>(store: &Arc<RowStore>, header: &TablesHeader, load: imp
     loaded
 }
 
+/// Runs `save`, which serializes the state without the rows of its tables. Those note their writes from now on, until
+/// the second result is dropped.
+pub(crate) fn savepoint<T>(save: impl FnOnce() -> T) -> (T, Vec<HeldTable>) {
+    let (saved, context) = with_context(SerdeContext::Savepoint { tables: Vec::new() }, save);
+    let Some(SerdeContext::Savepoint { tables }) = context else { unreachable!("contexts nest") };
+    (saved, tables)
+}
+
+/// Runs `load`, which deserializes what [`savepoint`] has saved. The tables lose their writes since then.
+pub(crate) fn undo<T>(tables: Vec<HeldTable>, load: impl FnOnce() -> T) -> T {
+    let (loaded, _) = with_context(SerdeContext::Undo { tables }, load);
+    loaded
+}
+
 /// Returns the sum of the totals of the tables that `hash` serializes. No row is read.
 pub(crate) fn digest(hash: impl FnOnce()) -> Totals {
     let ((), context) = with_context(SerdeContext::Digest { totals: Totals::default() }, hash);
@@ -172,6 +190,11 @@ pub(crate) fn representation(table: &RawTable, row_type: RowType, inspected_type
             types.insert(id, row_type);
             Representation::Reference(format!("{REFERENCE_PREFIX}{id}"))
         }
+        Some(SerdeContext::Savepoint { tables }) => {
+            let position = tables.len();
+            tables.push(HeldTable::new(table));
+            Representation::Reference(position.to_string())
+        }
         Some(SerdeContext::Digest { totals }) => {
             *totals = totals.plus(table.totals());
             Representation::Placeholder
@@ -181,13 +204,13 @@ pub(crate) fn representation(table: &RawTable, row_type: RowType, inspected_type
             Representation::Marker
         }
         Some(SerdeContext::Row) => Representation::Nested,
-        Some(SerdeContext::Restore { .. }) | None => Representation::Inline,
+        Some(SerdeContext::Restore { .. } | SerdeContext::Undo { .. }) | None => Representation::Inline,
     })
 }
 
-/// Whether a restore runs on this thread, so that a table may meet a reference in place of its rows.
+/// Whether a restore or an undo runs on this thread, so that a table may meet a reference in place of its rows.
 pub(crate) fn is_restoring() -> bool {
-    CONTEXT.with_borrow(|context| matches!(context, Some(SerdeContext::Restore { .. })))
+    CONTEXT.with_borrow(|context| matches!(context, Some(SerdeContext::Restore { .. } | SerdeContext::Undo { .. })))
 }
 
 /// The id in a [`Representation::Reference`]. `None` for any other text.
@@ -201,6 +224,10 @@ pub(crate) fn referenced_table(text: &str) -> Option<TableId> {
 /// to a table of its snapshot.
 pub(crate) fn resolve(reference: &str, row_type: RowType) -> Option<Result<RawTable, String>> {
     CONTEXT.with_borrow_mut(|context| {
+        if let Some(SerdeContext::Undo { tables }) = context {
+            let position: usize = reference.parse().ok()?;
+            return Some(Ok(tables.get(position)?.undo()));
+        }
         let Some(SerdeContext::Restore { store, header, types }) = context else { return None };
         let id = referenced_table(reference)?;
         let info = header.tables.get(&id)?;

@@ -7,6 +7,7 @@ pub(crate) mod digest;
 pub mod hints;
 pub(crate) mod parts;
 pub(crate) mod pieces;
+pub(crate) mod savepoint;
 pub(crate) mod snapshot;
 pub(super) mod state_machine;
 pub(crate) mod supported;

@@ -111,11 +111,13 @@ pub(crate) struct Runner {
     pub(crate) effects: Effects,
     /// The command time that the last method has seen.
     pub(in crate::rsm) last_seen_ms: u64,
+    /// The size of the plain state when an atomic command last copied it.
+    pub(crate) copied_bytes: Option<usize>,
 }
 
 impl Runner {
     pub(crate) fn new(effects: Effects) -> Self {
-        Self { effects, last_seen_ms: 0 }
+        Self { effects, ..Self::default() }
     }
 
     /// Calls `method` with the context `cx`, which has the revision, the log time and the caller. Adds what it does to
@@ -139,6 +141,7 @@ impl Runner {
         if meter.has_read_error && result.is_ok() {
             result = Err(Box::new("a table cannot be read"));
         }
+        self.copied_bytes = meter.copied_bytes.or(self.copied_bytes);
         if matches!(result, Ok(Ok(_))) {
             self.effects.carry_out(cx);
         }

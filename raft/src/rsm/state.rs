@@ -79,7 +79,7 @@ pub(super) struct AppliedState {
     pub(super) digests: DigestTracker,
     /// For the next binary, since the newest snapshot may be older than the data in a field.
     pub(super) known_fields: KnownFields,
-    runner: Runner,
+    pub(super) runner: Runner,
     pub(super) handles: StateHandles,
     pub(super) restored: RestoredSnapshot,
     pub(super) lookahead: Lookahead,

@@ -64,6 +64,8 @@ pub(super) struct StateSummary {
     pub(super) limits: Option<MemoryLimits>,
     /// Whether keys, replies or timers are so near their limits that a leader may have to refuse commands.
     pub(super) is_memory_short: bool,
+    /// The size of the plain state when an atomic command last copied it.
+    pub(super) copied_bytes: Option<usize>,
 }
 
 /// Where consistency checks and panics stand.

@@ -1,6 +1,7 @@
 //! Tables against `BTreeMap`, through freezes, checkpoints, transfers and restarts.
 
 mod gaps;
+mod undo;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

@@ -22,6 +22,9 @@ pub(crate) struct RecordedExtensions {
     pub(crate) version: u32,
     /// The oldest version whose rules it still has.
     pub(crate) oldest: u32,
+    /// The first version in which a command that fails changes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) atomic_since: Option<u32>,
     /// The codes of the commands' own errors, by wire name and variant.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) codes: BTreeMap<String, BTreeMap<String, String>>,
@@ -53,7 +56,7 @@ pub(crate) struct StateSchema {
 
 impl Default for RecordedExtensions {
     fn default() -> Self {
-        Self { version: 1, oldest: 1, codes: BTreeMap::new(), state: None, timers: BTreeMap::new() }
+        Self { version: 1, oldest: 1, atomic_since: None, codes: BTreeMap::new(), state: None, timers: BTreeMap::new() }
     }
 }
 
@@ -115,11 +118,12 @@ impl Catalogue {
         recorded
     }
 
-    /// The versions, state, timers and error codes of a service, for its contract. `None` if it is at version 1 and has
-    /// neither a state nor timers. It has no entry then, so that its contract can keep format 1.
+    /// The versions, state, timers and error codes of a service, for its contract. `None` if it is at version 1, and
+    /// has no state, no timers and no `atomic`. It has no entry then, so that its contract can keep format 1.
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {
         let extensions = service.extensions();
-        if extensions.version() == 1 && extensions.state().is_none() && extensions.timers().is_empty() {
+        let has_first_rules = extensions.version() == 1 && extensions.atomic_since().is_none();
+        if has_first_rules && extensions.state().is_none() && extensions.timers().is_empty() {
             return None;
         }
         let mut timers = BTreeMap::new();
@@ -135,6 +139,7 @@ impl Catalogue {
             timers,
             version: extensions.version(),
             oldest: extensions.oldest(),
+            atomic_since: extensions.atomic_since(),
             codes: codes.filter(|(_, codes)| !codes.is_empty()).collect(),
             state: extensions.state().map(State::new),
         })

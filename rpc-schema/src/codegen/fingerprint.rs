@@ -39,6 +39,9 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     if extensions.version > 1 {
         fact("versions", &format_args!("{} {}", extensions.oldest, extensions.version));
     }
+    if let Some(since) = extensions.atomic_since {
+        fact("atomic since", &since);
+    }
     if let Some(state) = &extensions.state {
         fact("state", &tokens_text(state));
     }

@@ -52,6 +52,8 @@ pub(crate) struct Extensions {
     pub(crate) version: u32,
     /// The oldest version whose rules they still have.
     pub(crate) oldest: u32,
+    /// The first version in which a command that returns `Err` changes nothing.
+    pub(crate) atomic_since: Option<u32>,
     /// The type of the replicated state.
     pub(crate) state: Option<Type>,
     /// The type of the events.

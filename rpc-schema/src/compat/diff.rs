@@ -15,8 +15,8 @@
 //! - `rule.rs` names the rules, `report.rs` writes reports.
 //!
 //! Three extensions say what JSON Schema cannot: `x-open-enum: true` on an enum with a variant for unknown values
-//! (`#[serde(other)]`), `x-aliases: ["old"]` on a field with further names (`#[serde(alias = "old")]`), and `x-since: 2`
-//! on a variant that a command may have only from that version of its service on.
+//! (`#[serde(other)]`), `x-aliases: ["old"]` on a field with further names (`#[serde(alias = "old")]`), and
+//! `x-since: 2` on a variant that a command may have only from that version of its service on.
 
 mod commands;
 mod fields;

@@ -51,6 +51,9 @@ pub struct OverviewReply {
     /// Whether it was asked to stop, and waits until the others are a quorum without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits_to_stop: bool,
+    /// How many bytes of its plain state an atomic command has last copied. Absent if none has run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_bytes: Option<u64>,
 }
 
 /// How far a node has come with a snapshot.
@@ -115,6 +118,7 @@ impl OverviewReply {
             idempotency_keys: None,
             is_ready: None,
             waits_to_stop: false,
+            copied_bytes: None,
         }
     }
 

@@ -242,7 +242,7 @@ impl MarkerWriter {
         }
         let replies = state.digests.unconfirmed();
         let first_reply = if differs || state.digests.check_state() == CheckState::Disputed {
-            // Replies that are in dispute, or follow from data that differs, must not keep another binary from starting.
+            // Replies that are in dispute, or follow from data that differs, must not keep another binary out.
             0
         } else {
             // `calls` has the indexes of the first and the last entry of each method.

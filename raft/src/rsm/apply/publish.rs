@@ -30,6 +30,7 @@ impl Applier {
         summary.state.keys = state.dedup.keys.usage();
         summary.state.limits = state.limits.as_ref().map(|limits| limits.bytes);
         summary.state.is_memory_short = state.is_memory_short();
+        summary.state.copied_bytes = state.runner.copied_bytes;
         summary.checks.open_check.clone_from(&state.digests.open_check);
         summary.checks.has_unconfirmed_replies = state.digests.check_state() != CheckState::Confirmed;
         summary.checks.state_values = state.digests.state_values;

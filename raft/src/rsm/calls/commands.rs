@@ -12,7 +12,7 @@ use crate::rsm::log::known_commands::Inquiries;
 use crate::rsm::{DynRsm, deadline_within, entry_id};
 use crate::services::rsm::ReplyErr;
 
-/// How long a command waits while the leader finds out whether all members know it. That includes the rise of a version.
+/// How long a command waits while the leader finds out whether all members know it. That includes a version's rise.
 const ASKING_WAIT_MAX: Duration = Duration::from_secs(3);
 
 impl DynRsm {

@@ -69,7 +69,7 @@ impl Differences {
         if self.is_after(snapshot) { Self::default() } else { Self { began_at: None, ..self.clone() } }
     }
 
-    /// Whether the data began to differ after the snapshot at this index, which can therefore bring the right data back.
+    /// Whether the data began to differ after the snapshot at this index, which can then bring the right data back.
     pub(in crate::rsm) fn is_after(&self, snapshot: Index) -> bool {
         self.began_at.is_some_and(|began_at| snapshot < began_at)
     }

@@ -53,7 +53,7 @@ pub(in crate::rsm) fn is_check_due(inputs: &CheckInputs) -> bool {
 
 /// Whether the next check also compares the states. Commands wait while a state is hashed, so a larger one is compared
 /// less often: one of 200,000 values every ten seconds. Whatever its size, it is also compared once the log has grown
-/// by as much as between two snapshots. Above `STATE_VALUES_MAX` values, that and a member's request are the only occasions.
+/// by as much as between two snapshots. Above `STATE_VALUES_MAX` values, only that or a member's request does.
 pub(in crate::rsm) fn includes_state(inputs: &CheckInputs) -> bool {
     // Only hashing the state tells how large it is.
     let Some(values) = inputs.state_values else { return true };

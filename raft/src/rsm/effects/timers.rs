@@ -16,7 +16,7 @@ use crate::services::rsm::TimerCount;
 /// With this many pending timers, a cluster accepts only commands that free space.
 pub const TIMERS_MAX: usize = 10_000_000;
 
-/// About how much memory a timer takes besides its key and its call. It decides which commands run, so it never changes.
+/// About how much memory a timer takes besides its key and its call. It decides which commands run: keep it.
 pub(super) const OVERHEAD_BYTES: u64 = 112;
 
 /// What a timer waits for.

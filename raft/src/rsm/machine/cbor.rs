@@ -115,15 +115,13 @@ pub(in crate::rsm) fn save_cbor<T: Serialize>(state: &T) -> impl Read + Send + '
     Draining::new(write::write(state))
 }
 
-/// The value of a row, as CBOR without [`MAGIC`].
-#[cfg(feature = "tables")]
+/// The value of a row, or a state at a savepoint, as CBOR without [`MAGIC`].
 pub(crate) fn save_row<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     const USUAL_BYTES: usize = 256;
     Ok(write::write_after(Vec::with_capacity(USUAL_BYTES), value)?.cbor)
 }
 
 /// The inverse of [`save_row`].
-#[cfg(feature = "tables")]
 pub(crate) fn load_row<T: DeserializeOwned>(cbor: &[u8]) -> io::Result<T> {
     Ok(read::read(cbor)?)
 }

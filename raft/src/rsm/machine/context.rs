@@ -363,10 +363,7 @@ impl ApplyContext {
         struct Timer<'a, T> {
             arguments: &'a T,
         }
-        if let Some(mut digest) = self.recorded.digest.take() {
-            digest.add_reply(method, self.revision, &Timer { arguments });
-            self.recorded.digest.set(Some(digest));
-        }
+        self.change_digest(|digest| digest.add_reply(method, self.revision, &Timer { arguments }));
     }
 
     pub(crate) fn refuses_unreadable_timers(&self) -> bool {
@@ -402,6 +399,25 @@ impl ApplyContext {
     /// Removes and returns the effects so far, in the order in which they were recorded.
     pub(in crate::rsm) fn take_effects(&self) -> Vec<Effect> {
         self.recorded.effects.take()
+    }
+
+    /// Notes the digest before a command that may be undone.
+    pub(super) fn take_savepoint(&self) {
+        self.change_digest(Digest::take_savepoint);
+    }
+
+    /// Drops the timers and events of the command. They leave the digest too, so a release may check its arguments
+    /// before or after it records them.
+    pub(super) fn return_to_savepoint(&self) {
+        self.take_effects();
+        self.change_digest(Digest::return_to_savepoint);
+    }
+
+    fn change_digest(&self, change: impl FnOnce(&mut Digest)) {
+        if let Some(mut digest) = self.recorded.digest.take() {
+            change(&mut digest);
+            self.recorded.digest.set(Some(digest));
+        }
     }
 
     /// The same context with the versions of a log.
@@ -451,11 +467,10 @@ impl ApplyContext {
 
     /// Lets `add` put the result of the command into the digest. Does nothing if the context has borrowed no digest.
     fn add_to_digest(&self, add: impl FnOnce(&mut Digest)) {
-        if let Some(mut digest) = self.recorded.digest.take() {
-            add(&mut digest);
-            self.recorded.digest.set(Some(digest));
+        self.change_digest(|digest| {
+            add(digest);
             self.recorded.has_reply.set(true);
-        }
+        });
     }
 }
 

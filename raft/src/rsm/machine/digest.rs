@@ -78,6 +78,8 @@ struct Field {
     children: Vec<FieldId>,
     /// The wrapping sum of the hashes of this field's own scalars, without those of its children.
     sum: u64,
+    /// The sum at the last savepoint.
+    saved_sum: u64,
     /// For a method: the indices of its first and its last call.
     calls: Option<(Index, Index)>,
     /// The name of the last unit struct here. In the placeholder of a table, it names the types of the rows.
@@ -155,6 +157,19 @@ impl Digest {
     pub(super) fn clear_sums(&mut self) {
         for field in &mut self.fields {
             field.sum = 0;
+        }
+    }
+
+    /// Notes the sums, so that [`Digest::return_to_savepoint`] can take back what is added from now on.
+    pub(super) fn take_savepoint(&mut self) {
+        for field in &mut self.fields {
+            field.saved_sum = field.sum;
+        }
+    }
+
+    pub(super) fn return_to_savepoint(&mut self) {
+        for field in &mut self.fields {
+            field.sum = field.saved_sum;
         }
     }
 

@@ -86,6 +86,18 @@ pub trait Snapshot: Send + 'static {
         self.snapshot()
     }
 
+    /// The state before a command that may be undone.
+    #[doc(hidden)]
+    fn savepoint(&self) -> io::Result<Vec<u8>> {
+        read_now(|| self.compact_snapshot())
+    }
+
+    /// The inverse of [`Snapshot::savepoint`].
+    #[doc(hidden)]
+    fn return_to_savepoint(&mut self, mut saved: &[u8]) -> io::Result<()> {
+        self.restore(&mut saved)
+    }
+
     /// Whether a snapshot copies the whole state at once.
     #[doc(hidden)]
     fn is_copied_by_snapshots(&self) -> bool {
@@ -127,6 +139,15 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
 
     fn compact_snapshot(&self) -> Box<dyn Read + Send> {
         Box::new(cbor::save_cbor(self))
+    }
+
+    fn savepoint(&self) -> io::Result<Vec<u8>> {
+        cbor::save_row(self)
+    }
+
+    fn return_to_savepoint(&mut self, saved: &[u8]) -> io::Result<()> {
+        *self = cbor::load_row(saved)?;
+        Ok(())
     }
 
     fn is_copied_by_snapshots(&self) -> bool {

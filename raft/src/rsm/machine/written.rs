@@ -83,6 +83,26 @@ pub(crate) fn note_repaired_row() {
     with_current(|written| written.has_repaired = true);
 }
 
+/// Notes the digests before a command that may be undone.
+pub(super) fn take_savepoint() {
+    with_current(|written| {
+        for (_, digest) in &mut written.digests {
+            digest.take_savepoint();
+        }
+    });
+}
+
+/// Forgets what the command has written.
+pub(super) fn return_to_savepoint() {
+    with_current(|written| {
+        for (_, digest) in &mut written.digests {
+            digest.return_to_savepoint();
+        }
+        written.has_stored_unreadable = false;
+        written.has_repaired = false;
+    });
+}
+
 impl WrittenRows {
     fn digest_of(&mut self, row_type: &'static str) -> &mut Digest {
         let known = self.digests.iter().position(|(name, _)| *name == row_type);

@@ -5,7 +5,7 @@
 //! | | each node, while it applies a command | the leader, before the log |
 //! |---|---|---|
 //! | 5 | refuses by its own bytes | |
-//! | 6 | refuses by the numbers of replies and timers, and drops the text of a reply that has no room | refuses by its own bytes |
+//! | 6 | refuses by counts, and drops the text of a reply that has no room | refuses by its own bytes |
 
 use std::collections::BTreeSet;
 

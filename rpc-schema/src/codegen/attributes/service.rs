@@ -82,7 +82,8 @@ impl ServiceAttributes {
                 "go_package" | "java_package" | "csharp_namespace" => {
                     attributes.grpc.file_options.extend(grpc::file_option(&setting, diagnostics));
                 }
-                "version" | "oldest" | "state" | "events" | "keep_keys" | "node_feature" => {
+                "version" | "oldest" | "atomic" | "atomic_since" | "state" | "events" | "keep_keys"
+                | "node_feature" => {
                     attributes.versions.set(&setting, diagnostics);
                 }
                 _ => unknown(&setting.name, "service", SERVICE_OPTIONS, diagnostics),

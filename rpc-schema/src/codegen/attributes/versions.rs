@@ -1,4 +1,4 @@
-//! The options `version`, `oldest`, `state`, `events`, `keep_keys` and `node_feature` of a replicated service.
+//! The options that only a replicated service has, such as `version`, `atomic` and `state`.
 
 use syn::{Ident, LitStr, Type};
 
@@ -11,6 +11,8 @@ use crate::codegen::model::{ArgumentChecks, Extensions, Grpc};
 pub(crate) struct VersionAttributes {
     version: Option<(Ident, Option<u32>)>,
     oldest: Option<(Ident, Option<u32>)>,
+    /// `atomic` counts as `atomic_since = 1`.
+    atomic_since: Option<(Ident, Option<u32>)>,
     state: Option<(Ident, Option<Type>)>,
     events: Option<(Ident, Option<Type>)>,
     keep_keys: Option<(Ident, Option<u64>)>,
@@ -18,12 +20,17 @@ pub(crate) struct VersionAttributes {
 }
 
 impl VersionAttributes {
-    /// Stores one of the six options. The caller passes no other, so the last arm is `state`.
+    /// Stores one of these options. The caller passes no other, so the last arm is `state`.
     pub(super) fn set(&mut self, setting: &Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.clone();
         match name.to_string().as_str() {
             "version" => self.version = Some((name, version(setting, diagnostics))),
             "oldest" => self.oldest = Some((name, version(setting, diagnostics))),
+            "atomic" | "atomic_since" if self.atomic_since.is_some() => {
+                diagnostics.report(name, "`atomic` is short for `atomic_since = 1`: keep one of them");
+            }
+            "atomic" => self.atomic_since = Some((name, setting.switch(diagnostics).filter(|is_on| *is_on).map(|_| 1))),
+            "atomic_since" => self.atomic_since = Some((name, version(setting, diagnostics))),
             "events" => self.events = Some((name, setting.ty(diagnostics))),
             "keep_keys" => self.keep_keys = Some((name, setting.parsed_text(duration::lifetime_seconds, diagnostics))),
             "node_feature" => self.node_feature = Some((name, setting.text(diagnostics))),
@@ -33,34 +40,37 @@ impl VersionAttributes {
 
     /// The name of one of the options that are set.
     pub(crate) fn any(&self) -> Option<&Ident> {
-        let numbers = self.version.iter().chain(&self.oldest).map(|(name, _)| name);
+        let numbers = self.version.iter().chain(&self.oldest).chain(&self.atomic_since).map(|(name, _)| name);
         let types = self.state.iter().chain(&self.events).map(|(name, _)| name);
         let keep_keys = self.keep_keys.iter().map(|(name, _)| name);
         let node_feature = self.node_feature.iter().map(|(name, _)| name);
         numbers.chain(types).chain(keep_keys).chain(node_feature).next()
     }
 
-    /// The values, with defaults for those that are absent or invalid. Reports an `oldest` above `version`.
+    /// The values, with defaults for those that are absent or invalid. Reports a number above `version`.
     pub(crate) fn into_extensions(self, diagnostics: &mut Diagnostics) -> Extensions {
-        // An invalid `version` is `None`. It has been reported, so `oldest` is not compared with it.
+        // An invalid `version` is `None`. It has been reported, so nothing is compared with it.
         let version = match self.version {
             Some((_, version)) => version,
             None => Some(1),
         };
-        if let Some(version) = version
-            && let Some((name, Some(oldest))) = &self.oldest
-            && *oldest > version
-        {
-            let message = format_args!(
-                "`oldest` is {oldest}, but `version` is only {version}: lower `oldest`, or raise `version`"
-            );
-            diagnostics.report(name, message);
+        for (name, number) in self.oldest.iter().chain(&self.atomic_since) {
+            if let Some(version) = version
+                && let Some(number) = *number
+                && number > version
+            {
+                let message = format_args!(
+                    "`{name}` is {number}, but `version` is only {version}: lower `{name}`, or raise `version`"
+                );
+                diagnostics.report(name, message);
+            }
         }
         let version = version.unwrap_or(1);
         let oldest = self.oldest.and_then(|(_, oldest)| oldest).unwrap_or(1).min(version);
         Extensions {
             version,
             oldest,
+            atomic_since: self.atomic_since.and_then(|(_, since)| since),
             state: self.state.and_then(|(_, state)| state),
             events: self.events.and_then(|(_, events)| events),
             keep_keys_seconds: self.keep_keys.and_then(|(_, seconds)| seconds),
@@ -78,7 +88,7 @@ impl VersionAttributes {
     }
 }
 
-/// The value of `version` or `oldest`. Reports it and returns `None` unless it is a number from 1 on.
+/// The value of an option that names a version. Reports it and returns `None` unless it is a number from 1 on.
 fn version(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<u32> {
     let number = setting.number(diagnostics)?;
     if number == 0 {

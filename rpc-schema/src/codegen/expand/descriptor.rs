@@ -65,6 +65,7 @@ fn constants(service: &Service, is_wanted: impl Fn(&Method) -> bool) -> TokenStr
 /// streams from clients, the lifetime of idempotency keys, tools and gRPC options.
 fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let Extensions { version, oldest, state, .. } = extensions;
+    let atomic = extensions.atomic_since.map(|since| quote! { .with_atomic_since(#since) });
     let timers = constants(service, |method| extensions.is_timer(method));
     let timers = extensions.has_timers.then(|| quote! { .with_timers(#timers) });
     let runtime = &service.runtime;
@@ -99,6 +100,7 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
                 #state
                 extensions
                     .with_versions(#oldest, #version)
+                    #atomic
                     #timers
                     #streams
                     #keep_keys

@@ -297,6 +297,13 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     let context = method.parameters.has_context.then(|| quote! { cx, });
     let call = quote! { <S as #contract>::#ident(state, #context #(#values),*) };
     let call = effects::with_context(extensions, &method.item.sig, call);
+    // Only a command that can fail needs a savepoint.
+    let call = match extensions.atomic_since {
+        Some(since) if !is_query(method) && !method.is_infallible => {
+            quote! { ::traitwire_raft::replicated::atomically(state, cx, #since, |state: &mut S| #call) }
+        }
+        Some(_) | None => call,
+    };
     // A method that returns its reply alone gets an `Ok`, so that the runtime always sees a result.
     let call = if method.is_infallible {
         quote! { ::core::result::Result::Ok(#call) }

@@ -70,8 +70,8 @@ impl Upgrade<'_> {
         })
     }
 
-    /// The impact of a new variant in the arguments. The leader keeps it out of the log until the version in its mark is
-    /// in force, so that must be one which the old binary lacks, and the new one has.
+    /// The impact of a new variant in the arguments. The leader keeps it out of the log until the version in its mark
+    /// is in force, so that must be one which the old binary lacks, and the new one has.
     fn needs_mark(&self, change: &Change) -> ClusterImpact {
         let next = self.old.version + 1;
         if let Detail::Since(since) = change.detail

@@ -87,7 +87,29 @@ impl<'a> Upgrade<'a> {
             let change = change(Rule::LevelLowered, "oldest", what).was(old.oldest).became(new.oldest);
             changes.push((change, ClusterImpact::error(text)));
         }
+        changes.extend(self.change_of_atomic());
         changes
+    }
+
+    /// The finding if the binaries disagree about whether a failed command is undone, in a version that both can run.
+    fn change_of_atomic(&self) -> Option<(Change, ClusterImpact)> {
+        // For each binary, the first of those versions that is atomic.
+        let first_atomic = |since: Option<u32>| {
+            let first = since?.max(self.old.oldest).max(self.new.oldest);
+            (first <= self.old.version).then_some(first)
+        };
+        if first_atomic(self.old.atomic_since) == first_atomic(self.new.atomic_since) {
+            return None;
+        }
+        let next = self.old.version + 1;
+        let remedy = match self.old.atomic_since {
+            Some(since) => format!("keep `atomic_since = {since}`"),
+            None => format!("write `version = {}, atomic_since = {next}`", next.max(self.new.version)),
+        };
+        let path = format!("{}.atomic", self.old_service.name);
+        let change =
+            Change::new(Rule::CallChanged, Effect::Warns, &path, "failed commands are undone in other versions");
+        Some((change, ClusterImpact::error(format!("a replay would store something else: {remedy}"))))
     }
 
     /// The finding for a command that has moved to another service, `service`, where `cx.version()` is another number.

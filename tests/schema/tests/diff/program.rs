@@ -19,6 +19,7 @@ pub(super) struct Program {
     pub(super) compat: Compat,
     pub(super) version: u32,
     pub(super) oldest: u32,
+    pub(super) atomic_since: Option<u32>,
     pub(super) state: Option<SchemaOf>,
     /// The arguments of the timer `expire`, if there is one.
     pub(super) timer: Option<SchemaOf>,
@@ -37,6 +38,7 @@ pub(super) const FIRST: Program = Program {
     compat: Compat::None,
     version: 1,
     oldest: 1,
+    atomic_since: None,
     state: None,
     timer: None,
     method: "book",
@@ -53,10 +55,11 @@ thread_local! {
 }
 
 fn offer(generator: &mut SchemaGenerator) -> Schema {
-    let Program { name, version, oldest, state, timer, .. } = CURRENT.get();
+    let Program { name, version, oldest, atomic_since, state, timer, .. } = CURRENT.get();
     let timer = timer.map(|arguments| &*Box::leak(Box::new(MethodDescriptor { name: "expire", arguments, ..METHOD })));
     let extensions =
         ServiceExtensions::default().with_versions(oldest, version).with_timers(Vec::from_iter(timer).leak());
+    let extensions = atomic_since.into_iter().fold(extensions, ServiceExtensions::with_atomic_since);
     state.into_iter().fold(extensions, ServiceExtensions::with_state).offer(name, generator);
     schema_of::<()>(generator)
 }

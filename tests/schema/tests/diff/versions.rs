@@ -26,6 +26,28 @@ fn versions_rise_and_oldest_follows() {
 }
 
 #[test]
+fn atomic_begins_only_with_a_new_version() {
+    let release = |oldest, version, atomic_since| Program { atomic_since, ..FIRST.with_versions(oldest, version) };
+    for (old, new, remedy) in [
+        (release(1, 1, Some(1)), release(1, 2, Some(1)), None),
+        (release(1, 1, None), release(1, 2, Some(2)), None),
+        (release(1, 2, Some(2)), release(2, 2, Some(1)), None),
+        (release(1, 1, None), release(1, 1, Some(1)), Some("write `version = 2, atomic_since = 2`")),
+        (release(1, 2, None), release(1, 3, Some(2)), Some("write `version = 3, atomic_since = 3`")),
+        (release(1, 2, Some(2)), release(1, 3, Some(3)), Some("keep `atomic_since = 2`")),
+        (release(1, 1, Some(1)), release(1, 2, None), Some("keep `atomic_since = 1`")),
+    ] {
+        let report = report(old, new);
+        match remedy {
+            None => assert_eq!(report, ""),
+            Some(remedy) => {
+                assert!(report.starts_with("error R05 Seats.atomic") && report.contains(remedy), "{report}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_program_that_opens_no_old_log_needs_no_old_command() {
     let new = Program { method: "reserve", ..FIRST.with_versions(2, 2) };
     let paths: Vec<String> = problems(&FIRST.contract(), &new.contract()).into_iter().map(|it| it.path).collect();

@@ -1,0 +1,44 @@
+//! Undoes a command of an `atomic` service that returns `Err`.
+//!
+//! | what | is kept as |
+//! |---|---|
+//! | the plain fields | their encoding, in which each table is only a number |
+//! | the rows | a journal in each table |
+//! | the digests of rows and of replies | their sums |
+//! | timers and events | nothing: they are only carried out after the command |
+
+use super::context::ApplyContext;
+use super::snapshot::Snapshot;
+use super::written;
+use crate::rows::{meter, serde_context};
+
+/// For generated code: runs a command, and undoes it if it returns `Err` and version `since` is in force.
+///
+/// # Panics
+/// If the state cannot be saved or restored. The command is then aborted, and so has no effect either.
+pub fn atomically<S: Snapshot, T, E>(
+    state: &mut S,
+    cx: &ApplyContext,
+    since: u32,
+    command: impl FnOnce(&mut S) -> Result<T, E>,
+) -> Result<T, E> {
+    if cx.version() < since {
+        return command(state);
+    }
+    let (plain, tables) = serde_context::savepoint(|| state.savepoint());
+    let plain = plain.unwrap_or_else(|error| panic!("an atomic command cannot save the state: {error}"));
+    meter::note_copied(plain.len());
+    written::take_savepoint();
+    cx.take_savepoint();
+
+    let result = command(state);
+    if result.is_err() {
+        let restored = serde_context::undo(tables, || state.return_to_savepoint(&plain));
+        restored.unwrap_or_else(|error| panic!("an atomic command cannot restore the state: {error}"));
+        state.note_restored(cx.revision());
+        meter::note_undone();
+        written::return_to_savepoint();
+        cx.return_to_savepoint();
+    }
+    result
+}
