@@ -10,9 +10,12 @@
 //!
 //! A failure is always a run that has really happened, so a shrunk one needs no further proof.
 
+mod accepted;
 mod contract;
 mod corpus;
+mod invariants;
 mod panics;
+mod plan;
 mod prepare;
 mod renames;
 mod report;
@@ -25,6 +28,7 @@ mod shrink;
 mod simpler;
 mod summary;
 mod target;
+mod upgrade;
 mod watchdog;
 
 use std::fmt;
@@ -34,8 +38,10 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 
 use self::contract::Contract;
+pub use self::invariants::{AnyInvariant, Invariants};
 use self::prepare::Preparation;
 pub use self::rule::{Rule, Violation};
+use self::run::Run;
 use self::runner::Runner;
 use self::search::{Search, Stop};
 use self::server::PlainServer;
@@ -95,6 +101,8 @@ pub struct Check<'a> {
     skipped: Vec<String>,
     preparations: Vec<Preparation<'a>>,
     is_verbose: bool,
+    invariants: Vec<AnyInvariant>,
+    earlier_release: Option<Box<Self>>,
 }
 
 impl<'a> Check<'a> {
@@ -109,6 +117,8 @@ impl<'a> Check<'a> {
             skipped: Vec::new(),
             preparations: Vec::new(),
             is_verbose: false,
+            invariants: Vec::new(),
+            earlier_release: None,
         }
     }
 
@@ -118,7 +128,8 @@ impl<'a> Check<'a> {
         self
     }
 
-    /// Sets how many calls the check generates. The default is 2,000.
+    /// Sets how many calls the check generates. The default is 2,000. While a command has never succeeded, it goes
+    /// on for up to three times as many.
     pub fn calls(mut self, calls: usize) -> Self {
         self.calls = calls;
         self
@@ -151,6 +162,25 @@ impl<'a> Check<'a> {
         self
     }
 
+    /// Adds an invariant of a replicated state, which must hold after every command and timer. Write the type of the
+    /// closure's parameter, as in `|shop: &Shelves|`.
+    pub fn invariant<S: 'static>(self, name: &str, holds: impl Fn(&S) -> bool + Send + Sync + 'static) -> Self {
+        self.invariants(Invariants::new().with(name, holds))
+    }
+
+    /// Adds several invariants, which the simulator can share.
+    pub fn invariants<S: 'static>(mut self, invariants: Invariants<S>) -> Self {
+        self.invariants.extend(invariants.into_any());
+        self
+    }
+
+    /// Also upgrades states that an earlier release of a replicated service reaches, and goes on from them. `earlier`
+    /// is a check of that release. It may prepare and skip calls, and its own failures do not count.
+    pub fn upgraded_from(mut self, earlier: Self) -> Self {
+        self.earlier_release = Some(Box::new(earlier));
+        self
+    }
+
     /// Prints each call before it runs. This shows one that aborts the process, as a stack overflow does.
     pub fn verbose(mut self) -> Self {
         self.is_verbose = true;
@@ -173,30 +203,54 @@ impl<'a> Check<'a> {
     }
 
     /// The error is the whole report.
-    async fn execute(self) -> Result<CheckSummary, String> {
+    async fn execute(mut self) -> Result<CheckSummary, String> {
         let seed = match self.seed {
             Some(seed) => seed,
             None => seed_of_environment()?,
         };
+        for invariant in std::mem::take(&mut self.invariants) {
+            self.target.add_invariant(invariant)?;
+        }
+        let earlier_release = self.earlier_release.take();
+        let (calls, replays) = (self.calls, self.replays);
         let contract = Contract::new(&*self.target, &self.skipped)?;
-        let mut runner = Runner::new(self.target, &contract, self.timeout);
-        runner.is_verbose = self.is_verbose;
-        let prepared = prepare::record(&mut runner, self.preparations).await;
-        let summary = match Search::new(runner, prepared, seed).run(self.calls, self.replays).await {
-            Ok(summary) => summary,
-            Err(Stop::Failure(run)) => {
-                let repeat = match run.broken_rule() {
-                    Some(Rule::Deterministic) => format!("`.seed({seed}).replays({REPLAYS_ADVISED})`"),
-                    _ => format!("`.seed({seed})`, or set {SEED_VARIABLE}={seed}"),
-                };
-                return Err(format!("{}\n\nTo repeat this, add {repeat}.\n", report::describe(&run)));
-            }
-            Err(Stop::Unreachable(message)) => return Err(message),
-        };
+        let mut search = self.into_search(&contract, seed).await;
+        let summary = search.run(calls, replays).await.map_err(|stop| report_of(stop, seed))?;
+        if let Some(earlier) = earlier_release {
+            let earlier_calls = earlier.calls;
+            let earlier_contract = Contract::new(&*earlier.target, &earlier.skipped)?;
+            let earlier = earlier.into_search(&earlier_contract, seed).await;
+            upgrade::check(earlier, earlier_calls, search).await.map_err(|stop| report_of(stop, seed))?;
+        }
         for note in summary.notes() {
             report::print(&format!("note: {note}"));
         }
         Ok(summary)
+    }
+
+    async fn into_search<'c>(self, contract: &'c Contract, seed: u64) -> Search<'c>
+    where
+        'a: 'c,
+    {
+        let mut runner = Runner::new(self.target, contract, self.timeout);
+        runner.is_verbose = self.is_verbose;
+        let prepared = prepare::record(&mut runner, self.preparations).await;
+        Search::new(runner, prepared, seed)
+    }
+}
+
+fn report_of(stop: Stop, seed: u64) -> String {
+    let failure = |before_upgrade: Option<&Run>, run: &Run| {
+        let repeat = match run.broken_rule() {
+            Some(Rule::Deterministic) => format!("`.seed({seed}).replays({REPLAYS_ADVISED})`"),
+            _ => format!("`.seed({seed})`, or set {SEED_VARIABLE}={seed}"),
+        };
+        format!("{}\n\nTo repeat this, add {repeat}.\n", report::describe(before_upgrade, run))
+    };
+    match stop {
+        Stop::Failure(run) => failure(None, &run),
+        Stop::FailedUpgrade { before, after } => failure(Some(&before), &after),
+        Stop::Unreachable(message) => message,
     }
 }
 

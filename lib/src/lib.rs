@@ -167,7 +167,7 @@ pub use bytes::Bytes;
 pub use call::{CLIENT_ID, Call, CallContext, PEER, TIMEOUT_MS, TRACEPARENT};
 #[cfg(feature = "testing")]
 #[doc(inline)]
-pub use check::{Check, CheckSummary, check_server};
+pub use check::{Check, CheckSummary, Invariants, check_server};
 pub use client::{KVError, KvClient, Version};
 #[allow(deprecated)]
 pub use deprecated::InProcess;

@@ -8,6 +8,8 @@ mod memory;
 mod numbers;
 mod pattern;
 mod texts;
+mod vary;
+mod words;
 
 use std::fmt;
 
@@ -16,12 +18,14 @@ use serde_json::{Map, Value, json};
 
 pub use self::document::Document;
 pub use self::memory::Origin;
-use self::memory::{Memory, weight};
+use self::memory::{Memory, Wanted, weight};
+use self::words::Words;
 use crate::schema::shape::flatten;
 use crate::schema::{Alternatives, Count, Schema, Type};
 
 /// How often a value is made again because it breaks a rule that its parts could not see, such as `not`.
 const ATTEMPTS_MAX: usize = 100;
+const VARY_ATTEMPTS_MAX: usize = 8;
 
 /// Below this depth, or after this many parts, a value takes its smallest forms. So a recursive type ends.
 const DEPTH_MAX: usize = 6;
@@ -64,7 +68,12 @@ impl Generator {
 
     /// Lets later values repeat this one and its parts.
     pub fn remember(&mut self, value: &Value, origin: Origin) {
-        self.memory.add("", value, origin);
+        self.remember_from("", value, origin);
+    }
+
+    /// The same for a message of a method, whose name says what a bare id in it stands for.
+    pub fn remember_from(&mut self, method: &str, value: &Value, origin: Origin) {
+        self.memory.add(&Words::of(method), "", value, origin);
     }
 
     /// A value that fits the document.
@@ -72,9 +81,36 @@ impl Generator {
     /// # Errors
     /// If a part of the schema, even an optional one, has rules that the generator cannot meet, and no example.
     pub fn value(&mut self, document: &Document) -> Result<Value, Unmet> {
+        self.build(document, None)
+    }
+
+    /// Arguments with which a call of `method` probably succeeds: they have no edges, and their ids are those of
+    /// earlier messages that fit by type and name.
+    ///
+    /// # Errors
+    /// As for [`Generator::value`].
+    pub fn plausible_value(&mut self, document: &Document, method: &str) -> Result<Value, Unmet> {
+        self.build(document, Some(method))
+    }
+
+    /// A value that fits the document, and differs from `value` in one part. `value` itself if none is found.
+    pub fn vary(&mut self, document: &Document, value: &Value) -> Value {
+        for _ in 0..VARY_ATTEMPTS_MAX {
+            let Ok(other) = self.value(document) else { break };
+            let mut varied = value.clone();
+            vary::change_one_part(&mut varied, other, &mut self.random);
+            if varied != *value && document.violation(&varied).is_none() {
+                return varied;
+            }
+        }
+        value.clone()
+    }
+
+    fn build(&mut self, document: &Document, plausible_for: Option<&str>) -> Result<Value, Unmet> {
         let mut reason = String::new();
         for _ in 0..ATTEMPTS_MAX {
-            let mut builder = Builder { generator: self, document, path: Vec::new(), parts: 0 };
+            let mut builder =
+                Builder { generator: self, document, plausible_for, path: Vec::new(), type_name: None, parts: 0 };
             let value = builder.value(document.root())?;
             match document.violation(&value) {
                 Some(violation) => reason = violation,
@@ -111,10 +147,6 @@ impl Generator {
     fn chance(&mut self, percent: u8) -> bool {
         self.random.u8(..100) < percent
     }
-
-    fn wants_edge(&mut self) -> bool {
-        self.chance(self.edge_percent)
-    }
 }
 
 /// One of `items`, which must not be empty.
@@ -126,12 +158,32 @@ fn pick<'a, T>(random: &mut Rng, items: &'a [T]) -> &'a T {
 struct Builder<'a> {
     generator: &'a mut Generator,
     document: &'a Document,
+    /// The method, if its call should succeed.
+    plausible_for: Option<&'a str>,
+    /// The named type of the current field, such as `OrderId`.
+    type_name: Option<String>,
     /// The names of the fields that lead to the current part.
     path: Vec<String>,
     parts: usize,
 }
 
 impl Builder<'_> {
+    fn wants_edge(&mut self) -> bool {
+        self.plausible_for.is_none() && self.generator.chance(self.generator.edge_percent)
+    }
+
+    /// A known number or text for the current field. `None` if it should get a new one.
+    fn known_scalar(&mut self, name: &str, kind: Type) -> Option<Value> {
+        let Generator { memory, random, .. } = self.generator;
+        let Some(method) = self.plausible_for else { return memory.scalar(random, name, kind) };
+        let mut words = Words::of(name).and(&Words::of(self.type_name.as_deref().unwrap_or_default()));
+        if words.is_bare() {
+            let around = self.path.iter().rev().nth(1).map_or(method, String::as_str);
+            words = words.and(&Words::of(around));
+        }
+        memory.likely(random, &Wanted { name, words, kind })
+    }
+
     fn is_minimal(&self) -> bool {
         self.path.len() > DEPTH_MAX || self.parts > PARTS_MAX
     }
@@ -176,7 +228,10 @@ impl Builder<'_> {
         let only_forwards = !schema.has_own_rules();
         match (&schema.reference, &schema.all_of[..], &schema.alternatives[..]) {
             (None, [], []) => self.simple(schema),
-            (Some(name), [], []) if only_forwards => self.value(&definitions[name]),
+            (Some(name), [], []) if only_forwards => {
+                self.type_name = Some(name.clone());
+                self.value(&definitions[name])
+            }
             (None, [], [alternatives]) if only_forwards => {
                 let chosen = self.choose(alternatives)?;
                 self.value(chosen)
@@ -229,14 +284,15 @@ impl Builder<'_> {
     /// A number or a text.
     fn scalar(&mut self, schema: &Schema, kind: Type) -> Result<Value, Unmet> {
         let name = self.field_name();
-        let is_edge = self.generator.wants_edge();
-        let Generator { memory, random, long_text_chars, .. } = self.generator;
+        let is_edge = self.wants_edge();
         if !is_edge
-            && let Some(known) = memory.scalar(random, &name, kind)
+            && let Some(known) = self.known_scalar(&name, kind)
             && self.document.surely_allows(schema, &known)
         {
             return Ok(known);
         }
+        let is_plausible = self.plausible_for.is_some();
+        let Generator { random, long_text_chars, .. } = self.generator;
         let mut reason = String::new();
         for attempt in 0..ATTEMPTS_MAX {
             // The schema may allow only edges, or none.
@@ -245,6 +301,7 @@ impl Builder<'_> {
                 (Type::String, true) => texts::edge(schema, random, *long_text_chars).map(Value::from),
                 (Type::String, false) => texts::ordinary(schema, random, &name).map(Value::from),
                 (Type::Integer, true) => Ok(numbers::edge_integer(schema, random)),
+                (Type::Integer, false) if is_plausible => Ok(numbers::plausible_integer(schema, random)),
                 (Type::Integer, false) => Ok(numbers::small_integer(schema, random)),
                 (_, true) => Ok(numbers::edge_float(schema, random)),
                 (_, false) => Ok(numbers::small_float(schema, random)),
@@ -267,7 +324,10 @@ impl Builder<'_> {
         }
         let further = if self.is_minimal() {
             0
-        } else if self.generator.wants_edge() {
+        } else if self.plausible_for.is_some() {
+            // Each further item is one more that must be right.
+            self.generator.random.u64(1..=2).saturating_sub(allowed.min)
+        } else if self.wants_edge() {
             *pick(&mut self.generator.random, &[0, MANY_ITEMS])
         } else {
             self.generator.random.u64(..=FEW_ITEMS)
@@ -298,7 +358,7 @@ impl Builder<'_> {
         let rules = &schema.object;
         // Fields often belong together, such as the number of a job and its attempt. So they may come from one object.
         let mut model = Map::new();
-        if !self.is_minimal() && self.generator.chance(40) {
+        if !self.is_minimal() && self.generator.chance(if self.plausible_for.is_some() { 25 } else { 40 }) {
             model = self.generator.memory.fields_like(&mut self.generator.random, rules);
         }
         let mut object = Map::new();
@@ -320,6 +380,7 @@ impl Builder<'_> {
 
     fn field(&mut self, name: &str, schema: &Schema) -> Result<Value, Unmet> {
         self.path.push(name.to_owned());
+        self.type_name = None;
         let value = self.value(schema);
         self.path.pop();
         value

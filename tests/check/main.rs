@@ -6,6 +6,8 @@ mod independent;
 mod mistakes;
 mod options;
 mod reports;
+mod shop;
+mod workflows;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -1,6 +1,6 @@
 //! The methods under test, and the rules for their messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use traitwire_schema::generator::Document;
@@ -91,6 +91,23 @@ impl Contract {
                 .is_some_and(|items| items.iter().all(|item| document.surely_fits(item)));
         }
         document.surely_fits(&request.arguments)
+    }
+
+    /// The variants of the enums in the reply or the error of a step. `returned` is what [`Contract::read`] has given.
+    pub(super) fn variants(
+        &self,
+        method: &MethodDescriptor,
+        seen: &Observation,
+        returned: &[Value],
+    ) -> BTreeSet<String> {
+        let messages = &self.messages[method.name];
+        let message = match seen.outcome {
+            Outcome::Replied(_) => Some(&messages.reply),
+            Outcome::Failed(_) => messages.error.as_ref(),
+            Outcome::None | Outcome::Refused(_) | Outcome::Streaming => None,
+        };
+        let variants = message.zip(returned.first()).map(|(message, value)| message.document.variants_in(value));
+        variants.unwrap_or_default()
     }
 
     /// Checks all messages of a step, which is a call of `method` or else a wait. Returns them, with the reply first.

@@ -13,10 +13,15 @@ pub(super) fn print(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// The rule that a run has broken, its steps, and what to do.
-pub(super) fn describe(run: &Run) -> String {
+/// The rule that a run has broken, its steps, and what to do. `before_upgrade` has the steps of an earlier release.
+pub(super) fn describe(before_upgrade: Option<&Run>, run: &Run) -> String {
     let violation = run.violation.as_ref().expect("only failures are reported");
-    let mut lines: Vec<String> = run.steps.iter().flat_map(step_lines).collect();
+    let mut lines = Vec::new();
+    if let Some(earlier) = before_upgrade {
+        lines.extend(earlier.steps.iter().flat_map(step_lines));
+        lines.push("# the upgrade to this release".to_owned());
+    }
+    lines.extend(run.steps.iter().flat_map(step_lines));
     if lines.is_empty() {
         lines.push("# the initial state, before any call".to_owned());
     }

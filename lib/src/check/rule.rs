@@ -20,6 +20,8 @@ pub enum Rule {
     NotExecuted,
     /// A second copy of an idempotent command has no effect.
     Idempotent,
+    /// The author's invariants hold.
+    Invariant,
 }
 
 /// How a step has broken a rule.
@@ -46,6 +48,7 @@ impl Rule {
             Self::Restores => "A state that is restored from a snapshot must behave like the original.",
             Self::NotExecuted => "An error that says \"not executed\" must not change the state, timers or events.",
             Self::Idempotent => "The second copy of an `idempotent` command must not change anything.",
+            Self::Invariant => "Each invariant must hold after every command, timer and upgrade.",
         }
     }
 
@@ -67,9 +70,11 @@ impl Rule {
                  without a matching `default`."
             }
             Self::NotExecuted => {
-                "Returning `Err` undoes nothing. Check before the first change, or use an error without that promise."
+                "Without `atomic`, returning `Err` undoes nothing. Add that option to the service, or check before the \
+                 first change."
             }
             Self::Idempotent => "Clients may send such a command twice. Ignore the repetition, or remove `idempotent`.",
+            Self::Invariant => "Look for a path through that method which changes only one of the fields involved.",
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Steps, and the runs that they form.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -20,6 +21,8 @@ pub(super) struct Step {
     pub(super) seen: Observation,
     /// The reply or the error, and the items.
     pub(super) returned: Vec<Value>,
+    /// The variants of the enums in the reply or the error.
+    pub(super) variants: BTreeSet<String>,
 }
 
 /// Steps from the initial state.

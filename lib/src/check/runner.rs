@@ -6,6 +6,7 @@ use super::contract::Contract;
 use super::renames::Renames;
 use super::rule::Rule;
 use super::run::{Action, Run, Step};
+use super::shrink::Effort;
 use super::target::{Observation, Request, Target, differences};
 use super::watchdog::Watchdog;
 use super::{panics, report};
@@ -19,12 +20,25 @@ pub(super) struct Runner<'a> {
     pub(super) is_verbose: bool,
     /// How long all steps have waited, in real time.
     pub(super) waited: Duration,
+    /// How many steps have run.
+    pub(super) step_count: usize,
+    /// What shrinking has used of both so far.
+    pub(super) shrinking: Effort,
     watchdog: Watchdog,
 }
 
 impl<'a> Runner<'a> {
     pub(super) fn new(target: Box<dyn Target + 'a>, contract: &'a Contract, timeout: Duration) -> Self {
-        Self { target, contract, timeout, is_verbose: false, waited: Duration::ZERO, watchdog: Watchdog::start() }
+        Self {
+            target,
+            contract,
+            timeout,
+            is_verbose: false,
+            waited: Duration::ZERO,
+            step_count: 0,
+            shrinking: Effort::default(),
+            watchdog: Watchdog::start(),
+        }
     }
 
     pub(super) async fn begin(&mut self) -> Run {
@@ -58,9 +72,12 @@ impl<'a> Runner<'a> {
         .await;
         self.watchdog.leave();
         self.waited += seen.waited;
+        self.step_count += 1;
         run.ended_at = system_time();
         run.violation = result.as_ref().err().cloned();
-        run.steps.push(Step { action, seen, returned: result.unwrap_or_default() });
+        let returned = result.unwrap_or_default();
+        let variants = action.request().map(|request| self.contract.variants(request.method, &seen, &returned));
+        run.steps.push(Step { action, seen, returned, variants: variants.unwrap_or_default() });
         if run.violation.is_some() { None } else { run.steps.last() }
     }
 

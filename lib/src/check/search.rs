@@ -3,20 +3,19 @@
 use fastrand::Rng;
 use serde_json::Value;
 use traitwire_schema::MethodDescriptor;
-use traitwire_schema::generator::{Generator, Origin};
+use traitwire_schema::generator::{Document, Generator, Origin};
 
-use super::corpus::Corpus;
+use super::accepted::AcceptedValues;
+use super::corpus::{Behaviour, Corpus, behaviour_of, has_effect};
+use super::plan::{Plan, Strategy, choose_weighted};
 use super::run::{Action, Run, Step};
 use super::runner::Runner;
-use super::shrink::shrink;
+use super::shrink::{has_budget, shrink};
 use super::summary::{CheckSummary, remedies};
 use super::target::{Outcome, Request};
 
-/// The numbers of new calls in a run. Most are short, because small states are quick to check and easy to read.
-const RUN_CALLS: [usize; 5] = [8, 12, 16, 24, 60];
-
-/// The shares of edges among the values of a run, in percent. With few, a run gets past the checks of arguments.
-const EDGE_PERCENTS: [u8; 4] = [3, 10, 20, 40];
+/// While a command has never succeeded, the search goes on for up to this many times its calls.
+const EFFORT_FACTOR_MAX: usize = 3;
 
 /// A long text exceeds the usual limits of 255 and 1,024, and still fits into a report.
 const LONG_TEXT_CHARS: usize = 1_100;
@@ -36,19 +35,28 @@ const FAILURES_MAX: usize = 5;
 /// taken a job. So it grows without bound only if it enlarges the state this much more often than there were steps.
 const GROWTH_CALLS: usize = 100;
 const GROWTHS_MAX: usize = 6;
+const GROWTH_EDGE_PERCENT: u8 = 10;
 
 /// Why a check fails.
 pub(super) enum Stop {
     Failure(Run),
+    /// The second run has failed on the upgraded state of the first.
+    FailedUpgrade {
+        before: Box<Run>,
+        after: Box<Run>,
+    },
     /// A method could not be called. This is the message.
     Unreachable(String),
 }
 
 pub(super) struct Search<'a> {
-    runner: Runner<'a>,
+    pub(super) runner: Runner<'a>,
     /// The steps with which each run begins. The ways of the corpus follow them.
     prepared: Run,
     corpus: Corpus,
+    accepted: AcceptedValues,
+    /// The behaviours whose ways may still have steps that they do not need.
+    untrimmed: Vec<Behaviour>,
     random: Rng,
     summary: CheckSummary,
 }
@@ -62,10 +70,18 @@ struct Draft {
 impl<'a> Search<'a> {
     pub(super) fn new(runner: Runner<'a>, prepared: Run, seed: u64) -> Self {
         let summary = CheckSummary::new(runner.contract);
-        Self { runner, prepared, corpus: Corpus::default(), random: Rng::with_seed(seed), summary }
+        Self {
+            runner,
+            prepared,
+            corpus: Corpus::default(),
+            accepted: AcceptedValues::default(),
+            untrimmed: Vec::new(),
+            random: Rng::with_seed(seed),
+            summary,
+        }
     }
 
-    pub(super) async fn run(mut self, calls: usize, replays: usize) -> Result<CheckSummary, Stop> {
+    pub(super) async fn run(&mut self, calls: usize, replays: usize) -> Result<CheckSummary, Stop> {
         self.expect_no_violation(self.prepared.clone()).await?;
         self.explore(calls, replays).await?;
         if let Some(message) = self.summary.unreached() {
@@ -75,8 +91,43 @@ impl<'a> Search<'a> {
         if self.runner.target.is_replicated() {
             self.check_clock_and_growth().await?;
         }
-        self.summary.notes.extend(self.runner.target.note());
-        Ok(self.summary)
+        self.summary.notes.extend(self.runner.target.notes());
+        Ok(self.summary.clone())
+    }
+
+    /// Up to `count` lists of steps that lead to different states, and break no rule.
+    pub(super) async fn reach_states(&mut self, calls: usize, count: usize) -> Result<Vec<Vec<Step>>, Stop> {
+        let mut long_runs = Vec::new();
+        let mut calls_left = calls;
+        while calls_left > 0 {
+            let plan = Plan::draw(&mut self.random);
+            calls_left = calls_left.saturating_sub(plan.calls);
+            let run = self.generate_run(&plan).await?;
+            if run.violation.is_none() {
+                long_runs.push(run.steps);
+            }
+        }
+        // Short ways give short reports, and long runs have more to convert.
+        let mut states = vec![self.prepared.steps.clone()];
+        for way in self.corpus.ways().filter(|way| way.last().is_some_and(has_effect)).take(count / 2) {
+            states.push([&self.prepared.steps, way].concat());
+        }
+        states.sort_by_key(Vec::len);
+        states.extend(long_runs.into_iter().rev().take(count.saturating_sub(states.len())));
+        Ok(states)
+    }
+
+    /// Generates a run whose calls reuse the values of `earlier`. The target must begin where that has ended.
+    pub(super) async fn go_on_after(&mut self, earlier: &Run, calls: usize) -> Result<Run, Stop> {
+        let plan = Plan { calls, ..Plan::short(Strategy::Onward) };
+        // The preparations were made for the initial state.
+        self.prepared = Run::default();
+        let mut draft = self.begin(&[], plan.edge_percent).await;
+        for step in &earlier.steps {
+            remember(&mut draft.generator, step);
+        }
+        self.add_calls(&mut draft, &plan).await?;
+        Ok(draft.run)
     }
 
     async fn expect_no_violation(&mut self, run: Run) -> Result<Run, Stop> {
@@ -86,19 +137,27 @@ impl<'a> Search<'a> {
         Ok(run)
     }
 
-    async fn explore(&mut self, mut calls_left: usize, replays: usize) -> Result<(), Stop> {
+    async fn explore(&mut self, calls: usize, replays: usize) -> Result<(), Stop> {
         let mut failures = Vec::new();
-        while calls_left > 0 && failures.len() < FAILURES_MAX {
-            let calls = self.pick(&RUN_CALLS).min(calls_left);
-            calls_left -= calls;
-            let run = self.generate_run(calls).await?;
+        let mut made = 0;
+        while failures.len() < FAILURES_MAX {
+            let needs_more = made >= calls && failures.is_empty() && self.summary.has_unsuccessful_command();
+            let calls_max = if needs_more { calls.saturating_mul(EFFORT_FACTOR_MAX) } else { calls };
+            if made >= calls_max {
+                break;
+            }
+            let mut plan = Plan::draw(&mut self.random);
+            plan.calls = plan.calls.min(calls_max - made);
+            made += plan.calls;
+            let run = self.generate_run(&plan).await?;
             let run = self.runner.find_divergence(&run, replays).await.unwrap_or(run);
             if run.violation.is_some() {
                 let failure = shrink(&mut self.runner, run).await;
-                if failure.requests().count() <= SHORT_FAILURE_CALLS {
-                    return Err(Stop::Failure(failure));
-                }
+                let is_final = failure.requests().count() <= SHORT_FAILURE_CALLS || !has_budget(&self.runner);
                 failures.push(failure);
+                if is_final {
+                    break;
+                }
             }
         }
         match failures.into_iter().min_by_key(|failure| failure.requests().count()) {
@@ -107,42 +166,117 @@ impl<'a> Search<'a> {
         }
     }
 
-    async fn generate_run(&mut self, calls: usize) -> Result<Run, Stop> {
-        let way = self.choose_way();
-        let mut draft = self.begin(&way).await;
-        let mut methods = self.choose_methods();
+    async fn generate_run(&mut self, plan: &Plan) -> Result<Run, Stop> {
+        if let Some(failure) = self.trim_new_ways().await {
+            return Ok(failure);
+        }
+        let is_from_start = plan.strategy == Strategy::Broad && self.random.u8(..3) == 0;
+        let mut way = if is_from_start { Vec::new() } else { self.choose_way() };
+        let mut probed = None;
+        match plan.strategy {
+            Strategy::Broad | Strategy::Onward => {}
+            Strategy::Probing => probed = way.pop_if(|step| step.action.request().is_some()),
+            Strategy::Unusual => self.make_unusual(&mut way),
+            Strategy::Varied => self.vary_one_call(&mut way, plan),
+            Strategy::Joined => {
+                // The end of the same way does its last steps once more, to what the first ones have made.
+                let is_repeat = self.random.u8(..3) > 0;
+                let second =
+                    if is_repeat { way[self.random.usize(..way.len().max(1))..].to_vec() } else { self.choose_way() };
+                way = joined(way, second);
+            }
+        }
+        let mut draft = self.begin(&way, plan.edge_percent).await;
+        // A changed way may do something new already.
+        let sound_steps = draft.run.steps.len().saturating_sub(usize::from(draft.run.violation.is_some()));
+        for end in self.prepared.steps.len() + 1..=sound_steps {
+            self.untrimmed.extend(self.corpus.add(&draft.run.steps[self.prepared.steps.len()..end]));
+        }
+        match probed.as_ref().and_then(|step| step.action.request()) {
+            Some(request) => self.add_probes(&mut draft, request, plan.calls).await,
+            None => self.add_calls(&mut draft, plan).await?,
+        }
+        Ok(draft.run)
+    }
+
+    /// Repeats a call with one or two of its arguments changed.
+    async fn add_probes(&mut self, draft: &mut Draft, request: &Request, calls: usize) {
+        let document = self.runner.contract.arguments(request.method);
         for _ in 0..calls {
+            let mut probe = Request { number: draft.run.next_number(), ..request.clone() };
+            for _ in 0..self.random.u8(1..=2) {
+                probe.arguments = vary(&mut draft.generator, document, &probe);
+            }
+            self.explore_step(draft, Action::Call(probe)).await;
+        }
+    }
+
+    async fn add_calls(&mut self, draft: &mut Draft, plan: &Plan) -> Result<(), Stop> {
+        let mut methods = plan.weigh(&self.runner.contract.called, &self.summary, &mut self.random);
+        for _ in 0..plan.calls {
             if self.random.u8(..WAIT_ODDS) == 0
                 && let Some(time) = self.runner.target.choose_wait(self.random.u64(..))
             {
-                self.explore_step(&mut draft, Action::Wait(time)).await;
+                self.explore_step(draft, Action::Wait(time)).await;
             }
-            methods.retain(|method| !self.summary.has_waited_enough(method.name));
-            let Some(method) = self.random.choice(&methods) else { break };
-            let request = self.generate_call(&mut draft, method)?;
-            self.explore_step(&mut draft, Action::Call(request)).await;
+            methods.retain(|(method, _)| !self.summary.has_waited_enough(method.name));
+            let Some(method) = choose_weighted(&mut self.random, methods.iter().copied()) else { break };
+            let is_plausible = self.random.u8(..100) < plan.plausible_percent;
+            let mut request = self.generate_call(draft, method, is_plausible)?;
+            if self.random.u8(..100) < plan.varied_percent {
+                // The call would probably succeed, so the changed argument gets past the first checks.
+                let document = self.runner.contract.arguments(method);
+                request.arguments = vary(&mut draft.generator, document, &request);
+            }
+            self.explore_step(draft, Action::Call(request)).await;
             if draft.run.violation.is_some() {
                 break;
             }
         }
-        Ok(draft.run)
+        Ok(())
     }
 
     async fn explore_step(&mut self, draft: &mut Draft, action: Action) {
         let Some(step) = self.runner.step(&mut draft.run, action).await else { return };
         remember(&mut draft.generator, step);
         self.summary.count(step);
-        self.corpus.add(&draft.run.steps[self.prepared.steps.len()..]);
+        if let Some((last, earlier)) = draft.run.steps.split_last()
+            && let (Action::Call(request), Outcome::Replied(_)) = (&last.action, &last.seen.outcome)
+        {
+            self.accepted.add(request, earlier.iter().flat_map(|step| &step.returned), &mut self.random);
+        }
+        self.untrimmed.extend(self.corpus.add(&draft.run.steps[self.prepared.steps.len()..]));
     }
 
-    /// The steps with which a run begins: none, or the longer of two ways, since short ones are reached anyway.
-    fn choose_way(&mut self) -> Vec<Step> {
-        if self.random.u8(..3) == 0 {
-            return Vec::new();
+    /// Leaves out of each new way the steps that its behaviour does not need. With few things in the state, a later
+    /// call soon names the right one. Returns a run that has failed on the way.
+    async fn trim_new_ways(&mut self) -> Option<Run> {
+        // A plain server may wait in each replay.
+        if !self.runner.target.is_replicated() {
+            self.untrimmed.clear();
         }
-        let first = self.random.choice(self.corpus.ways()).unwrap_or_default();
-        let second = self.random.choice(self.corpus.ways()).unwrap_or_default();
-        let mut way = if first.len() > second.len() { first.to_vec() } else { second.to_vec() };
+        while let Some(behaviour) = self.untrimmed.pop() {
+            for position in (0..self.corpus.way_to(&behaviour).len().saturating_sub(1)).rev() {
+                let mut way = self.corpus.way_to(&behaviour).to_vec();
+                if position + 1 >= way.len() {
+                    continue;
+                }
+                way.remove(position);
+                let run = self.runner.replay(&[self.prepared.steps.clone(), way].concat()).await;
+                if run.violation.is_some() {
+                    return Some(run);
+                }
+                if run.steps.last().is_some_and(|last| behaviour_of(last) == behaviour) {
+                    self.corpus.add(&run.steps[self.prepared.steps.len()..]);
+                }
+            }
+        }
+        None
+    }
+
+    /// The steps with which a run begins.
+    fn choose_way(&mut self) -> Vec<Step> {
+        let mut way = self.corpus.choose(&mut self.random);
         way.retain(|step| match &step.action {
             Action::Call(request) => !self.summary.has_waited_enough(request.method.name),
             Action::Wait(_) => step.seen.waited.is_zero(),
@@ -150,34 +284,57 @@ impl<'a> Search<'a> {
         way
     }
 
-    /// The methods of one run, each as often as its weight. Some are left out: a queue never gets long while each run
-    /// takes as often as it adds.
-    fn choose_methods(&mut self) -> Vec<&'static MethodDescriptor> {
-        let called = &self.runner.contract.called;
-        let mut methods = vec![self.pick(called)];
-        for method in called {
-            let weights = if method.is_read_only() { [0, 1, 1, 2] } else { [0, 2, 2, 5] };
-            methods.extend(std::iter::repeat_n(method, self.pick(&weights)));
+    fn make_unusual(&mut self, way: &mut [Step]) {
+        for request in way.iter_mut().filter_map(|step| step.action.request_mut()) {
+            let mut unusual = request.clone();
+            self.accepted.put_into(&mut unusual, &mut self.random);
+            // Arguments may have to fit each other.
+            if self.runner.contract.allows(&unusual) {
+                *request = unusual;
+            }
         }
-        methods
     }
 
-    async fn begin(&mut self, way: &[Step]) -> Draft {
+    /// Changes one argument in one call of a way.
+    fn vary_one_call(&mut self, way: &mut [Step], plan: &Plan) {
+        let mut generator = Generator::new(self.random.u64(..), plan.edge_percent, LONG_TEXT_CHARS);
+        for step in &*way {
+            remember(&mut generator, step);
+        }
+        let requests: Vec<&mut Request> = way.iter_mut().filter_map(|step| step.action.request_mut()).collect();
+        if let Some(request) = self.random.choice(requests) {
+            request.arguments = vary(&mut generator, self.runner.contract.arguments(request.method), request);
+        }
+    }
+
+    async fn begin(&mut self, way: &[Step], edge_percent: u8) -> Draft {
         let run = self.runner.replay(&[&self.prepared.steps, way].concat()).await;
-        let mut generator = Generator::new(self.random.u64(..), self.pick(&EDGE_PERCENTS), LONG_TEXT_CHARS);
+        let mut generator = Generator::new(self.random.u64(..), edge_percent, LONG_TEXT_CHARS);
         for step in &run.steps {
             remember(&mut generator, step);
         }
         Draft { run, generator }
     }
 
-    fn generate_call(&mut self, draft: &mut Draft, method: &'static MethodDescriptor) -> Result<Request, Stop> {
+    fn generate_call(
+        &mut self,
+        draft: &mut Draft,
+        method: &'static MethodDescriptor,
+        is_plausible: bool,
+    ) -> Result<Request, Stop> {
         let document = self.runner.contract.arguments(method);
         let sends_stream = self.runner.contract.takes_stream(method);
+        let mut message = || {
+            if is_plausible {
+                draft.generator.plausible_value(document, method.name)
+            } else {
+                draft.generator.value(document)
+            }
+        };
         let arguments: Result<Value, _> = if sends_stream {
-            (0..self.random.usize(..=STREAM_ITEMS_MAX)).map(|_| draft.generator.value(document)).collect()
+            (0..self.random.usize(..=STREAM_ITEMS_MAX)).map(|_| message()).collect()
         } else {
-            draft.generator.value(document)
+            message()
         };
         let arguments = arguments.map_err(|unmet| {
             let name = method.name;
@@ -211,7 +368,7 @@ impl<'a> Search<'a> {
         ways.sort_by_key(Vec::len);
         let mut runs = Vec::new();
         for way in ways {
-            let draft = self.begin(&way).await;
+            let draft = self.begin(&way, 0).await;
             runs.push(self.expect_no_violation(draft.run).await?);
         }
         for method in &self.runner.contract.called {
@@ -233,12 +390,12 @@ impl<'a> Search<'a> {
         };
         let ways = self.corpus.ways().filter(|way| way.last().is_some_and(is_effective_call));
         let way = ways.min_by_key(|way| way.len()).unwrap_or_default().to_vec();
-        let mut draft = self.begin(&way).await;
+        let mut draft = self.begin(&way, GROWTH_EDGE_PERCENT).await;
         let allowed_growths = draft.run.steps.len() + GROWTHS_MAX;
         let mut largest_bytes = 0;
         let mut growths = 0;
         for _ in 0..GROWTH_CALLS {
-            let request = self.generate_call(&mut draft, method)?;
+            let request = self.generate_call(&mut draft, method, false)?;
             let Some(step) = self.runner.step(&mut draft.run, Action::Call(request)).await else { break };
             if step.seen.state_bytes > largest_bytes {
                 largest_bytes = step.seen.state_bytes;
@@ -261,16 +418,34 @@ impl<'a> Search<'a> {
     }
 }
 
+/// The arguments of a call with one of them changed. The items of a stream stay as they are.
+fn vary(generator: &mut Generator, document: &Document, request: &Request) -> Value {
+    if request.sends_stream { request.arguments.clone() } else { generator.vary(document, &request.arguments) }
+}
+
+/// One way after another. The calls of the second get new numbers, and so other revisions and random ids.
+fn joined(mut way: Vec<Step>, second: Vec<Step>) -> Vec<Step> {
+    let last_number = way.iter().filter_map(|step| step.action.request()).map(|request| request.number).max();
+    for mut step in second {
+        if let Some(request) = step.action.request_mut() {
+            request.number += last_number.unwrap_or(0);
+        }
+        way.push(step);
+    }
+    way
+}
+
 /// Lets later calls reuse the values of a step. Arguments that have failed are not worth repeating.
 fn remember(generator: &mut Generator, step: &Step) {
+    let method = step.action.request().map_or("", |request| request.method.name);
     if let Action::Call(request) = &step.action
         && matches!(step.seen.outcome, Outcome::Replied(_) | Outcome::Streaming)
     {
-        generator.remember(&request.arguments, Origin::Caller);
+        generator.remember_from(method, &request.arguments, Origin::Caller);
     }
     if !matches!(step.seen.outcome, Outcome::Failed(_)) {
         for value in &step.returned {
-            generator.remember(value, Origin::Service);
+            generator.remember_from(method, value, Origin::Service);
         }
     }
 }

@@ -7,12 +7,24 @@ use super::run::{Run, Step};
 use super::runner::Runner;
 use super::simpler::{size_of_run, smaller_runs};
 
-/// Shrinking ends after replaying this many steps, or after waiting this long.
-const REPLAYED_STEPS_MAX: usize = 20_000;
-const WAIT_MAX: Duration = Duration::from_secs(10);
+/// All shrinking in one check ends after replaying this many steps, or after waiting this long.
+const REPLAYED_STEPS_MAX: usize = 5_000;
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A hash map of two entries has the same order in half of all replays. So twelve miss it once in 4,096 times.
 const DIVERGENCE_TRIES: usize = 12;
+
+/// What shrinking has cost.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Effort {
+    steps: usize,
+    waited: Duration,
+}
+
+/// Whether another failure could be shrunk.
+pub(super) fn has_budget(runner: &Runner<'_>) -> bool {
+    runner.shrinking.steps < REPLAYED_STEPS_MAX && runner.shrinking.waited < WAIT_MAX
+}
 
 pub(super) async fn shrink(runner: &mut Runner<'_>, mut failure: Run) -> Run {
     // A restored copy also differs if a method is not deterministic. Then the original differs from its own replays.
@@ -23,7 +35,7 @@ pub(super) async fn shrink(runner: &mut Runner<'_>, mut failure: Run) -> Run {
             failure = divergence;
         }
     }
-    let mut shrinker = Shrinker { wait_end: runner.waited + WAIT_MAX, runner, steps_left: REPLAYED_STEPS_MAX };
+    let mut shrinker = Shrinker { counted: Effort { steps: runner.step_count, waited: runner.waited }, runner };
     while let Some(smaller) = shrinker.smaller_failure(&failure).await {
         failure = smaller;
     }
@@ -32,9 +44,8 @@ pub(super) async fn shrink(runner: &mut Runner<'_>, mut failure: Run) -> Run {
 
 struct Shrinker<'r, 'a> {
     runner: &'r mut Runner<'a>,
-    steps_left: usize,
-    /// The value of `Runner::waited` at which shrinking ends.
-    wait_end: Duration,
+    /// The runner's totals when its `shrinking` was last brought up to date.
+    counted: Effort,
 }
 
 impl Shrinker<'_, '_> {
@@ -63,8 +74,11 @@ impl Shrinker<'_, '_> {
 
     /// `None` once shrinking must end.
     async fn replay(&mut self, steps: &[Step]) -> Option<Run> {
-        self.steps_left = self.steps_left.checked_sub(steps.len())?;
-        if self.runner.waited > self.wait_end {
+        let now = Effort { steps: self.runner.step_count, waited: self.runner.waited };
+        self.runner.shrinking.steps += now.steps - self.counted.steps;
+        self.runner.shrinking.waited += now.waited - self.counted.waited;
+        self.counted = now;
+        if !has_budget(self.runner) {
             return None;
         }
         Some(self.runner.replay(steps).await)

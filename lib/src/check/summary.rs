@@ -28,6 +28,7 @@ pub struct CheckSummary {
 /// The calls of one method.
 #[derive(Clone, Debug, Default)]
 struct Tally {
+    is_command: bool,
     calls: u64,
     successes: u64,
     /// The calls whose arguments have not reached the method.
@@ -61,7 +62,8 @@ impl CheckSummary {
     pub(super) fn new(contract: &Contract) -> Self {
         let mut methods = BTreeMap::new();
         for method in &contract.called {
-            methods.insert(method.name, Tally { items: method.is_stream().then_some(0), ..Tally::default() });
+            let items = method.is_stream().then_some(0);
+            methods.insert(method.name, Tally { is_command: !method.is_read_only(), items, ..Tally::default() });
         }
         let timers = contract.timers.iter().map(|name| (*name, 0)).collect();
         Self { methods, timers, skipped: contract.skipped.clone(), notes: Vec::new() }
@@ -99,6 +101,11 @@ impl CheckSummary {
                 tally.unanswered_call.get_or_insert_with(|| action_line(&step.action));
             }
         }
+    }
+
+    /// Whether more calls might let a command succeed that never has.
+    pub(super) fn has_unsuccessful_command(&self) -> bool {
+        self.methods.values().any(|tally| tally.is_command && tally.successes == 0 && !tally.has_waited_enough)
     }
 
     pub(super) fn has_waited_enough(&self, method: &str) -> bool {

@@ -1,5 +1,6 @@
 //! The service under test, and what a check sees of it.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use serde_json::Value;
 use traitwire_schema::generator::Document;
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
+use super::invariants::AnyInvariant;
 use super::rule::Violation;
 use crate::error::RpcError;
 
@@ -42,10 +44,23 @@ pub trait Target {
         false
     }
 
-    /// What the check could not see of this service, for its author.
-    fn note(&self) -> Option<String> {
+    /// What deserves a look by the author, such as what the check could not see.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Checks an invariant from now on. The error says why it cannot.
+    fn add_invariant(&mut self, _invariant: AnyInvariant) -> Result<(), String> {
+        Err("invariants need a replicated service: the check cannot see the state of a plain server".to_owned())
+    }
+
+    /// The present state and its timers, as the next release would find them. `None` for a plain server.
+    fn hand_over(&self) -> Option<Box<dyn Any>> {
         None
     }
+
+    /// Makes [`Target::reset`] upgrade what an earlier release has handed over, and no longer use the initial state.
+    fn take_over(&mut self, _handed_over: Box<dyn Any>) {}
 }
 
 /// A call that the check makes.

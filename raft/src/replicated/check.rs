@@ -5,10 +5,13 @@
 //! deterministic. The check tells these apart by replaying the original.
 
 mod copy;
+mod handover;
 
+use std::any::{Any, TypeId, type_name};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use traitwire::check::{Observation, Outcome, Request, Rule, Sums, Target, Violation, differences};
+use traitwire::check::{AnyInvariant, Observation, Outcome, Request, Rule, Sums, Target, Violation, differences};
 use traitwire::codegen::Unwritten;
 use traitwire::log::Excerpt;
 use traitwire::schema::generator::Document;
@@ -16,6 +19,7 @@ use traitwire::{Check, Executed, Idempotency, RpcResult, ServiceDescriptor};
 use traitwire_raft_client::replicated::call::member;
 
 use self::copy::{Answer, Saved, StateCopy, pending_timers};
+use self::handover::Handover;
 use super::methods::Methods;
 use super::{Machine, Replicated};
 use crate::access::caller_name;
@@ -38,6 +42,9 @@ const TIMERS_PER_STEP_MAX: usize = 8;
 /// The revisions of calls are this far apart, which leaves room for timers.
 const REVISIONS_PER_CALL: u64 = 20;
 
+/// The check advises a table if the plain state of an atomic service has grown this often within one run.
+const COPY_GROWTHS_MAX: usize = 10;
+
 /// Tests a replicated service with calls that are made from its schemas. It needs no cluster.
 ///
 /// The test fails, and shows few calls that cause it, if:
@@ -46,7 +53,8 @@ const REVISIONS_PER_CALL: u64 = 20;
 /// - a reply, an error or an event does not fit its schema, or the stub cannot decode it;
 /// - a method is not deterministic;
 /// - a state that was saved and restored differs from the original, or a row cannot be read;
-/// - an error with `not_executed`, or the second copy of an `idempotent` command, has changed something.
+/// - an error with `not_executed`, or the second copy of an `idempotent` command, has changed something;
+/// - one of its [invariants](Check::invariant) does not hold.
 ///
 /// ```
 /// # #[traitwire::service(prefix = "counter", replicated)]
@@ -69,22 +77,59 @@ pub fn check<'a, R: Replicated>(initial_state: impl Fn() -> R::State + 'a) -> Ch
     // Unlike a node, this neither catches the panic of a query nor limits its time.
     let query: Query =
         |machine, cx, method, arguments| R::answer(machine.downcast::<Machine<R>>().state(), cx, method, arguments)?;
-    Check::new(Box::new(Copies::new(new_machine, Methods::for_services::<R>(), query)))
+    let state = StateAccess {
+        id: TypeId::of::<R::State>(),
+        name: type_name::<R::State>(),
+        of: |machine| machine.downcast::<Machine<R>>().state(),
+    };
+    Check::new(Box::new(Copies::new(new_machine, Methods::for_services::<R>(), query, state)))
 }
 
 type NewMachine<'a> = Box<dyn Fn() -> Box<dyn DynMachine> + 'a>;
 type Query = fn(&dyn DynMachine, &ApplyContext, &str, &str) -> RpcResult<Unwritten>;
+
+/// The type of the state, and the way to it, for the author's invariants.
+struct StateAccess {
+    id: TypeId,
+    name: &'static str,
+    of: fn(&dyn DynMachine) -> &dyn Any,
+}
+
+/// How often the copy that atomic commands take of the plain state has grown.
+#[derive(Default)]
+struct CopyGrowth {
+    largest_bytes: usize,
+    in_this_run: usize,
+    in_any_run: usize,
+}
+
+impl CopyGrowth {
+    fn note(&mut self, bytes: usize) {
+        if bytes > self.largest_bytes {
+            self.largest_bytes = bytes;
+            self.in_this_run += 1;
+            self.in_any_run = self.in_any_run.max(self.in_this_run);
+        }
+    }
+}
 
 /// Invariant: between steps, both copies have the digest `digest`, and timers with the same keys and times.
 struct Copies<'a> {
     new_machine: NewMachine<'a>,
     methods: &'static Methods,
     query: Query,
+    state: StateAccess,
+    invariants: Vec<AnyInvariant>,
+    /// The state of an earlier release, if runs begin with its upgrade.
+    handover: Option<Box<Handover>>,
+    copy_growth: CopyGrowth,
     /// All runs begin with one saved state, as all nodes adopt that of the first. So it may be random.
     initial: Option<Saved>,
     original: StateCopy,
     restored: StateCopy,
     digest: Sums,
+    /// The size of the last snapshot.
+    saved_bytes: usize,
     revision: u64,
     time_ms: u64,
 }
@@ -106,15 +151,20 @@ struct Applied {
 }
 
 impl<'a> Copies<'a> {
-    fn new(new_machine: NewMachine<'a>, methods: &'static Methods, query: Query) -> Self {
+    fn new(new_machine: NewMachine<'a>, methods: &'static Methods, query: Query, state: StateAccess) -> Self {
         Self {
             original: StateCopy::new(new_machine()),
             restored: StateCopy::new(new_machine()),
             new_machine,
             methods,
             query,
+            state,
+            invariants: Vec::new(),
+            handover: None,
+            copy_growth: CopyGrowth::default(),
             initial: None,
             digest: Sums::new(),
+            saved_bytes: 0,
             revision: 0,
             time_ms: START_MS,
         }
@@ -185,15 +235,24 @@ impl<'a> Copies<'a> {
 
         compare_answers(&answer, &on_restored(|| self.restored.apply(cx, restored_step, restored_call))??)?;
         self.compare_states("A copy that was restored before the last step")?;
-        let saved = self.original.save()?;
-        self.restored.machine = saved.restore((self.new_machine)(), self.revision)?;
+        // Most calls fail at their first check, and saving the state takes longer than anything else.
+        let may_have_changed = answer.result.is_ok() || !changed.is_empty() || self.digest.is_empty();
+        if may_have_changed {
+            let saved = self.original.save()?;
+            self.restored.machine = saved.restore((self.new_machine)(), self.revision)?;
+            self.saved_bytes = saved.bytes();
+        }
         // An unchanged state has passed this before.
         if !changed.is_empty() {
             self.compare_states("A copy that is saved and restored now")?;
         }
+        if may_have_changed {
+            self.check_invariants("the last step")?;
+        }
+        self.copy_growth.note(self.original.runner.copied_bytes.unwrap_or(0));
 
         let timers = pending_timers(&self.original.runner.effects);
-        seen.state_bytes = saved.bytes() + timers.iter().map(|timer| timer.bytes()).sum::<usize>();
+        seen.state_bytes = self.saved_bytes + timers.iter().map(|timer| timer.bytes()).sum::<usize>();
         let changed_timer = timers.symmetric_difference(&timers_before).next();
         let effect = if let Some(path) = changed.first() {
             Some(format!("changed `{path}`"))
@@ -214,6 +273,20 @@ impl<'a> Copies<'a> {
             Some(path) => Err(Rule::Restores.broken(format!("{restored_copy} differs in `{path}`"))),
             None => Ok(()),
         }
+    }
+
+    /// `after` names what has led to the state.
+    fn check_invariants(&self, after: &str) -> Result<(), Violation> {
+        let state = (self.state.of)(&*self.original.machine);
+        for AnyInvariant { name, holds, .. } in &self.invariants {
+            let verb = match catch_unwind(AssertUnwindSafe(|| holds(state))) {
+                Ok(true) => continue,
+                Ok(false) => "does not hold",
+                Err(_) => "panics",
+            };
+            return Err(Rule::Invariant.broken(format!("The invariant \"{name}\" {verb} after {after}")));
+        }
+        Ok(())
     }
 
     /// Lets time pass, and runs each timer at its time.
@@ -244,6 +317,10 @@ impl Target for Copies<'_> {
     }
 
     fn reset(&mut self) -> Result<(), Violation> {
+        self.copy_growth = CopyGrowth { in_any_run: self.copy_growth.in_any_run, ..CopyGrowth::default() };
+        if self.handover.is_some() {
+            return self.upgrade();
+        }
         let initial = match &self.initial {
             Some(initial) => initial,
             None => {
@@ -257,9 +334,10 @@ impl Target for Copies<'_> {
         self.original = StateCopy::new(initial.restore((self.new_machine)(), 0)?);
         self.restored = StateCopy::new(initial.restore((self.new_machine)(), 0)?);
         self.digest = self.original.digest();
+        self.saved_bytes = initial.bytes();
         self.revision = 0;
         self.time_ms = START_MS;
-        Ok(())
+        self.check_invariants("the start")
     }
 
     async fn call(&mut self, request: &Request, reply: &Document, seen: &mut Observation) -> Result<(), Violation> {
@@ -297,17 +375,48 @@ impl Target for Copies<'_> {
         (self.methods.frees_space)(method)
     }
 
-    fn note(&self) -> Option<String> {
-        if self.original.has_digest_of_each_part() {
-            return None;
+    fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if !self.original.has_digest_of_each_part() {
+            notes.push(
+                "a state does not implement `Snapshot::add_to_digest`, so the check cannot see whether it changes"
+                    .to_owned(),
+            );
         }
-        Some("a state does not implement `Snapshot::add_to_digest`, so the check cannot see whether it changes".into())
+        if self.copy_growth.in_any_run > COPY_GROWTHS_MAX {
+            notes.push(
+                "the plain state keeps growing, and each atomic command that can fail copies it: keep collections in a \
+                 `Table`"
+                    .to_owned(),
+            );
+        }
+        notes
+    }
+
+    fn add_invariant(&mut self, invariant: AnyInvariant) -> Result<(), String> {
+        if invariant.state_type != self.state.id {
+            let AnyInvariant { name, state_name, .. } = invariant;
+            return Err(format!(
+                "the invariant \"{name}\" takes a `{state_name}`, but the state is a `{}`",
+                self.state.name
+            ));
+        }
+        self.invariants.push(invariant);
+        Ok(())
+    }
+
+    fn hand_over(&self) -> Option<Box<dyn Any>> {
+        Some(Box::new(Handover::of(self).ok()?))
+    }
+
+    fn take_over(&mut self, handed_over: Box<dyn Any>) {
+        self.handover = handed_over.downcast().ok();
     }
 }
 
 /// Runs a method on the restored copy, after it has run on the original. So a panic here is a difference between them.
 fn on_restored<T>(method: impl FnOnce() -> T) -> Result<T, Violation> {
-    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(method));
+    let result = catch_unwind(AssertUnwindSafe(method));
     result.map_err(|_| Rule::Restores.broken("The last step panics on a copy that was restored before it"))
 }
 

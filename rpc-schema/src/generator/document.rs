@@ -1,5 +1,7 @@
 //! A schema that is parsed once, to make and to judge many values.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::numbers::fits_float_type;
@@ -39,6 +41,41 @@ impl Document {
     pub fn sort(&self, value: &mut Value) {
         value.sort_all_objects();
         self.sort_sets(vec![self.root()], value);
+    }
+
+    /// The names of the variants of all enums in a value. Of a list, only the first item counts.
+    pub fn variants_in(&self, value: &Value) -> BTreeSet<String> {
+        let mut variants = BTreeSet::new();
+        self.add_variants(vec![self.root()], value, &mut variants);
+        variants
+    }
+
+    fn add_variants(&self, schemas: Vec<&Schema>, value: &Value, variants: &mut BTreeSet<String>) {
+        if value.is_number() || value.is_boolean() || value.is_null() {
+            return;
+        }
+        let schemas = self.with_alternatives(schemas);
+        match value {
+            Value::String(text) if schemas.iter().any(|schema| schema.values.contains(value)) => {
+                variants.insert(text.clone());
+            }
+            Value::Array(items) if !items.is_empty() => {
+                let of_item = schemas.iter().filter_map(|schema| schema.array.items.as_deref());
+                self.add_variants(of_item.collect(), &items[0], variants);
+            }
+            Value::Object(fields) => {
+                let is_enum = schemas.iter().any(|schema| !schema.alternatives.is_empty());
+                for (name, field) in fields {
+                    let of_field: Vec<_> = schemas.iter().filter_map(|schema| schema.object.property(name)).collect();
+                    // A variant with content is an object with its name as the only field.
+                    if is_enum && fields.len() == 1 && !of_field.is_empty() {
+                        variants.insert(name.clone());
+                    }
+                    self.add_variants(of_field, field, variants);
+                }
+            }
+            _ => {}
+        }
     }
 
     pub(super) fn root(&self) -> &Schema {

@@ -9,6 +9,9 @@ use crate::schema::{Edge, Exact, Schema};
 /// The smallest come most often, because ids and counts of a young state are small.
 const SMALL_INTEGERS: [i128; 16] = [0, 0, 1, 1, 1, 1, 2, 2, 2, 3, 3, 5, 10, 60, 100, 1_000];
 
+/// Amounts that a service probably accepts. One is often large enough for several others.
+const PLAUSIBLE_INTEGERS: [i128; 12] = [0, 1, 1, 1, 2, 2, 3, 5, 10, 60, 100, 1_000];
+
 /// The numbers of bits at which the integer types end, and the exact integers of a float.
 const WIDTHS: [u32; 8] = [7, 8, 15, 16, 31, 32, 53, 63];
 
@@ -18,6 +21,10 @@ pub(super) fn small_integer(schema: &Schema, random: &mut Rng) -> Value {
     let is_negative = high <= 0 || (low < 0 && random.u8(..6) == 0);
     let integer = if is_negative { high.min(0) - small } else { low.max(0) + small };
     nearest_allowed(schema, integer)
+}
+
+pub(super) fn plausible_integer(schema: &Schema, random: &mut Rng) -> Value {
+    nearest_allowed(schema, *pick(random, &PLAUSIBLE_INTEGERS))
 }
 
 pub(super) fn edge_integer(schema: &Schema, random: &mut Rng) -> Value {

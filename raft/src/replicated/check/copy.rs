@@ -1,6 +1,7 @@
 //! One copy of the state under test, which runs commands and takes snapshots as a node does.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::io::Read;
 use std::panic::resume_unwind;
 
@@ -63,6 +64,17 @@ impl StateCopy {
         let outcome = RawValue::from_string(outcome).map_err(|error| unreadable(error.to_string()))?;
         let result = read_outcome(outcome).map(|reply| String::from_utf8_lossy(&reply).into_owned());
         Ok(Answer { result, digest: digests.replies.unwrap_or_default().sums(), events })
+    }
+
+    /// Runs an upgrade method. Its panic is passed on.
+    pub(super) fn upgrade(&mut self, mut cx: ApplyContext, service: &str, to: u32) {
+        let ran = self.runner.run(Rules::NEWEST, Step::Upgrade, &mut cx, &mut RunDigests::default(), |cx| {
+            self.machine.upgrade_service(cx, service, to);
+            Ok::<(), Infallible>(())
+        });
+        if let Err(panic) = ran.result {
+            resume_unwind(panic);
+        }
     }
 
     pub(super) fn digest(&self) -> Sums {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
-use traitwire::{RpcClient, RpcResult};
+use traitwire::{Invariants, RpcClient, RpcResult};
 use traitwire_raft::replicated::{Leading, Replicated};
 use traitwire_raft::rsm::MACHINERY;
 use traitwire_raft::services::rsm::VersionInfo;
@@ -21,7 +21,7 @@ use super::plan::StackPlan;
 use super::program::{Program, nodes_with};
 use super::run::{converge, in_virtual_time, live};
 use super::saved::SavedState;
-use super::watched::{Watched, WatchedState};
+use super::watched::{NewestInvariants, Watched, WatchedState};
 use super::witness::{Expects, Witness};
 use super::workers::{Task, Worker, add_task, subscribe, workers};
 use super::world::World;
@@ -123,6 +123,7 @@ pub fn simulate<R: Replicated>(
         tasks: Vec::new(),
         expects: Expects::default(),
         key_lifetime: None,
+        invariants: Vec::new(),
         first,
     }
 }
@@ -152,6 +153,7 @@ pub struct Simulation<R: Replicated> {
     tasks: Vec<Task>,
     expects: Expects,
     key_lifetime: Option<Duration>,
+    invariants: Vec<Invariants<R::State>>,
 }
 
 impl<R: Replicated> fmt::Debug for Simulation<R> {
@@ -179,7 +181,8 @@ impl<R: Replicated> Simulation<R> {
         let first: First<Old> = Arc::new(first);
         let (old, new) = (first.clone(), self.first.clone());
         let compare_timers: CompareTimers = Box::new(move |it| later::compare_timers::<Old, R>(it, old(), new()));
-        let older: MakeNodes = Box::new(move |witness| watched_nodes::<Old>(first.clone(), Vec::new(), witness));
+        let older: MakeNodes =
+            Box::new(move |witness| watched_nodes::<Old>(first.clone(), Vec::new(), Vec::new(), witness));
         Self { older: Some(older), compare_timers, expects: Expects { upgrade: true, ..self.expects }, ..self }
     }
 
@@ -197,6 +200,18 @@ impl<R: Replicated> Simulation<R> {
     /// They also send earlier commands again, which must get their first replies.
     pub fn with_idempotency_keys(self) -> Self {
         Self { key_lifetime: R::services().iter().map(|service| service.extensions().keep_keys()).min(), ..self }
+    }
+
+    /// Adds an invariant, which must hold on every node after each command and timer. In an upgrade, it must hold once
+    /// the new versions are in force.
+    pub fn invariant(self, name: &str, holds: impl Fn(&R::State) -> bool + Send + Sync + 'static) -> Self {
+        self.invariants(Invariants::new().with(name, holds))
+    }
+
+    /// Adds several invariants, which `check` can share.
+    pub fn invariants(mut self, invariants: Invariants<R::State>) -> Self {
+        self.invariants.push(invariants);
+        self
     }
 
     /// Lets commands and upgrade methods panic. Each that does must have no effect.
@@ -331,7 +346,7 @@ impl<R: Replicated> Simulation<R> {
     }
 
     fn program(&self, witness: &Arc<Witness>) -> Program {
-        let new = watched_nodes::<R>(self.first.clone(), self.tasks.clone(), witness.clone());
+        let new = watched_nodes::<R>(self.first.clone(), self.tasks.clone(), self.invariants.clone(), witness.clone());
         match &self.older {
             None => new,
             Some(older) => {
@@ -376,9 +391,19 @@ async fn finish_upgrade(
     Ok(())
 }
 
-fn watched_nodes<R: Replicated>(first: First<R>, tasks: Vec<Task>, witness: Arc<Witness>) -> Program {
+fn watched_nodes<R: Replicated>(
+    first: First<R>,
+    tasks: Vec<Task>,
+    invariants: Vec<Invariants<R::State>>,
+    witness: Arc<Witness>,
+) -> Program {
     let of_tasks = witness.clone();
-    let first = move |node| WatchedState { state: first(), node, witness: witness.clone() };
+    let first = move |node| WatchedState {
+        state: first(),
+        node,
+        witness: witness.clone(),
+        invariants: NewestInvariants::new::<R>(&invariants),
+    };
     nodes_with::<Watched<R>>(first, move |replica| {
         tasks.iter().for_each(|task| add_task(&replica, task.clone(), of_tasks.clone()));
         replica

@@ -6,12 +6,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use traitwire::codegen::Unwritten;
-use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
+use traitwire::{Invariants, MethodDescriptor, RpcResult, ServiceDescriptor};
 use traitwire_raft::replicated::Replicated;
 use traitwire_raft::rsm::{ApplyContext, Digest, Effect, PartType, Snapshot, Tree};
 use traitwire_raft::services::raft::NodeId;
 
 use super::witness::{Step, Witness};
+use crate::violation::{Rule, Violation};
 
 /// Services whose commands are recorded.
 pub(super) struct Watched<R>(PhantomData<fn() -> R>);
@@ -21,6 +22,35 @@ pub(super) struct WatchedState<S> {
     pub(super) state: S,
     pub(super) node: NodeId,
     pub(super) witness: Arc<Witness>,
+    pub(super) invariants: NewestInvariants<S>,
+}
+
+/// The invariants of a release. They need not hold until its versions are in force.
+pub(super) struct NewestInvariants<S> {
+    lists: Vec<Invariants<S>>,
+    versions: Vec<(&'static ServiceDescriptor, u32)>,
+}
+
+impl<S> NewestInvariants<S> {
+    pub(super) fn new<R: Replicated>(lists: &[Invariants<S>]) -> Self {
+        let services = if lists.is_empty() { Vec::new() } else { R::services() };
+        let versions = services.into_iter().map(|service| (service, service.extensions().version())).collect();
+        Self { lists: lists.to_vec(), versions }
+    }
+
+    fn check(&self, state: &S, cx: &ApplyContext, step: &str, witness: &Witness) {
+        let is_in_force = |(service, newest): &(&ServiceDescriptor, u32)| {
+            let probe = cx.clone();
+            probe.enter(service, *newest);
+            probe.version() == *newest
+        };
+        if self.versions.iter().all(is_in_force)
+            && let Some(name) = self.lists.iter().find_map(|list| list.first_broken(state))
+        {
+            let what = format!("the invariant \"{name}\" does not hold after {step} at index {}", cx.revision());
+            witness.log.broken(Violation::new(Rule::NoPanic, what));
+        }
+    }
 }
 
 impl<R: Replicated> Replicated for Watched<R> {
@@ -59,7 +89,7 @@ impl<R: Replicated> Replicated for Watched<R> {
     }
 
     fn run(
-        WatchedState { state, node, witness }: &mut Self::State,
+        WatchedState { state, node, witness, invariants }: &mut Self::State,
         cx: &ApplyContext,
         method: &str,
         arguments: &str,
@@ -70,6 +100,7 @@ impl<R: Replicated> Replicated for Watched<R> {
                 witness.panicked(method, arguments);
                 resume_unwind(panic)
             })?;
+        invariants.check(state, cx, method, witness);
         let (method, arguments) = (method.to_owned(), arguments.to_owned());
         let step = Step::Command { is_timer: R::is_timer(&method), method, arguments, outcome: outcome.clone() };
         witness.applied(*node, before, (step, effects_in(cx)), state);
@@ -77,7 +108,7 @@ impl<R: Replicated> Replicated for Watched<R> {
     }
 
     fn upgrade_service(
-        WatchedState { state, node, witness }: &mut Self::State,
+        WatchedState { state, node, witness, invariants }: &mut Self::State,
         cx: &ApplyContext,
         service: &str,
         to: u32,
@@ -87,6 +118,7 @@ impl<R: Replicated> Replicated for Watched<R> {
             witness.upgrade_panicked(service, to);
             resume_unwind(panic);
         }
+        invariants.check(state, cx, "the upgrade", witness);
         witness.applied(*node, before, (Step::Upgrade { service: service.to_owned(), to }, effects_in(cx)), state);
     }
 
