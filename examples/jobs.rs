@@ -11,7 +11,7 @@ use traitwire_raft::rsm::ApplyContext;
 use traitwire_raft::table::{Table, TableSet};
 
 /// A job queue. Each job is finished once, whatever happens to its workers.
-#[traitwire::service(prefix = "jobs", replicated, atomic, events = JobEvent, grpc = "jobs.v1", numbers = "jobs.json")]
+#[traitwire::service(prefix = "jobs", replicated, events = JobEvent, grpc = "jobs.v1", numbers = "jobs.json")]
 trait Jobs {
     /// Adds a job and returns its number.
     #[rpc(tool)]
