@@ -3,7 +3,6 @@
 mod admission;
 mod commands;
 mod dedup;
-pub(super) mod footprints;
 pub(super) mod freeze;
 pub(super) mod limits;
 pub(super) mod memory;

@@ -6,6 +6,7 @@
 mod decisions;
 pub(super) mod dropped;
 pub(super) mod dyn_machine;
+pub(super) mod footprints;
 pub(super) mod halt;
 pub(super) mod header;
 pub(super) mod limits;
@@ -27,6 +28,7 @@ use traitwire::log::{Excerpt, LogThrottle};
 
 use self::dropped::KnownFields;
 use self::dyn_machine::DynMachine;
+use self::footprints::Footprints;
 use self::halt::Halt;
 use self::limits::Limits;
 use self::panics::Panics;
@@ -35,7 +37,6 @@ use self::run::KeyedCommand;
 use self::sessions::{NewSession, SessionNames, Sessions};
 use self::snapshot::RestoredSnapshot;
 use self::upgrades::FailedUpgrade;
-use super::calls::footprints::Footprints;
 use super::checks::tracker::DigestTracker;
 use super::effects::Effects;
 use super::idempotency::IdempotencyCache;

@@ -6,11 +6,11 @@
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::timeout_at;
 
-use super::footprints::{ROOM_PARTS, parts_for};
 use super::limits::commit_deadline;
 use super::submit::Submission;
 use crate::rsm::DynRsm;
-use crate::rsm::state::limits::method_of;
+use crate::rsm::state::footprints::{ROOM_PARTS, parts_for};
+use crate::rsm::state::limits::{NewCommand, method_of};
 use crate::services::raft::MemoryLimits;
 use crate::services::rsm::ReplyErr;
 
@@ -114,7 +114,8 @@ impl DynRsm {
         let Some(state) = state else { return Ok(commands.len()) };
         let now_ms = self.stamp_ms();
         for (position, submission) in commands.iter().enumerate() {
-            match state.check_own_memory(submission, now_ms) {
+            let Submission { command, ticket: request_id, caller, key, .. } = *submission;
+            match state.check_own_memory(NewCommand { command: command.get(), request_id, caller, key }, now_ms) {
                 Ok(()) => {}
                 Err(refusal) if position == 0 => return Err(refusal),
                 Err(_) => return Ok(position),

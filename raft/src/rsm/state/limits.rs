@@ -14,14 +14,14 @@ use traitwire::log::Excerpt;
 use traitwire_raft_client::replicated::call::first_member;
 
 use super::AppliedState;
+use super::footprints::Footprint;
 use super::run::KeyedCommand;
 use super::sessions::ReplyLimit;
 use crate::bugs::bounds::BoundBug;
-use crate::rsm::calls::footprints::Footprint;
-use crate::rsm::idempotency::limit_for;
-use crate::rsm::{ApplyContext, Submission};
+use crate::rsm::ApplyContext;
+use crate::rsm::idempotency::{LoggedKey, limit_for};
 use crate::services::raft::MemoryLimits;
-use crate::services::rsm::ReplyErr;
+use crate::services::rsm::{ReplyErr, Ticket};
 
 /// With this many refused methods, all are refused. Only a state machine whose commands have no fixed names gets there.
 const REFUSED_METHODS_MAX: usize = 256;
@@ -166,6 +166,15 @@ impl AppliedState {
     }
 }
 
+/// A command that is not in the log yet.
+#[derive(Clone, Copy)]
+pub(in crate::rsm) struct NewCommand<'a> {
+    pub(in crate::rsm) command: &'a str,
+    pub(in crate::rsm) request_id: Option<Ticket>,
+    pub(in crate::rsm) caller: Option<&'a str>,
+    pub(in crate::rsm) key: Option<LoggedKey>,
+}
+
 /// What the leader does before the log.
 impl AppliedState {
     /// Whether [`AppliedState::check_own_memory`] may refuse anything. Otherwise it needs no lock of the state.
@@ -177,10 +186,9 @@ impl AppliedState {
     }
 
     /// Checks that this node has memory for what a command may leave behind, at this log time.
-    pub(in crate::rsm) fn check_own_memory(&self, submission: &Submission<'_>, now_ms: u64) -> Result<(), ReplyErr> {
+    pub(in crate::rsm) fn check_own_memory(&self, new: NewCommand<'_>, now_ms: u64) -> Result<(), ReplyErr> {
         let Some(limits) = &self.limits else { return Ok(()) };
-        let Submission { command, ticket: request_id, caller, key, .. } = *submission;
-        let command = command.get();
+        let NewCommand { command, request_id, caller, key } = new;
         // A copy of a command that has run only fetches its reply.
         let has_run = request_id.is_some_and(|id| self.dedup.sessions.has_reply(&id))
             || key.is_some_and(|key| self.dedup.keys.has(key, now_ms));
