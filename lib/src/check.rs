@@ -57,6 +57,10 @@ const SEED_VARIABLE: &str = "TRAITWIRE_TEST_SEED";
 const SEED_DEFAULT: u64 = 1;
 
 const CALLS_DEFAULT: usize = 2_000;
+
+/// While a command has never succeeded, a check goes on up to this many calls, unless its author has set a number.
+const CALLS_MAX_DEFAULT: usize = 6_000;
+
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 /// This many replays miss that two entries of a hash map can swap about once in a million times.
@@ -96,6 +100,7 @@ pub struct Check<'a> {
     target: Box<dyn Target + 'a>,
     seed: Option<u64>,
     calls: usize,
+    calls_max: usize,
     replays: usize,
     timeout: Duration,
     skipped: Vec<String>,
@@ -112,6 +117,7 @@ impl<'a> Check<'a> {
             target,
             seed: None,
             calls: CALLS_DEFAULT,
+            calls_max: CALLS_MAX_DEFAULT,
             replays: 0,
             timeout: TIMEOUT_DEFAULT,
             skipped: Vec::new(),
@@ -128,10 +134,11 @@ impl<'a> Check<'a> {
         self
     }
 
-    /// Sets how many calls the check generates. The default is 2,000. While a command has never succeeded, it goes
-    /// on for up to three times as many.
+    /// Sets how many calls the check generates. The default is 2,000, or up to 6,000 while a command has never
+    /// succeeded.
     pub fn calls(mut self, calls: usize) -> Self {
         self.calls = calls;
+        self.calls_max = calls;
         self
     }
 
@@ -212,7 +219,8 @@ impl<'a> Check<'a> {
             self.target.add_invariant(invariant)?;
         }
         let earlier_release = self.earlier_release.take();
-        let (calls, replays) = (self.calls, self.replays);
+        let calls = self.calls..=self.calls_max;
+        let replays = self.replays;
         let contract = Contract::new(&*self.target, &self.skipped)?;
         let mut search = self.into_search(&contract, seed).await;
         let summary = search.run(calls, replays).await.map_err(|stop| report_of(stop, seed))?;

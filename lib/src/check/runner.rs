@@ -6,10 +6,16 @@ use super::contract::Contract;
 use super::renames::Renames;
 use super::rule::Rule;
 use super::run::{Action, Run, Step};
-use super::shrink::Effort;
 use super::target::{Observation, Request, Target, differences};
 use super::watchdog::Watchdog;
 use super::{panics, report};
+
+/// What some steps have cost.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Effort {
+    pub(super) steps: usize,
+    pub(super) waited: Duration,
+}
 
 /// Invariant: the target has the state of the run that was begun last, and only that run may be continued.
 pub(super) struct Runner<'a> {

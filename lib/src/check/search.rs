@@ -1,5 +1,7 @@
 //! Generates runs until one breaks a rule, or the calls are used up.
 
+use std::ops::RangeInclusive;
+
 use fastrand::Rng;
 use serde_json::Value;
 use traitwire_schema::MethodDescriptor;
@@ -13,9 +15,6 @@ use super::runner::Runner;
 use super::shrink::{has_budget, shrink};
 use super::summary::{CheckSummary, remedies};
 use super::target::{Outcome, Request};
-
-/// While a command has never succeeded, the search goes on for up to this many times its calls.
-const EFFORT_FACTOR_MAX: usize = 3;
 
 /// A long text exceeds the usual limits of 255 and 1,024, and still fits into a report.
 const LONG_TEXT_CHARS: usize = 1_100;
@@ -81,7 +80,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    pub(super) async fn run(&mut self, calls: usize, replays: usize) -> Result<CheckSummary, Stop> {
+    /// Makes the least of `calls`, and more while a command has never succeeded.
+    pub(super) async fn run(&mut self, calls: RangeInclusive<usize>, replays: usize) -> Result<CheckSummary, Stop> {
         self.expect_no_violation(self.prepared.clone()).await?;
         self.explore(calls, replays).await?;
         if let Some(message) = self.summary.unreached() {
@@ -137,12 +137,12 @@ impl<'a> Search<'a> {
         Ok(run)
     }
 
-    async fn explore(&mut self, calls: usize, replays: usize) -> Result<(), Stop> {
+    async fn explore(&mut self, calls: RangeInclusive<usize>, replays: usize) -> Result<(), Stop> {
         let mut failures = Vec::new();
         let mut made = 0;
         while failures.len() < FAILURES_MAX {
-            let needs_more = made >= calls && failures.is_empty() && self.summary.has_unsuccessful_command();
-            let calls_max = if needs_more { calls.saturating_mul(EFFORT_FACTOR_MAX) } else { calls };
+            let needs_more = made >= *calls.start() && failures.is_empty() && self.summary.has_unsuccessful_command();
+            let calls_max = if needs_more { *calls.end() } else { *calls.start() };
             if made >= calls_max {
                 break;
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::rule::Rule;
 use super::run::{Run, Step};
-use super::runner::Runner;
+use super::runner::{Effort, Runner};
 use super::simpler::{size_of_run, smaller_runs};
 
 /// All shrinking in one check ends after replaying this many steps, or after waiting this long.
@@ -13,13 +13,6 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A hash map of two entries has the same order in half of all replays. So twelve miss it once in 4,096 times.
 const DIVERGENCE_TRIES: usize = 12;
-
-/// What shrinking has cost.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Effort {
-    steps: usize,
-    waited: Duration,
-}
 
 /// Whether another failure could be shrunk.
 pub(super) fn has_budget(runner: &Runner<'_>) -> bool {

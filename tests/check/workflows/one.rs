@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use traitwire::{RpcError, ServiceError};
 use traitwire_raft::table::Table;
 
-use super::mistake;
+use super::{Invariant, mistake};
 
 pub(crate) const MISTAKES: [&str; 8] = [
     "`add_line` multiplies the quantity by the price without a check, which overflows.",
@@ -20,7 +20,7 @@ pub(crate) const MISTAKES: [&str; 8] = [
     "`refund` numbers credit notes with a counter that snapshots skip.",
 ];
 
-pub(crate) const INVARIANTS: &[(&str, fn(&Books) -> bool)] = &[
+pub(crate) const INVARIANTS: &[Invariant<Books>] = &[
     ("the net sum of an invoice is that of its lines", |books| {
         books.invoices.iter().all(|(id, invoice)| {
             invoice.net == books.lines.prefix_by((id.as_str(),)).map(|(_, line)| line.cents).sum::<u64>()

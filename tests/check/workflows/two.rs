@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use traitwire::{RpcError, ServiceError};
 use traitwire_raft::table::Table;
 
-use super::mistake;
+use super::{Invariant, mistake};
 
 pub(crate) const MISTAKES: [&str; 8] = [
     "`decline` leaves the quote's timer running, and `expire` unwraps the policy that is gone.",
@@ -21,7 +21,7 @@ pub(crate) const MISTAKES: [&str; 8] = [
     "`withdraw` keeps the reserve of an approved claim.",
 ];
 
-pub(crate) const INVARIANTS: &[(&str, fn(&Insurer) -> bool)] = &[
+pub(crate) const INVARIANTS: &[Invariant<Insurer>] = &[
     ("no policy awards more than its cover", |insurer| {
         insurer.policies.values().all(|policy| policy.awarded <= policy.cover)
     }),
