@@ -3,6 +3,9 @@
 //! A node, the local server, recorded histories and `check` all use this, so a test meets what a node does. They supply
 //! the time, and keep the results.
 
+use std::convert::Infallible;
+use std::panic::resume_unwind;
+
 use super::effects::{Effects, Timer};
 use super::machine::context::ApplyContext;
 use super::machine::digest::Digest;
@@ -146,6 +149,17 @@ impl Runner {
             self.effects.carry_out(cx);
         }
         Ran { result, meter }
+    }
+
+    /// Runs an upgrade method for a test, which needs no digests. Its panic is passed on.
+    pub(crate) fn run_upgrade(&mut self, rules: Rules, cx: &mut ApplyContext, method: impl FnOnce(&ApplyContext)) {
+        let ran = self.run(rules, Step::Upgrade, cx, &mut RunDigests::default(), |cx| {
+            method(cx);
+            Ok::<(), Infallible>(())
+        });
+        if let Err(panic) = ran.result {
+            resume_unwind(panic);
+        }
     }
 
     /// Tells a context the rules that it enforces itself.

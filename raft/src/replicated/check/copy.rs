@@ -1,7 +1,6 @@
 //! One copy of the state under test, which runs commands and takes snapshots as a node does.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io::Read;
 use std::panic::resume_unwind;
 
@@ -68,13 +67,7 @@ impl StateCopy {
 
     /// Runs an upgrade method. Its panic is passed on.
     pub(super) fn upgrade(&mut self, mut cx: ApplyContext, service: &str, to: u32) {
-        let ran = self.runner.run(Rules::NEWEST, Step::Upgrade, &mut cx, &mut RunDigests::default(), |cx| {
-            self.machine.upgrade_service(cx, service, to);
-            Ok::<(), Infallible>(())
-        });
-        if let Err(panic) = ran.result {
-            resume_unwind(panic);
-        }
+        self.runner.run_upgrade(Rules::NEWEST, &mut cx, |cx| self.machine.upgrade_service(cx, service, to));
     }
 
     pub(super) fn digest(&self) -> Sums {

@@ -1,7 +1,6 @@
 //! Runs the commands of a history, and records them.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io::Read;
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -87,13 +86,7 @@ impl HistoryRunner {
         self.versions.set(service, to);
         self.index += 1;
         let mut cx = self.context();
-        let ran = self.runner.run(self.rules, Step::Upgrade, &mut cx, &mut RunDigests::default(), |cx| {
-            self.machine.upgrade_service(cx, service, to);
-            Ok::<(), Infallible>(())
-        });
-        if let Err(panic) = ran.result {
-            resume_unwind(panic);
-        }
+        self.runner.run_upgrade(self.rules, &mut cx, |cx| self.machine.upgrade_service(cx, service, to));
     }
 
     /// Replaces the state by that of a snapshot, which has no timers.
