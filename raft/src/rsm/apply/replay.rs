@@ -104,8 +104,12 @@ fn replay_to(
     state.lookahead.history_end = opened.restored.last_index();
     for read in entries() {
         let (index, entry) = read.map_err(unreadable)?;
-        let changed = verifier.as_ref().zip(Decision::peek(&entry));
-        let changed = changed.and_then(|(verifier, decision)| verifier.before_decision(state, &decision).err());
+        let mut changed = None;
+        if let Some(verifier) = &verifier
+            && let Some(decision) = Decision::peek(&entry)
+        {
+            changed = verifier.before_decision(state, &decision).err();
+        }
         // A changed reply comes first, because it names the method.
         state.apply(index, PreparedEntry::new(&entry)).map_err(ReplayError::Halted)?;
         if let Some(changed) = changed.or_else(|| verifier.as_ref()?.after_entry(state).err()) {
