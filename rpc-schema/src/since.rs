@@ -75,7 +75,9 @@ impl<'a> Search<'a> {
             let is_meant = self.is_meant(variant, value);
             if let Some(since) = variant.since.filter(|since| *since > self.version) {
                 of_any_variant = of_any_variant.or(Some(since));
-                of_this_variant = of_this_variant.or(Some(since).filter(|_| is_meant));
+                if is_meant {
+                    of_this_variant = of_this_variant.or(Some(since));
+                }
             } else if is_meant {
                 in_content = Some(self.value(variant, value, path, depth)?);
             }

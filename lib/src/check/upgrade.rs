@@ -24,7 +24,7 @@ pub(super) async fn check(mut earlier: Search<'_>, calls: usize, mut newer: Sear
 /// Runs steps on the earlier release, and lets each run of the newer one begin with the result.
 async fn hand_over(earlier: &mut Runner<'_>, steps: &[Step], newer: &mut Runner<'_>) -> Result<Run, Stop> {
     let run = earlier.replay(steps).await;
-    let handed_over = earlier.target.hand_over().filter(|_| newer.target.is_replicated());
+    let handed_over = if newer.target.is_replicated() { earlier.target.hand_over() } else { None };
     let Some(handed_over) = handed_over else {
         return Err(Stop::Unreachable("`upgraded_from` needs two replicated services whose state can be saved".into()));
     };

@@ -187,7 +187,7 @@ async fn changes_of_a_batch_are_made_although_their_caller_leaves() {
     }
 }
 
-/// A batch starts only so many calls at once. If those all end within one turn, nothing is left to wake it.
+/// A batch limits how many calls run at once. It must start the next ones even if all running calls end in one poll.
 #[tokio::test]
 async fn a_batch_goes_on_when_all_its_started_calls_end_at_once() {
     const HESITANT_CALLS: u32 = 140;

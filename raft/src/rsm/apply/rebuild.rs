@@ -60,7 +60,7 @@ impl Recovery {
 /// A command or an upgrade that has panicked on this node.
 pub(super) struct PanickedCommand {
     pub(super) index: Index,
-    /// What an operator is told meanwhile.
+    /// The text that `status` shows while the node waits for the leader's decision.
     pub(super) description: String,
     /// What the node exits with if a quorum has run it.
     pub(super) failure: FatalError,

@@ -282,7 +282,9 @@ impl Snapshotter {
             state_check_now: false,
             successor: false,
         };
-        if let Some(reason) = self.reason(state, limit).filter(|_| !keeps_newest) {
+        if let Some(reason) = self.reason(state, limit)
+            && !keeps_newest
+        {
             // A leader whose freeze takes so long that it might lose its leadership hands over first. A node that stops
             // hands over anyway.
             let needs_successor = self.shutdown.is_none() && state.handles.freeze_time.needs_successor(&self.raft);

@@ -97,7 +97,9 @@ impl<'a> DataVerifier<'a> {
             compare_rows(state, state.digests.row_sums(&state.supported).total(), &data.rows, index)?;
             // The previous binary has agreed with every check in the log.
             let differences = &state.digests.differences;
-            if let Some(field) = differences.field().filter(|_| differences.fails_readiness()) {
+            if differences.fails_readiness()
+                && let Some(field) = differences.field()
+            {
                 return Err(ChangedData { field: field.to_owned(), index });
             }
         }

@@ -235,7 +235,7 @@ impl DigestTracker {
         let CheckResult { check, digest_format, replies, state, rows } = result;
         // A release with another format of digests has written this result. It cannot be held against this node.
         let is_comparable = digest_format == DIGEST_FORMAT;
-        let rows = rows.filter(|_| is_comparable);
+        let rows = if is_comparable { rows } else { None };
         // A snapshot is taken where a check begins. A node that has restored it meets the result without digests.
         let own = self.open_check.take_if(|digests| digests.mark == check);
         if own.is_some()

@@ -116,8 +116,11 @@ impl AppliedState {
         if is_excused && !did_differ {
             self.digests.differences.mark_as_older();
         }
+        let Some(ended) = ended else { return Ok(()) };
         // Only a result that was written after this process started says anything about its binary.
-        let Some(ended) = ended.filter(|_| index > self.lookahead.history_end) else { return Ok(()) };
+        if index <= self.lookahead.history_end {
+            return Ok(());
+        }
         if ended.has_confirmed_replies {
             self.digests.is_binary_confirmed = true;
         }

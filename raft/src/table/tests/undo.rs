@@ -31,7 +31,8 @@ fn change_anything(state: &mut State, model: &mut StateModel, cx: &ApplyContext,
     cx.set_timer("ring", random.u8(..4).to_string(), random.u64(1..1_000), "{}".to_owned());
     for _ in 0..random.usize(..40) {
         let side = random.usize(..2);
-        let (table, map) = (&mut state.pair[side], &mut model.pair[side]);
+        let table = &mut state.pair[side];
+        let map = &mut model.pair[side];
         match random.u8(..100) {
             0 => {
                 let place = random.u8(..2);
@@ -44,11 +45,13 @@ fn change_anything(state: &mut State, model: &mut StateModel, cx: &ApplyContext,
             }
             // This is stored in chunks.
             2 => {
-                let (key, large) = (name(random), "l".repeat(300_000));
+                let key = name(random);
+                let large = "l".repeat(300_000);
                 assert_eq!(table.insert(key.clone(), large.clone()), map.insert(key, large));
             }
             3..8 => {
-                let (from, count) = (name(random), random.usize(..60));
+                let from = name(random);
+                let count = random.usize(..60);
                 let _rest = table.remove_range(from.clone().., count);
                 let removed: Vec<Name> = map.range(from..).take(count).map(|(key, _)| key.clone()).collect();
                 map.retain(|key, _| !removed.contains(key));
