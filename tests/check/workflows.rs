@@ -1,6 +1,7 @@
 //! Services with workflows and eight mistakes each, which a model wrote from the guide without seeing the check.
 
 mod one;
+mod three;
 mod two;
 
 use std::cell::Cell;
@@ -9,6 +10,9 @@ use traitwire::Check;
 use traitwire_raft::replicated::Replicated;
 
 use crate::{failure, replicated, seeds};
+
+/// The share of runs that must find their mistake.
+const PERCENT_MIN: usize = 85;
 
 thread_local! {
     static MISTAKE: Cell<u8> = const { Cell::new(0) };
@@ -54,6 +58,7 @@ fn count_found<R: Replicated<State: Default>>(invariants: &[Invariant<R::State>]
 
 type Invoices = one::InvoicesCalls<one::Books>;
 type Insurance = two::InsuranceCalls<two::Insurer>;
+type Rentals = three::RentalCalls<three::Agency>;
 
 #[test]
 fn each_command_succeeds() {
@@ -63,9 +68,16 @@ fn each_command_succeeds() {
 
 #[test]
 fn most_runs_find_their_mistake() {
-    const PERCENT_MIN: usize = 85;
     let of_invoices = count_found::<Invoices>(one::INVARIANTS, one::MISTAKES);
     let of_insurance = count_found::<Insurance>(two::INVARIANTS, two::MISTAKES);
     let runs = (one::MISTAKES.len() + two::MISTAKES.len()) * seeds(5).count();
     assert!((of_invoices + of_insurance) * 100 >= runs * PERCENT_MIN, "{of_invoices} and {of_insurance} of {runs}");
+}
+
+/// The check was not tuned on this service, which was first run when it was finished.
+#[test]
+fn so_do_those_of_a_further_service() {
+    assert_reached::<Rentals>(three::INVARIANTS);
+    let found = count_found::<Rentals>(three::INVARIANTS, three::MISTAKES);
+    assert!(found * 100 >= three::MISTAKES.len() * seeds(5).count() * PERCENT_MIN, "{found}");
 }

@@ -1,4 +1,5 @@
 //! Replicated services: one trait is the state machine, the node and the client.
+mod atomic;
 mod batches;
 mod careless;
 mod changes;

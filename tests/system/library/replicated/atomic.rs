@@ -1,0 +1,100 @@
+//! What an operator sees of a node is the same before and after a command of an `atomic` service that fails.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use traitwire::{Code, RpcClient, RpcError, RpcResult};
+use traitwire_raft::rsm::NodeConfig;
+use traitwire_raft::table::Table;
+use traitwire_testkit::wait::soon;
+
+use super::versions::open;
+
+#[traitwire::service(prefix = "notes", replicated, atomic, events = u8)]
+trait Notes {
+    /// Makes the changes that follow from the seed, and then fails if it is told to.
+    fn change(&mut self, cx: &NotesContext, seed: u64, fails: bool) -> RpcResult<()>;
+    #[rpc(timer)]
+    fn remind(&mut self, seed: u64);
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Notebook {
+    changes: u64,
+    pages: Table<u8, String>,
+}
+
+impl Notes for Notebook {
+    fn change(&mut self, cx: &NotesContext, seed: u64, fails: bool) -> RpcResult<()> {
+        let mut random = fastrand::Rng::with_seed(seed);
+        for _ in 0..12 {
+            let key = random.u8(..30);
+            self.changes += 1;
+            match random.u8(..40) {
+                0 => self.pages.clear(),
+                1 => drop(self.pages.insert(key, "large".repeat(60_000))),
+                2 | 3 => drop(self.pages.remove_range(key.., 5)),
+                4..8 => drop(self.pages.remove(&key)),
+                8..12 => cx.timer(key).cancel(),
+                12..18 => cx.timer(key).after(Duration::from_secs(86_400)).remind(seed),
+                18..22 => cx.emit(key),
+                _ => self.pages.entry(key).or_default().push(random.alphabetic()),
+            }
+        }
+        if fails { Err(RpcError::new(Code::Aborted, "as told")) } else { Ok(()) }
+    }
+
+    fn remind(&mut self, _: u64) {}
+}
+
+/// All items of a listing of the state, without their dates, which follow the system's clock.
+async fn listed(client: &RpcClient, method: &str, mut arguments: Value, list: &str) -> Vec<Value> {
+    let mut items = Vec::new();
+    loop {
+        let page: Value = soon(client.try_call(method, &arguments)).await.unwrap();
+        for mut item in page[list].as_array().unwrap().clone() {
+            item.as_object_mut().unwrap().retain(|name, _| name != "due" && name != "date");
+            items.push(item);
+        }
+        if page["next"].is_null() {
+            return items;
+        }
+        arguments["cursor"] = page["next"].clone();
+    }
+}
+
+/// The plain field, the rows, the timers and the events.
+async fn contents(client: &RpcClient) -> [Vec<Value>; 4] {
+    let field: Value = soon(client.try_call("backup.state.get", &json!({ "table": "changes" }))).await.unwrap();
+    [
+        vec![field["row"]["value"].clone()],
+        listed(client, "backup.state.rows", json!({ "table": "pages", "value_bytes": 1 << 20 }), "rows").await,
+        listed(client, "backup.state.timers", json!({}), "timers").await,
+        listed(client, "backup.state.events", json!({}), "commands").await,
+    ]
+}
+
+#[tokio::test]
+async fn a_failed_command_changes_no_field_row_timer_or_event() {
+    let mut random = crate::common::random();
+    let directory = tempfile::tempdir().unwrap();
+    let mut has_changed = [false; 4];
+    for _restart in 0..4 {
+        let (node, client) = open::<NotesCalls<Notebook>>(&NodeConfig::new("notes", 1, directory.path()));
+        let notes = NotesStub::new(client.clone());
+        for _ in 0..10 {
+            let seed = random.u64(..);
+            let before = contents(&client).await;
+            assert_eq!(soon(notes.change(seed, true)).await.unwrap_err().code(), Code::Aborted);
+            assert!(contents(&client).await == before, "the failed command {seed} has left a trace");
+
+            soon(notes.change(seed, false)).await.unwrap();
+            for (part, after) in contents(&client).await.iter().enumerate() {
+                has_changed[part] |= *after != before[part];
+            }
+        }
+        node.stop().await;
+    }
+    assert_eq!(has_changed, [true; 4], "the same commands change each part when they succeed");
+}
