@@ -67,6 +67,7 @@ use self::log::calendar::system_ms;
 use self::log::decision::Decision;
 use self::log::entry::Action;
 pub(crate) use self::log::entry::runs_command;
+use self::log::variants::Variants;
 use self::space::budget::Budget;
 use self::state::dropped::{DropRules, KnownFields};
 use self::state::dyn_machine::invalid;
@@ -175,6 +176,7 @@ impl DynRsm {
         let declared = start.drop_rules.declared.clone();
         // Only a test of the simulator shrinks the limits.
         let limits = tiny_limits().unwrap_or(start.limits);
+        let binary_since = start.binary.since;
         let waiters = Waiters::default();
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
         let state = applier.state.clone();
@@ -182,8 +184,15 @@ impl DynRsm {
         let status = applier.status.clone();
         let budget = Arc::new(Budget::new());
         let problems = raft.shared_problems();
-        let reporter =
-            Arc::new(Reporter { status: status.clone(), budget: budget.clone(), limits, problems, supported });
+        let reporter = Arc::new(Reporter {
+            status: status.clone(),
+            budget: budget.clone(),
+            limits,
+            problems,
+            supported,
+            binary_since,
+            variants: Variants::new((machine_type.variant_names)()),
+        });
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces
         // full snapshots for followers, and one answers the leader's polls.
@@ -402,7 +411,7 @@ impl DynRsm {
         self.status.summary().checks.is_on_trial
     }
 
-    /// Whether the data has begun to differ from that of a quorum under this binary.
+    /// Whether the replies or the data have begun to differ from the right ones under this binary.
     pub(crate) fn has_new_difference(&self) -> bool {
         self.status.summary().checks.has_new_difference
     }

@@ -1,12 +1,14 @@
 //! The fields of a method's arguments.
 
+use std::collections::BTreeSet;
+
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
 use crate::check::check_definition;
 use crate::schema::{Definitions, ROOT, Schema, Type};
 use crate::since::{TooNew, too_new};
-use crate::{MethodDescriptor, Parameters, ViolationKind};
+use crate::{MethodDescriptor, Parameters, ViolationKind, variants};
 
 /// The names of the fields of a method's message, in the order of declaration. `None` if the message is not an object
 /// with named fields but, for example, an enum, a map or a number; a call by position gives such a message as its only
@@ -54,6 +56,18 @@ impl ArgumentRules {
     /// The first variant in valid arguments that needs a version of their service above `version`.
     pub fn too_new(&self, arguments: &Value, version: u32) -> Option<TooNew> {
         too_new(&self.0[ROOT], &self.0, arguments, version)
+    }
+
+    /// Names the variants of enums that the arguments can have, such as `warehouse:South`.
+    #[doc(hidden)]
+    pub fn variants(&self) -> BTreeSet<String> {
+        variants::in_schema(&self.0[ROOT], &self.0)
+    }
+
+    /// Names those that these arguments have.
+    #[doc(hidden)]
+    pub fn variants_in(&self, arguments: &Value) -> BTreeSet<String> {
+        variants::in_value(&self.0[ROOT], &self.0, arguments)
     }
 
     /// Whether the field `list` is a list of objects with the field `name`.

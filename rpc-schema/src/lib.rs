@@ -70,6 +70,7 @@ mod since;
 pub mod testing;
 #[doc(hidden)]
 pub mod text;
+mod variants;
 
 #[doc(hidden)]
 pub use arguments::ArgumentRules;

@@ -148,6 +148,17 @@ pub fn check_version(method: &'static MethodDescriptor, json: &str, version: u32
     Err(RpcError::new(crate::Code::FailedPrecondition, message).not_executed())
 }
 
+/// Names the variants of enums that the arguments of a method can have.
+pub fn variants(method: &'static MethodDescriptor) -> Vec<String> {
+    rules::rules(method).variants().into_iter().collect()
+}
+
+/// Names those that valid arguments have.
+pub fn variants_in(method: &'static MethodDescriptor, json: &str) -> RpcResult<Vec<String>> {
+    let arguments = serde_json::from_str(&message(method, json)).map_err(|error| misfit(method, &error))?;
+    Ok(rules::rules(method).variants_in(&arguments).into_iter().collect())
+}
+
 /// The error for arguments that are wrong as a whole, or whose mistake `why` locates itself.
 fn misfit(method: &MethodDescriptor, why: &dyn std::fmt::Display) -> RpcError {
     RpcError::invalid_argument(format!("the arguments do not fit `{}`: {}", method.name, brief(why)))

@@ -86,7 +86,7 @@ impl Freshness {
     /// was compared, or a rollout would go on before anybody knows.
     pub(super) fn check_data(&self, rsm: &DynRsm) -> Result<(), String> {
         if rsm.has_new_difference() {
-            return Err("the data of this node differs from that of a majority: see `status`".to_owned());
+            return Err("the data of this node differs from that of the others: see `status`".to_owned());
         }
         if !rsm.is_on_trial() {
             return Ok(());

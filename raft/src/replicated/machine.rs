@@ -175,6 +175,14 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         Methods::for_services::<R>().check_version(command, version_of)
     }
 
+    fn variant_names() -> Option<Vec<String>> {
+        Some(Methods::for_services::<R>().variant_names())
+    }
+
+    fn variants_in(command: &str) -> Result<Vec<String>, InvalidInput> {
+        Methods::for_services::<R>().variants_in(command)
+    }
+
     /// Runs a command or a timer, and returns its reply or its error as JSON. Fails only if the call is invalid.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {

@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use traitwire::codegen::{check_version, text, unknown_method, usual_form};
+use traitwire::codegen::{check_version, text, unknown_method, usual_form, variants, variants_in};
 use traitwire::{Bytes, MethodDescriptor, RpcError, RpcResult, ServiceDescriptor};
 use traitwire_raft_client::replicated::call::LoggedCall;
 
@@ -87,10 +87,30 @@ impl Methods {
         })
     }
 
-    /// The names of the methods that may change the state.
+    /// The methods that may change the state.
+    fn commands(&self) -> impl Iterator<Item = &'static MethodDescriptor> {
+        (self.services)()
+            .into_iter()
+            .flat_map(|service| service.methods)
+            .copied()
+            .filter(|method| !method.is_read_only())
+    }
+
     pub(super) fn command_names(&self) -> Vec<&'static str> {
-        let methods = (self.services)().into_iter().flat_map(|service| service.methods);
-        methods.filter(|method| !method.is_read_only()).map(|method| method.name).collect()
+        self.commands().map(|method| method.name).collect()
+    }
+
+    /// Names the variants that the arguments of commands can have, such as `stock.deliver to:South`.
+    pub(super) fn variant_names(&self) -> Vec<String> {
+        self.commands().flat_map(|method| with_method(method, variants(method))).collect()
+    }
+
+    /// Names those that a valid call has.
+    pub(super) fn variants_in(&self, command: &str) -> Result<Vec<String>, InvalidInput> {
+        LoggedCall::read(command, |name, arguments| {
+            let method = self.find(name).map_err(invalid)?;
+            Ok(with_method(method, variants_in(method, arguments).map_err(invalid)?))
+        })
     }
 
     pub(super) fn service_names(&self) -> Vec<&'static str> {
@@ -110,6 +130,10 @@ impl Methods {
     pub(super) fn event_stream(&self) -> Option<&'static str> {
         event_streams_of((self.services)()).next()
     }
+}
+
+fn with_method(method: &MethodDescriptor, variants: Vec<String>) -> Vec<String> {
+    variants.into_iter().map(|variant| format!("{} {variant}", method.name)).collect()
 }
 
 /// Turns the error of a check into that of a state machine.

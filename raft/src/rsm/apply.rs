@@ -105,7 +105,7 @@ impl Applier {
         state.lookahead.history_end = last_index;
         state.cluster = Some(raft.cluster().into());
 
-        let status = Arc::new(ApplyStatus::new(last_index, binary, drop_rules.holds_version));
+        let status = Arc::new(ApplyStatus::new(last_index, binary.id, drop_rules.holds_version));
         // A replay that has failed may have left the state half changed, so no query may read it.
         status.set_rebuilding(failure.is_some());
         status.applied.set(state.position.index);

@@ -5,7 +5,24 @@ use std::io::{self, Read};
 use std::sync::LazyLock;
 
 use super::Digest;
+use super::log::calendar::system_ms;
 use crate::platform;
+
+/// The binary that a node runs.
+#[derive(Clone, Copy)]
+pub(super) struct Binary {
+    /// See [`binary_id`].
+    pub(super) id: u64,
+    /// When the node first ran it, in milliseconds since 1970.
+    pub(super) since: u64,
+}
+
+impl Binary {
+    /// That of this process, as if it were new.
+    pub(super) fn new(machine_name: &str) -> Self {
+        Self { id: binary_id(machine_name), since: system_ms().unwrap_or(0) }
+    }
+}
 
 /// A number that changes whenever another executable, or another state machine in it, runs on the data.
 pub(super) fn binary_id(machine_name: &str) -> u64 {

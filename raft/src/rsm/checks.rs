@@ -4,7 +4,9 @@
 //! node's own digests, with those of its changed `rows`. `docs/internals/state-machine.md` has the whole picture.
 
 pub(super) mod differences;
+mod dispute;
 pub(super) mod policy;
 pub(super) mod rows;
+pub(super) mod seniority;
 pub(super) mod tally;
 pub(super) mod tracker;

@@ -5,3 +5,4 @@ pub(super) mod clock;
 pub(super) mod decision;
 pub(super) mod entry;
 pub(super) mod known_commands;
+pub(super) mod variants;

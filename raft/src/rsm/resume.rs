@@ -55,8 +55,11 @@ pub(super) fn resume(
 
     // The marker says how far the last run has applied the log, with which binary, and with which results.
     let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
-    let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == start.binary);
+    let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == start.binary.id);
     let record = marker.as_ref().and_then(|marker| marker.data.clone()).unwrap_or_default();
+    if is_same_binary {
+        start.binary.since = record.binary_since;
+    }
     // A field that this binary has again is protected again.
     let mut dropped_fields = record.dropped_fields;
     dropped_fields.retain(|name| !start.state.supported.has_field(name));

@@ -83,8 +83,10 @@ pub(super) struct CheckSummary {
     pub(super) last_result: Option<StateCheck>,
     /// Whether the binary is new, and no check has compared its data since.
     pub(super) is_on_trial: bool,
-    /// Whether the data has begun to differ from a quorum's under this binary.
+    /// Whether the replies or the data have begun to differ from the right ones under this binary.
     pub(super) has_new_difference: bool,
+    /// Whether a check has found that they may be wrong, for whatever reason.
+    pub(super) is_in_doubt: bool,
     /// At a leader: the highest applied index with which a member has asked for a comparison of the states.
     pub(super) state_check_asked_at: Option<Index>,
 }

@@ -1,5 +1,5 @@
-//! Records in the log which commands every voter understands. Until then, the leader refuses new ones, so that a
-//! rolling upgrade stops no node.
+//! Records in the log which commands and variants every voter understands. Until then, the leader refuses new ones, so
+//! that a rolling upgrade stops no node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,18 @@ pub(super) async fn keep_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
     let names = (rsm.machine_type().command_names)();
     loop {
         let inquiry = rsm.command_inquiries().begin();
-        if rsm.raft().is_leader() && !names.is_empty() && !rsm.has_known_commands(&names) {
+        if rsm.raft().is_leader() && !names.is_empty() && !are_all_listed(&rsm, &names) {
             add_known(&rsm, &others).await;
         }
         drop(inquiry);
         sleep(PAUSE_MIN).await;
         let _ = timeout(INTERVAL, rsm.command_inquiries().wanted()).await;
     }
+}
+
+/// Whether the log lists these commands, and the variants of this binary.
+fn are_all_listed(rsm: &DynRsm, commands: &[&str]) -> bool {
+    rsm.has_known_commands(commands) && rsm.has_known_commands(&rsm.variants_to_list())
 }
 
 /// Asks all members for their commands, and records in the log those that all of them understand.
@@ -48,10 +53,10 @@ async fn add_known(rsm: &DynRsm, others: &Others) {
         return;
     }
     let mut names = (rsm.machine_type().command_names)();
-    // `has_known_commands` says that the log already lists all of these.
-    if rsm.has_known_commands(&names) || rsm.versions().holds_version {
+    if are_all_listed(rsm, &names) || rsm.versions().holds_version {
         return;
     }
+    let mut variants = rsm.variants_to_list();
     let members = rsm.raft().membership().borrow().membership.nodes();
     for member in members.into_iter().filter(|member| *member != rsm.raft().id()) {
         let Some(stub) = others.rsm(member) else { return };
@@ -66,11 +71,18 @@ async fn add_known(rsm: &DynRsm, others: &Others) {
             return;
         }
         names.retain(|name| status.commands.iter().any(|known| known == name));
+        if !variants.is_empty() {
+            let report = timeout(ANSWER_TIME, rsm.raft().report_of(member)).await;
+            if !matches!(report, Ok(Ok(report)) if rsm.has_same_variants(&report)) {
+                variants.clear();
+            }
+        }
     }
+    let added = names.join(", ");
+    names.extend(variants);
     if rsm.has_known_commands(&names) || timeout(RISE_WAIT_MAX, has_upgraded(rsm)).await != Ok(true) {
         return;
     }
-    let added = names.join(", ");
     // This writes the entry that lists them.
     match rsm.know_commands(&names).await {
         Ok(()) => tracing::info!(commands = added, "every voter understands these commands"),

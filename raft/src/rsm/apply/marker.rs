@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::core::Restored;
+use crate::rsm::binary::Binary;
 use crate::rsm::checks::differences::Differences;
 use crate::rsm::checks::tracker::{CheckState, HashedState};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
@@ -82,6 +83,9 @@ pub(in crate::rsm) struct DataRecord {
     pub(in crate::rsm) is_audited: bool,
     /// The fields whose data a start has agreed to drop. The newest snapshot may still have it.
     pub(in crate::rsm) dropped_fields: BTreeSet<String>,
+    /// When the node first ran the binary, in milliseconds since 1970.
+    #[serde(default)]
+    pub(in crate::rsm) binary_since: u64,
 }
 
 impl AppliedMarker {
@@ -155,7 +159,7 @@ impl Envelope {
 pub(in crate::rsm) struct MarkerWriter {
     disk: Arc<dyn Disk>,
     incarnation: Incarnation,
-    binary: u64,
+    binary: Binary,
     /// Whether the file is of another binary. It stays until this one has shown that it agrees with the cluster, or has
     /// led and so answered callers. Until then, the other binary can return if this one is wrong.
     is_inherited: bool,
@@ -172,13 +176,13 @@ pub(in crate::rsm) struct MarkerWriter {
 }
 
 impl MarkerWriter {
-    /// Spawns the task that writes the file. `binary` is the `binary_id` of this process, and `found` is the marker
+    /// Spawns the task that writes the file. `binary` is that of this process, and `found` is the marker
     /// that the data directory has. If another binary has written that, it is *inherited*, and is not overwritten until
     /// this binary leads or a check confirms its replies. The rate limit begins with a whole burst of writes allowed.
     pub(in crate::rsm) fn start(
         disk: Arc<dyn Disk>,
         incarnation: Incarnation,
-        binary: u64,
+        binary: Binary,
         found: Option<&AppliedMarker>,
         dropped_fields: BTreeSet<String>,
     ) -> Self {
@@ -188,7 +192,7 @@ impl MarkerWriter {
             disk,
             incarnation,
             binary,
-            is_inherited: found.is_some_and(|marker| marker.binary != binary),
+            is_inherited: found.is_some_and(|marker| marker.binary != binary.id),
             written_index: found.map_or(0, |marker| marker.index),
             written_hash_index: None,
             dropped_fields,
@@ -241,7 +245,8 @@ impl MarkerWriter {
             return false;
         }
         let replies = state.digests.unconfirmed();
-        let first_reply = if differs || state.digests.check_state() == CheckState::Disputed {
+        let is_disputed = state.digests.check_state() == CheckState::Disputed;
+        let first_reply = if differs || is_disputed {
             // Replies that are in dispute, or follow from data that differs, must not keep another binary out.
             0
         } else {
@@ -252,7 +257,7 @@ impl MarkerWriter {
         self.written_hash_index = hash_index;
         self.latest.send_replace(Some(AppliedMarker {
             incarnation: self.incarnation,
-            binary: self.binary,
+            binary: self.binary.id,
             index: state.position.index,
             term: state.position.term,
             digest_format: DIGEST_FORMAT,
@@ -260,11 +265,13 @@ impl MarkerWriter {
             replies: replies.sums,
             fields: state.known_fields.clone(),
             data: Some(DataRecord {
-                rows: state.digests.row_sums(&state.supported).total(),
-                state: state.digests.hashed_state.clone(),
+                // Nor must the data of commands whose replies are in dispute.
+                rows: if is_disputed { Sums::new() } else { state.digests.row_sums(&state.supported).total() },
+                state: if is_disputed { None } else { state.digests.hashed_state.clone() },
                 differences: state.digests.differences.clone(),
                 is_audited: state.handles.tables.readability.lock().are_all_readable(),
                 dropped_fields: self.dropped_fields.clone(),
+                binary_since: self.binary.since,
             }),
         }));
         true

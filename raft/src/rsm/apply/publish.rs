@@ -36,7 +36,8 @@ impl Applier {
         summary.checks.state_values = state.digests.state_values;
         summary.checks.last_result = state.digests.last_result();
         summary.checks.is_on_trial = state.digests.is_on_trial && state.versions.rsm().checks_consistency();
-        summary.checks.has_new_difference = state.digests.differences.fails_readiness();
+        summary.checks.has_new_difference = state.digests.fails_readiness();
+        summary.checks.is_in_doubt = state.digests.is_in_doubt();
     }
 
     /// Reports the problems that only a decision or a restore changes, or that they are over.

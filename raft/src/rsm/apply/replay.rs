@@ -13,6 +13,7 @@ use super::marker::AppliedMarker;
 use super::verify::{ChangedData, DataVerifier};
 use crate::rows::{Backend, RowStore, TablesHeader, decode_ends, serde_context};
 use crate::rsm::InvalidInput;
+use crate::rsm::checks::rows::RowSums;
 use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
@@ -63,7 +64,11 @@ pub(crate) fn replay(
         return Err(FatalError::Snapshot { index, error: invalid(refusal).into() });
     }
     match replay_to(&mut state, opened, opened.restored.last_index(), None, None) {
-        Ok(()) => Ok(Box::new(state.snapshot())),
+        Ok(()) => {
+            // The state begins a new cluster, in which no other node has different rows.
+            state.digests.replace_row_sums(RowSums::default());
+            Ok(Box::new(state.snapshot()))
+        }
         Err(ReplayError::Disk(error)) => Err(error),
         Err(ReplayError::Halted(halt)) => Err(halt.into()),
         Err(ReplayError::Changed(_)) => unreachable!("nothing was compared"),

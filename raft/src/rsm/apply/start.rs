@@ -3,7 +3,7 @@
 use super::marker::MarkerWriter;
 use super::rebuild::InitialSnapshot;
 use crate::FatalError;
-use crate::rsm::binary::binary_id;
+use crate::rsm::binary::Binary;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::space::quota::Quota;
 use crate::rsm::space::shares::memory_limits;
@@ -18,8 +18,7 @@ pub(in crate::rsm) struct Start {
     /// What has gone wrong while the log was replayed. The node then opens, and exits with this.
     pub(in crate::rsm) failure: Option<FatalError>,
     pub(in crate::rsm) drop_rules: DropRules,
-    /// See [`binary_id`].
-    pub(in crate::rsm) binary: u64,
+    pub(in crate::rsm) binary: Binary,
     /// What this node asks its leader to write into the log.
     pub(in crate::rsm) limits: MemoryLimits,
 }
@@ -29,7 +28,7 @@ impl Start {
     pub(in crate::rsm) fn new(state: AppliedState, snapshot: Option<&SnapshotMeta>) -> Self {
         let initial = if snapshot.is_some() { InitialSnapshot::Gone } else { InitialSnapshot::freeze(&state) };
         let limits = memory_limits(&Quota::Unlimited, None);
-        let binary = binary_id((state.machine.machine_type().name)());
+        let binary = Binary::new((state.machine.machine_type().name)());
         Self { binary, state, initial, marker: None, failure: None, drop_rules: DropRules::default(), limits }
     }
 

@@ -10,10 +10,13 @@ use crate::bugs::versions::VersionBug;
 use crate::rsm::log::entry::Action;
 use crate::rsm::log::known_commands::Inquiries;
 use crate::rsm::{DynRsm, deadline_within, entry_id};
+use crate::services::raft::NodeReport;
 use crate::services::rsm::ReplyErr;
 
 /// How long a command waits while the leader finds out whether all members know it. That includes a version's rise.
 const ASKING_WAIT_MAX: Duration = Duration::from_secs(3);
+
+const UPGRADE_THE_REST: &str = "upgrade the remaining nodes, and end any `--hold-version`";
 
 impl DynRsm {
     /// Refuses a command with a variant that needs a later version of its service. Some voter may not know it.
@@ -49,9 +52,30 @@ impl DynRsm {
         if is_known.unwrap_or(true) || RsmBug::UnknownCommandIgnored.is_seeded() {
             return Ok(());
         }
-        let message =
-            format!("not every voter knows `{name}` yet: upgrade the remaining nodes, and end any `--hold-version`");
-        Err(ReplyErr::NotYetKnown(message))
+        Err(ReplyErr::NotYetKnown(format!("not every voter knows `{name}` yet: {UPGRADE_THE_REST}")))
+    }
+
+    /// Refuses a command with a variant that some voter may not know, although no mark says so.
+    pub(super) async fn check_every_voter_reads(&self, command: &str) -> Result<(), ReplyErr> {
+        let commands = &self.handles.commands;
+        let variants = (self.machine_type.variants_in)(command)?;
+        let first_unknown = || variants.iter().find(|name| commands.has(name) == Some(false));
+        // The last member may have been upgraded a moment ago.
+        if first_unknown().is_some() && self.raft.is_leader() {
+            let _ = timeout_at(deadline_within(ASKING_WAIT_MAX), commands.inquiries().ask()).await;
+        }
+        let Some(name) = first_unknown().filter(|_| !VersionBug::NewVariantPasses.is_seeded()) else { return Ok(()) };
+        Err(ReplyErr::NotYetKnown(format!("not every voter knows the variant `{name}` yet: {UPGRADE_THE_REST}")))
+    }
+
+    /// The variants of this binary, as the log is to list them. Empty while it cannot list any.
+    pub(crate) fn variants_to_list(&self) -> Vec<&str> {
+        if self.status.rsm_version().lists_variants() { self.reporter.variants.names() } else { Vec::new() }
+    }
+
+    /// Whether a member reports the same variants as this binary has.
+    pub(crate) fn has_same_variants(&self, report: &NodeReport) -> bool {
+        report.variants == self.reporter.variants.checksum()
     }
 
     /// Commits the cluster's first list of known commands: all those of this binary. The other nodes are not asked,
@@ -65,7 +89,7 @@ impl DynRsm {
     /// If this node does not lead, or a step takes too long. The list may still be committed. The user's command has
     /// not been proposed, so it has no effect and can safely be sent again.
     pub(crate) async fn name_first_commands(&self) -> Result<(), ReplyErr> {
-        let names = (self.machine_type.command_names)();
+        let mut names = (self.machine_type.command_names)();
         if names.is_empty() {
             return Ok(());
         }
@@ -77,6 +101,7 @@ impl DynRsm {
         if self.handles.commands.are_named() {
             return Ok(());
         }
+        names.extend(self.variants_to_list());
         // `know_commands` commits the list. Its error may say "submitted", which the user would take to be about their
         // command, so `not_submitted` clears that flag.
         self.know_commands(&names).await.map_err(ReplyErr::not_submitted)

@@ -174,6 +174,9 @@ impl DynRsm {
                 self.check_every_voter_knows(method).await?;
                 last_method = Some(method);
             }
+            if self.reporter.variants.may_be_unknown(&self.handles.commands) {
+                Box::pin(self.check_every_voter_reads(submission.command.get())).await?;
+            }
             if submission.key.is_some() {
                 self.admit_key(submission.command.get()).await?;
             }

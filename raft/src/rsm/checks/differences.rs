@@ -16,7 +16,7 @@ const CAUSE: &str = "A command depends on its node, or stores something else tha
 pub(in crate::rsm) struct Difference {
     pub(in crate::rsm) check: Index,
     pub(in crate::rsm) field: String,
-    /// Whether no quorum has the same. Otherwise one has, and this node is not in it.
+    /// Whether no data counts as right. Otherwise that of a quorum does, or that of a leader with an older binary.
     pub(in crate::rsm) is_disputed: bool,
 }
 
@@ -108,16 +108,16 @@ impl Differences {
         let (data, Difference { check, field, is_disputed }) = self.first()?;
         let field = Excerpt(field);
         let what = match (data, is_disputed) {
-            (Data::State, false) => format!("the state of this node differs in `{field}` from that of a majority"),
-            (Data::Rows, false) => format!("the rows of this node differ in `{field}` from those of a majority"),
+            (Data::State, false) => format!("the state of this node differs in `{field}` from that of the others"),
+            (Data::Rows, false) => format!("the rows of this node differ in `{field}` from those of the others"),
             (Data::State, true) => format!("the states of the nodes differ in `{field}`, and no majority has the same"),
             (Data::Rows, true) => format!("the rows of the nodes differ in `{field}`, and no majority has the same"),
         };
         let remedy = if *is_disputed {
             "Start the missing nodes, or the release that all ran before. If that does not help, keep the right node"
         } else if self.is_after(snapshot) {
-            "This node keeps its snapshot from before: start the release that the majority runs. If it has that \
-             already, start it with an empty directory"
+            "This node keeps its snapshot from before: start the release of the nodes that are ready. If it has \
+             that already, start it with an empty directory"
         } else {
             "Correct that, and start this node with an empty directory"
         };

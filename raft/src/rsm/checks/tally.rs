@@ -1,8 +1,10 @@
-//! What the reports of the nodes allow a leader to decide. A quorum of the voters is taken to be right.
+//! What the reports of the nodes allow a leader to decide. A quorum of the voters is taken to be right, except
+//! where it owes that to a new release.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::seniority::{Digests, Seniority};
 use crate::rsm::log::decision::{CheckResult, Comparison, Decision};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::services::raft::{Index, Membership, NodeId, NodeReport};
@@ -12,7 +14,7 @@ type Reports = BTreeMap<NodeId, NodeReport>;
 /// The result of a check so far.
 pub(in crate::rsm) struct Tally {
     pub(in crate::rsm) result: CheckResult,
-    /// If the result disputes something: the voters that have not reported, and may still change that.
+    /// If no quorum is behind the result: the voters that have not reported, and may still change that.
     pub(in crate::rsm) awaited: Vec<NodeId>,
 }
 
@@ -44,9 +46,14 @@ fn quorum_where(
     membership.has_quorum(|node| nodes.contains(&node)).then_some(nodes)
 }
 
-/// Compares the digests that the voters have reported for a check. `None` until a quorum has reported. If the result is
-/// a dispute, `awaited` lists the voters that have not reported, since their digests may still end it.
-pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, check: Index) -> Option<Tally> {
+/// Compares the digests that the voters have reported for a check. `None` until a quorum has reported. If no quorum is
+/// behind the result, `awaited` lists the voters that have not reported, since their digests may still change it.
+pub(in crate::rsm) fn tally_check(
+    reports: &Reports,
+    membership: &Membership,
+    check: Index,
+    seniority: Option<&Seniority<'_>>,
+) -> Option<Tally> {
     let mut reply_sums = BTreeMap::new();
     let mut state_sums = BTreeMap::new();
     let mut row_sums = BTreeMap::new();
@@ -63,14 +70,22 @@ pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, ch
             }
         }
     }
-    let replies = compare(&reply_sums, membership)?;
+    let mut replies = compare(&reply_sums, membership)?;
     // Not every check compares the states, so there is a result even without this one.
-    let state = compare(&state_sums, membership);
-    let rows = compare(&row_sums, membership);
+    let mut state = compare(&state_sums, membership);
+    let mut rows = compare(&row_sums, membership);
+    if let Some(seniority) = seniority {
+        replies = seniority.decide_replies(&reply_sums, replies);
+        state = state.map(|found| seniority.decide_state(&state_sums, found));
+        rows = seniority.decide_rows(&row_sums, rows);
+    }
 
     let mut awaited = Vec::new();
-    let comparisons = [Some(&replies), state.as_ref(), rows.as_ref()];
-    if comparisons.iter().any(|comparison| matches!(comparison, Some(Comparison::Disputed { .. }))) {
+    let lacks_quorum = |comparison: &Comparison| match comparison {
+        Comparison::Agreed { nodes, .. } => !membership.has_quorum(|node| nodes.contains(&node)),
+        Comparison::Disputed { .. } => true,
+    };
+    if [Some(&replies), state.as_ref(), rows.as_ref()].into_iter().flatten().any(lacks_quorum) {
         awaited = membership.nodes();
         awaited.retain(|node| membership.is_voter(*node) && !reply_sums.contains_key(node));
     }
@@ -93,7 +108,7 @@ pub(in crate::rsm) fn is_lost(reports: &Reports, membership: &Membership, check:
 /// the same sums in all fields, and `Disputed` otherwise. `None` if these nodes are too few to be a quorum.
 ///
 /// A field that only a minority has, as during an upgrade, is left out unless those nodes differ in it.
-fn compare(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option<Comparison> {
+fn compare(digests: &Digests<'_>, membership: &Membership) -> Option<Comparison> {
     if !membership.has_quorum(|node| digests.contains_key(&node)) {
         return None;
     }
@@ -106,7 +121,7 @@ fn compare(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option
         if let Some(sum) = winner {
             agreed.insert(field.clone(), *sum);
         } else if candidates.len() > 1 {
-            return Some(Comparison::Disputed { field: field.clone() });
+            return Some(Comparison::Disputed { field: field.clone(), older: None });
         }
     }
 
@@ -123,7 +138,7 @@ fn compare(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option
     if let Some(field) = first_difference
         && !membership.has_quorum(|node| agreeing.contains(&node))
     {
-        return Some(Comparison::Disputed { field: field.to_owned() });
+        return Some(Comparison::Disputed { field: field.to_owned(), older: None });
     }
     Some(Comparison::Agreed { nodes: agreeing, sums: agreed })
 }
@@ -131,23 +146,72 @@ fn compare(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::raft::MarkDigests;
+
+    fn sums(text: &str) -> Sums {
+        let fields = text.chars().enumerate().filter(|(_, letter)| *letter != '.');
+        fields.map(|(field, letter)| (field.to_string(), letter.into())).collect()
+    }
+
+    fn described(comparison: Option<Comparison>) -> String {
+        let letters = |sums: Sums| -> String { sums.into_values().map(|sum| char::from(sum.max(48) as u8)).collect() };
+        match comparison {
+            None => "open".to_owned(),
+            Some(Comparison::Disputed { field, older: None }) => format!("disputed {field}"),
+            Some(Comparison::Disputed { older: Some(sums), .. }) => format!("older {}", letters(sums)),
+            Some(Comparison::Agreed { nodes, sums }) => format!("{nodes:?} {}", letters(sums)),
+        }
+    }
 
     /// The digests of nodes 1, 2 and so on, with a letter for each field. `.` is a field that a node lacks, and `-` a
     /// node that is not heard.
     fn found(digests: &str) -> String {
-        let sums = |text: &str| -> Sums {
-            let fields = text.chars().enumerate().filter(|(_, letter)| *letter != '.');
-            fields.map(|(field, letter)| (field.to_string(), letter.into())).collect()
-        };
         let all: Vec<_> = digests.split(' ').map(|text| (text != "-").then(|| sums(text))).collect();
         let heard = (1..).zip(&all).filter_map(|(node, sums)| Some((node, sums.as_ref()?))).collect();
-        match compare(&heard, &Membership::from_voters(1..=all.len() as u64)) {
-            None => "open".to_owned(),
-            Some(Comparison::Disputed { field }) => format!("disputed {field}"),
-            Some(Comparison::Agreed { nodes, sums }) => {
-                format!("{nodes:?} {}", sums.values().filter_map(|sum| char::from_u32(*sum)).collect::<String>())
-            }
+        described(compare(&heard, &Membership::from_voters(1..=all.len() as u64)))
+    }
+
+    /// The tally of node 1, whose binary has all tables. The digests are as for `found`, and a `+` marks a node with a
+    /// newer binary. They stand for the replies, the state and the rows alike.
+    fn tallied(digests: &str) -> Tally {
+        let mut reports = Reports::new();
+        for (node, text) in (1..).zip(digests.split(' ')).filter(|(_, text)| *text != "-") {
+            let own = sums(text.trim_start_matches('+'));
+            let rows = Some(own.clone()).filter(|rows| !rows.is_empty());
+            let digests = MarkDigests { format: DIGEST_FORMAT, mark: 7, replies: own.clone(), state: Some(own), rows };
+            let binary = Some(u64::from(text.starts_with('+')));
+            reports.insert(
+                node,
+                NodeReport { digests: Some(digests), binary, binary_since: binary, ..Default::default() },
+            );
         }
+        let membership = Membership::from_voters(1..=digests.split(' ').count() as u64);
+        tally_check(&reports, &membership, 7, Seniority::new(1, &reports, &|_| true).as_ref()).unwrap()
+    }
+
+    #[test]
+    fn newer_binaries_alone_do_not_outvote_a_leader() {
+        for (digests, replies, state, rows) in [
+            ("a +a +a", "[1, 2, 3] a", "[1, 2, 3] a", "[1, 2, 3] a"),
+            ("a +b +b", "older a", "[1] a", "[1] a"),
+            ("a +b -", "older a", "[1] a", "[1] a"),
+            ("a +b a", "[1, 3] a", "[1, 3] a", "[1, 3] a"),
+            ("a a +b +b +b", "older a", "[1, 2] a", "[1, 2] a"),
+            // A node with the leader's binary contradicts it too.
+            ("a +b b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
+            // The leader has the newer binary.
+            ("+a b b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
+            ("+a +a b", "[1, 2] a", "[1, 2] a", "[1, 2] a"),
+            // One release has another field, or writes a table that the other leaves alone.
+            ("a. +ax +ax", "[1, 2, 3] ax", "[1, 2, 3] ax", "[1] a0"),
+            ("a. +ax +ay", "disputed 1", "disputed 1", "[1] a0"),
+            ("a +. +.", "[1, 2, 3] ", "[1, 2, 3] a", "[1] a"),
+        ] {
+            let result = tallied(digests).result;
+            let found = [Some(result.replies), result.state, result.rows].map(described);
+            assert_eq!(found, [replies, state, rows], "{digests}");
+        }
+        assert_eq!(tallied("a +b -").awaited, [3], "the third may have the leader's binary, and contradict it");
     }
 
     #[test]

@@ -6,11 +6,10 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use traitwire::log::Excerpt;
 
 use super::differences::{Data, Difference, Differences};
+use super::dispute::{Dispute, Refusals, Side};
 use super::rows::RowSums;
-use crate::error::SEE_GUIDE;
 use crate::rsm::Digest;
 use crate::rsm::log::decision::{CheckResult, Comparison};
 use crate::rsm::machine::digest::{Calls, DIGEST_FORMAT, Sums, difference, differences};
@@ -50,8 +49,7 @@ pub(in crate::rsm) struct DigestTracker {
     pub(in crate::rsm) differences: Differences,
     /// The last check that has ended; 0 if none has.
     ended_check: Index,
-    /// Describes a dispute about the replies.
-    dispute: Option<String>,
+    dispute: Option<Dispute>,
     /// Those since the last confirmed check.
     refusals: Option<Refusals>,
     /// The last check before which the state may have changed, and the last one that has compared it.
@@ -72,14 +70,6 @@ pub(in crate::rsm) struct ReplyDigests {
 pub(in crate::rsm) struct HashedState {
     pub(in crate::rsm) index: Index,
     pub(in crate::rsm) sums: Sums,
-}
-
-/// The commands that this node has refused for lack of memory while it applied them.
-#[derive(Clone, Copy)]
-struct Refusals {
-    first: Index,
-    last: Index,
-    count: u64,
 }
 
 /// What a check has shown in which this node took part.
@@ -157,7 +147,7 @@ impl DigestTracker {
         sums
     }
 
-    fn replace_row_sums(&mut self, sums: RowSums) {
+    pub(in crate::rsm) fn replace_row_sums(&mut self, sums: RowSums) {
         self.row_sums = sums;
         if let Some(written) = &mut self.since_check.rows {
             written.clear_sums();
@@ -262,7 +252,10 @@ impl DigestTracker {
                 self.dispute = None;
                 self.refusals = self.refusals.filter(|refusals| refusals.last > check);
             }
-            Comparison::Disputed { field } => self.dispute = Some(describe_dispute(check, &field, self.refusals)),
+            Comparison::Disputed { field, older } => {
+                let side = Side::new(&own.replies, older.as_ref());
+                self.dispute = Some(Dispute { check, field, side, refusals: self.refusals });
+            }
         }
         if is_comparable
             && let Some(comparison) = state
@@ -280,7 +273,7 @@ impl DigestTracker {
     /// Compares the changes to rows with the result of a check, and records what that finds.
     fn compare_rows(&mut self, check: Index, comparison: Option<Comparison>) {
         let agreed = match comparison {
-            Some(Comparison::Disputed { field }) => {
+            Some(Comparison::Disputed { field, .. }) => {
                 self.differences.set(Data::Rows, Some(Difference { check, field, is_disputed: true }));
                 return;
             }
@@ -310,7 +303,17 @@ impl DigestTracker {
     /// What the checks have found wrong, at a node whose newest snapshot has this index. Disputed replies come first,
     /// since they also stop all snapshots.
     pub(in crate::rsm) fn problem(&self, snapshot: Index) -> Option<String> {
-        self.dispute.clone().or_else(|| self.differences.describe(snapshot))
+        self.dispute.as_ref().map(Dispute::describe).or_else(|| self.differences.describe(snapshot))
+    }
+
+    /// Whether a check has found that this binary has made the node differ from those that count.
+    pub(in crate::rsm) fn fails_readiness(&self) -> bool {
+        self.differences.fails_readiness() || self.dispute.as_ref().is_some_and(|dispute| dispute.side == Side::Newer)
+    }
+
+    /// Whether a check has found that this node's replies or data may be wrong.
+    pub(in crate::rsm) fn is_in_doubt(&self) -> bool {
+        !self.differences.is_empty() || self.dispute.as_ref().is_some_and(|dispute| dispute.side != Side::Older)
     }
 }
 
@@ -344,29 +347,12 @@ fn is_path_of(method: &str, path: &str) -> bool {
     path.strip_prefix(method).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn describe_dispute(check: Index, field: &str, refusals: Option<Refusals>) -> String {
-    let remedy = match refusals {
-        Some(Refusals { first, last, count }) => format!(
-            "This node has refused {count} commands for lack of memory, from index {first} to {last}. If the others \
-             name other numbers, they have run other commands there: keep the node that led then"
-        ),
-        None => "Start the missing nodes, or the binary that all ran before, or keep the right node. If all run one \
-                 binary, that method is not deterministic"
-            .to_owned(),
-    };
-    format!(
-        "up to index {check} the nodes have different replies (`{}`), and no majority has the same. No node takes \
-         snapshots. {remedy}. {SEE_GUIDE}",
-        Excerpt(field)
-    )
-}
-
 /// How the state of this node differs. `None` if it is that of a quorum.
 fn state_difference(check: Index, comparison: Comparison, own: &Sums) -> Option<Difference> {
     match comparison {
         Comparison::Agreed { sums, .. } => {
             difference(own, &sums).map(|field| Difference { check, field: field.to_owned(), is_disputed: false })
         }
-        Comparison::Disputed { field } => Some(Difference { check, field, is_disputed: true }),
+        Comparison::Disputed { field, .. } => Some(Difference { check, field, is_disputed: true }),
     }
 }

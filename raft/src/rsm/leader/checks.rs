@@ -8,9 +8,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::poll::ANSWER_TIME;
 use super::{LeaderTasks, RETRY_PAUSE};
 use crate::rsm::checks::policy::{CheckInputs, includes_state, is_check_due};
+use crate::rsm::checks::seniority::Seniority;
 use crate::rsm::checks::tally::{Tally, decide_panic, is_lost, tally_check};
 use crate::rsm::log::decision::Decision;
-use crate::services::raft::{Index, NodeId, NodeReport, Term};
+use crate::services::raft::{Index, Membership, NodeId, NodeReport, Term};
 use crate::services::rsm::Agreement;
 
 /// How long a dispute waits for voters that are behind, before it is written to the log. They may still make a quorum.
@@ -125,9 +126,8 @@ impl LeaderTasks {
                 return Some(decision);
             }
             if let Some(check) = *open_check {
-                // There is a tally once a quorum has reported its digests for this check.
-                if let Some(Tally { result, awaited }) = tally_check(&reports, &membership, check) {
-                    // `awaited` is empty unless the result is a dispute, which voters that are behind may still end.
+                if let Some(Tally { result, awaited }) = self.tally(&reports, &membership, check) {
+                    // `awaited` is empty if a quorum is behind the result. Otherwise late voters may still change it.
                     let is_final = awaited.iter().all(|node| poll.has_failed(*node));
                     if is_final || disputed_since.get_or_insert_with(Instant::now).elapsed() >= DISPUTE_WAIT {
                         return Some(Decision::EndCheck(result));
@@ -146,6 +146,19 @@ impl LeaderTasks {
             }
         }
         None
+    }
+
+    /// The result of a check so far. `None` until a quorum has reported its digests.
+    fn tally(&self, reports: &BTreeMap<NodeId, NodeReport>, membership: &Membership, check: Index) -> Option<Tally> {
+        let has_own_digests = reports[&self.raft.id()].digests.as_ref().is_some_and(|digests| digests.mark == check);
+        // A leader that differed before must not stop the rollout that may repair the cluster.
+        let is_trusted = has_own_digests && !self.status.summary().checks.is_in_doubt;
+        if !is_trusted || !self.status.rsm_version().upholds_older_leader() {
+            return tally_check(reports, membership, check, None);
+        }
+        let has_table = |name: &str| self.reporter.supported.has_table(name);
+        let seniority = Seniority::new(self.raft.id(), reports, &has_table);
+        tally_check(reports, membership, check, seniority.as_ref())
     }
 
     /// Notes the members that ask for a comparison of the states.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::LeaderTasks;
+use crate::rsm::checks::seniority::has_newer_binary;
 use crate::services::raft::{Index, NodeId, NodeReport};
 
 /// How long a leader waits for a voter that is ready to take over.
@@ -114,25 +115,32 @@ impl LeaderTasks {
     }
 
     /// Another voter that sends a fitting report within `time`.
+    ///
+    /// One with a newer binary comes last. So during a rollout, callers get the results of the previous release for as
+    /// long as a node runs it, and no call enters the log that such a node cannot read.
     async fn find_voter(&self, fits: impl Fn(&NodeReport) -> bool, time: Duration) -> Option<NodeId> {
         let mut voters = self.raft.membership().borrow().membership.voters.clone();
         voters.retain(|voter| *voter != self.raft.id());
+        let own = self.reporter.report();
         // The poll keeps asking all members for their reports. `next` waits for one more answer, and `has_failed` says
         // whether the last call to a member has failed.
         let mut poll = self.poll();
+        let mut best = None;
         let search = async {
             while !voters.iter().all(|voter| poll.has_failed(*voter)) {
                 poll.next().await;
-                let reports = poll.reports();
-                for voter in &voters {
-                    if reports.get(voter).is_some_and(&fits) {
-                        return Some(*voter);
-                    }
+                let reports = poll.reports().clone();
+                let is_newer = |voter: &NodeId| reports.get(voter).is_some_and(|report| has_newer_binary(report, &own));
+                let fitting = voters.iter().filter(|voter| reports.get(voter).is_some_and(&fits));
+                best = fitting.min_by_key(|voter| is_newer(voter)).copied();
+                let may_find_older = voters.iter().any(|voter| !is_newer(voter) && !poll.has_failed(*voter));
+                if best.is_some_and(|voter| !is_newer(&voter) || !may_find_older) {
+                    return;
                 }
             }
-            None
         };
-        timeout(time, search).await.unwrap_or(None)
+        let _ = timeout(time, search).await;
+        best
     }
 }
 

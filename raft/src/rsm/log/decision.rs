@@ -107,10 +107,15 @@ pub(in crate::rsm) struct CheckResult {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(in crate::rsm) enum Comparison {
-    /// These nodes, a quorum, have these sums.
+    /// These nodes have these sums. They are a quorum, or only newer binaries than the leader's have other data.
     Agreed { nodes: Vec<NodeId>, sums: Sums },
     /// No quorum agrees about this field.
-    Disputed { field: String },
+    Disputed {
+        field: String,
+        /// The leader's replies, if only newer binaries than its own have others. Only format 6 has this.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        older: Option<Sums>,
+    },
 }
 
 impl Decision {
@@ -133,6 +138,7 @@ impl Decision {
     fn lowest_format(&self) -> u32 {
         match self {
             Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
+            Self::EndCheck(CheckResult { replies: Comparison::Disputed { older: Some(_), .. }, .. }) => 6,
             Self::Begin(_)
             | Self::Raise { .. }
             | Self::BeginCheck { .. }
@@ -227,7 +233,7 @@ mod tests {
 
     #[test]
     fn decisions_keep_their_stored_names() {
-        let replies = Comparison::Disputed { field: "a".into() };
+        let replies = Comparison::Disputed { field: "a".into(), older: None };
         let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None };
         for (decision, stored) in [
             (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),

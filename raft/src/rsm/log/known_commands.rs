@@ -10,7 +10,8 @@ use traitwire::sync::{Mutex, RwLock};
 /// The names of the commands that every voter knows, according to the log. Shared by the state, which learns them from
 /// the log, and by the tasks that submit commands.
 ///
-/// An entry with the name of a command comes before the first such command. Without any, no such command has run.
+/// An entry with the name of a command comes before the first such command. Without any, no such command has run. The
+/// same holds for the names of [`Variants`](super::variants::Variants), which are in this set too.
 #[derive(Clone, Debug, Default)]
 pub(in crate::rsm) struct KnownCommands {
     names: Arc<RwLock<Option<BTreeSet<String>>>>,

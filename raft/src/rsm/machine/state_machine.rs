@@ -142,6 +142,24 @@ pub trait RawStateMachine: Snapshot {
         Ok(())
     }
 
+    /// Names the variants of enums that commands can have. `None` if the state machine cannot tell.
+    #[doc(hidden)]
+    fn variant_names() -> Option<Vec<String>>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
+    /// Names those that a valid command has.
+    #[doc(hidden)]
+    fn variants_in(_command: &str) -> Result<Vec<String>, InvalidInput>
+    where
+        Self: Sized,
+    {
+        Ok(Vec::new())
+    }
+
     /// Checks that the call of a pending timer can run.
     #[doc(hidden)]
     fn check_timer_call(_call: &str) -> Result<(), InvalidInput>

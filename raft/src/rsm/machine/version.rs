@@ -237,6 +237,16 @@ impl RsmVersion {
         self.0 >= 6
     }
 
+    /// Newer binaries alone do not outvote a leader in a check.
+    pub(crate) fn upholds_older_leader(self) -> bool {
+        self.0 >= 6
+    }
+
+    /// The log lists the variants of arguments that every voter knows, beside the commands.
+    pub(crate) fn lists_variants(self) -> bool {
+        self.0 >= 6
+    }
+
     /// Every leader compares the states as soon as a member asks for that.
     pub(crate) fn compares_states_on_request(self) -> bool {
         self.0 >= 6

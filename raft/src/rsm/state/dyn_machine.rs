@@ -48,6 +48,8 @@ pub(crate) struct MachineType {
     pub(crate) serializes_answers: fn() -> bool,
     pub(crate) check_command: fn(&str) -> Result<Option<&'static str>, InvalidInput>,
     pub(crate) check_command_version: CheckVersion,
+    pub(crate) variant_names: fn() -> Option<Vec<String>>,
+    pub(crate) variants_in: fn(&str) -> Result<Vec<String>, InvalidInput>,
     pub(crate) check_timer: fn(&str) -> Result<(), InvalidInput>,
     pub(crate) part_types: fn() -> Option<Tree<PartType>>,
     /// Checks the state machine's own part of a snapshot.
@@ -68,6 +70,8 @@ impl MachineType {
                 serializes_answers: M::serializes_answers,
                 check_command: M::check_command,
                 check_command_version: M::check_command_version,
+                variant_names: M::variant_names,
+                variants_in: M::variants_in,
                 check_timer: M::check_timer_call,
                 part_types: M::state_part_types,
                 check_snapshot: M::check_snapshot,

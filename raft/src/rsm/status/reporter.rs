@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::ApplyStatus;
+use crate::rsm::log::variants::Variants;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::space::budget::Budget;
 use crate::services::raft::{MemoryLimits, NodeReport};
@@ -15,6 +16,9 @@ pub(in crate::rsm) struct Reporter {
     pub(in crate::rsm) limits: MemoryLimits,
     pub(in crate::rsm) problems: Arc<Problems>,
     pub(in crate::rsm) supported: SupportedVersions,
+    /// When this node first ran its binary, in milliseconds since 1970.
+    pub(in crate::rsm) binary_since: u64,
+    pub(in crate::rsm) variants: Variants,
 }
 
 impl Reporter {
@@ -37,6 +41,8 @@ impl Reporter {
             room_bytes: space.room,
             has_disk_fault: self.problems.has_disk_fault(),
             binary: Some(self.status.binary),
+            binary_since: Some(self.binary_since),
+            variants: self.variants.checksum(),
             wants_state_check,
         }
     }

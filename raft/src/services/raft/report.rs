@@ -36,6 +36,12 @@ pub struct NodeReport {
     /// A checksum of its binary. An upgrade that has failed is not tried again with the same binaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary: Option<u64>,
+    /// When it first ran that binary, in milliseconds since 1970. Newer binaries alone do not outvote a leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binary_since: Option<u64>,
+    /// A checksum of the variants that the arguments of its commands can have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub variants: Option<u32>,
     /// Whether it waits for a consistency check that compares the states.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wants_state_check: bool,

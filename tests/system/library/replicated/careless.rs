@@ -40,6 +40,12 @@ impl Cluster {
         }
     }
 
+    /// Waits until a node ends by itself, and returns why.
+    async fn failure(&mut self, place: usize) -> String {
+        self.statuses[place] = None;
+        self.nodes.failure(place).await
+    }
+
     /// Starts a release on a node, in place of any that runs there.
     async fn replace<R: Replicated<State: Default>>(&mut self, place: usize) {
         self.stop(place).await;
@@ -64,6 +70,15 @@ impl Cluster {
 
     fn status(&self, place: usize) -> StatusReply {
         self.statuses[place].as_ref().expect("the node runs")()
+    }
+
+    /// The place of the node that leads.
+    async fn leader(&self) -> usize {
+        let leads = |place: &usize| {
+            let status = self.statuses[*place].as_ref().map(|status| status());
+            status.is_some_and(|status| status.leader == Some(status.id))
+        };
+        until(PATIENCE, "a leader", async || (0..3).find(leads)).await
     }
 
     /// The failed checks of `/readyz`, if there are any.

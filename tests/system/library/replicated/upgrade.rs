@@ -17,7 +17,7 @@ use crate::common::machines::{LONG_ELECTION_TIMEOUT, Machines};
 /// Three nodes in this process, with the ports and folders of machines.
 pub(super) struct Nodes {
     pub(super) urls: Vec<String>,
-    running: [Option<(oneshot::Sender<()>, JoinHandle<()>)>; 3],
+    running: [Option<(oneshot::Sender<()>, JoinHandle<std::io::Result<()>>)>; 3],
     machines: Machines,
 }
 
@@ -37,14 +37,20 @@ impl Nodes {
         let listener = TcpListener::bind(self.urls[place].trim_start_matches("http://")).await.unwrap();
         let (stop, stopped) = oneshot::channel();
         let serving = node.serve(listener, async { drop(stopped.await) });
-        let serving = tokio::spawn(async { serving.await.unwrap() });
-        self.running[place] = Some((stop, serving));
+        self.running[place] = Some((stop, tokio::spawn(serving)));
     }
 
     pub(super) async fn stop(&mut self, place: usize) {
         let (stop, serving) = self.running[place].take().expect("the node runs");
-        stop.send(()).unwrap();
-        soon(serving).await.unwrap();
+        // If the node has ended already, its error says why.
+        let _ = stop.send(());
+        soon(serving).await.unwrap().unwrap();
+    }
+
+    /// Waits until a node ends by itself, and returns why.
+    pub(super) async fn failure(&mut self, place: usize) -> String {
+        let (_stop, serving) = self.running[place].take().expect("the node runs");
+        soon(serving).await.unwrap().expect_err("nobody has stopped it").to_string()
     }
 }
 

@@ -40,6 +40,28 @@ mod first {
     }
 }
 
+/// A variant is added, with neither a version nor a mark.
+mod unmarked {
+    use super::*;
+
+    #[traitwire::service(prefix = "stock", replicated)]
+    pub(super) trait Stock {
+        fn deliver(&mut self, to: Vec<Place>, pieces: u64) -> u64;
+    }
+
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    pub(super) enum Place {
+        North,
+        South,
+    }
+
+    impl Stock for first::Shelves {
+        fn deliver(&mut self, _: Vec<Place>, pieces: u64) -> u64 {
+            first::Stock::deliver(self, Vec::new(), pieces)
+        }
+    }
+}
+
 /// Version 2 has ten times as many pieces, in a table.
 #[traitwire::service(prefix = "stock", replicated, version = 2)]
 trait Stock {
@@ -79,6 +101,7 @@ impl<const PANICS: bool> Stock for Shelves<PANICS> {
 }
 
 type First = first::StockCalls<first::Shelves>;
+type Unmarked = unmarked::StockCalls<first::Shelves>;
 type Panicking = StockCalls<Shelves<true>>;
 type Corrected = StockCalls<Shelves<false>>;
 
@@ -168,4 +191,22 @@ async fn a_new_variant_waits_for_its_version_and_a_new_command_for_nothing() {
     assert_eq!(soon(stock.clear()).await, Ok(()), "the first call of a new command waits until it is known");
     assert_eq!(soon(stock.deliver(vec![Site::South], 1)).await, Ok(1));
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_variant_without_a_mark_waits_until_no_node_may_need_the_previous_release() {
+    let mut cluster = Cluster::start::<First>(NodeConfig::hold_version).await;
+    let stock = StockStub::cluster(cluster.nodes.urls.clone());
+    assert_eq!(soon(stock.deliver(vec![Site::North], 1)).await, Ok(1));
+    cluster.roll::<Unmarked>().await;
+    let error = soon(stock.deliver(vec![Site::North, Site::South], 1)).await.unwrap_err();
+    assert_eq!((error.code(), error.executed()), (Code::FailedPrecondition, Executed::No));
+    assert!(error.message().contains("not every voter knows the variant `stock.deliver to:South`"), "{error}");
+    assert_eq!(soon(stock.deliver(vec![Site::North], 1)).await, Ok(2));
+
+    cluster.roll::<First>().await;
+    cluster.configure = |config| config;
+    cluster.roll::<Unmarked>().await;
+    assert_eq!(until(PATIENCE, "the variant", async || stock.deliver(vec![Site::South], 1).await.ok()).await, 3);
+    cluster.stop_all().await;
 }
