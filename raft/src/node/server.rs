@@ -1,9 +1,10 @@
 //! The HTTP server of a node: what it offers besides the services.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tokio::time::sleep;
 use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 use traitwire_raft_client::replicated::cluster_header;
 
@@ -13,6 +14,9 @@ use crate::{Caller, RequireCaller};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
+
+/// How long a node that has failed waits for its connections to close.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl DynNode {
     /// Builds the HTTP server for `services`, with the node's checks of callers, metrics, status page and health
@@ -57,20 +61,38 @@ impl DynNode {
             .health_check(Probe::Ready, "storage", check(Self::check_storage))
     }
 
-    /// Serves until `shutdown` completes, and stops the node before the server. Returns at once if the node fails.
+    /// Serves until `shutdown` completes, and stops the node before the server. If the node fails, the server closes
+    /// its connections too. Otherwise the leader would keep talking to it, and not to a successor in this process.
     pub(super) async fn serve(
         self: Arc<Self>,
         server: HttpServer,
         listener: impl Listener,
         shutdown: impl Future<Output = ()>,
     ) -> io::Result<()> {
-        let stop = async {
+        let failure = OnceLock::new();
+        let stop_on_request = async {
             shutdown.await;
             self.stop().await;
         };
-        tokio::select! {
+        let stop = async {
+            tokio::select! {
+                biased;
+                error = self.failed() => drop(failure.set(error)),
+                () = stop_on_request => {}
+            }
+        };
+        let give_up = async {
+            let error = self.failed().await;
+            sleep(CLOSE_TIME_MAX).await;
+            error
+        };
+        let served = tokio::select! {
             served = server.serve(listener, stop) => served,
-            error = self.failed() => Err(io::Error::other(error)),
+            error = give_up => return Err(io::Error::other(error)),
+        };
+        match failure.into_inner() {
+            Some(error) => Err(io::Error::other(error)),
+            None => served,
         }
     }
 
