@@ -37,7 +37,7 @@ gate() {
     local again=.ci/run
     local name
     case ${1:-} in
-    -h | --help) echo "$usage" && return ;;
+    -h | --help) printf '%s\n' "$usage" "docs/testing.md says what each step checks, and when to run it." && return ;;
     "") steps=("${QUICK[@]}" "${DEEP[@]}") ;;
     all)
         [ $# -le 2 ] || fail "\`all\` takes one step, at which it continues; $usage"
