@@ -97,7 +97,7 @@ impl Freshness {
         if self.trial_began_at.get().is_some_and(|began_at| began_at.elapsed() >= TRIAL_TIME_MAX) {
             return Ok(());
         }
-        Err("the binary is new, and the node waits until its data is compared with that of the others".to_owned())
+        Err("a binary is new, and the node waits until its data is compared with that of the others".to_owned())
     }
 
     pub(super) fn begin_to_stop(&self) {

@@ -103,7 +103,7 @@ pub(super) fn resume(
 /// Takes over what the last run has found out about the data. `snapshot` is the index of the newest one.
 fn inherit(state: &mut AppliedState, marker: &AppliedMarker, is_same_binary: bool, snapshot: Index) {
     let digests = &mut state.digests;
-    digests.is_on_trial = !is_same_binary;
+    digests.is_on_trial |= !is_same_binary;
     let Some(record) = &marker.data else {
         // Release 0.1.4 has kept no record, so a difference that the replay has met may well be older.
         digests.differences.mark_as_older();

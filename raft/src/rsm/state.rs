@@ -134,6 +134,8 @@ pub(super) struct Lookahead {
     pub(super) aborted: BTreeSet<Index>,
     /// The entries up to here were written before this node started.
     pub(super) history_end: Index,
+    /// What the cluster had when this node first knew a leader. An earlier check misses calls, and so ends no trial.
+    pub(super) first_contact: Option<Index>,
     /// The entries up to here are applied a second time, in a rebuild.
     pub(super) reapplied_end: Index,
     /// The checks up to here are not held against this binary, at an operator's request.

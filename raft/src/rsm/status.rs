@@ -13,7 +13,7 @@ use self::watermark::Watermark;
 use super::idempotency::KeyUsage;
 use super::machine::version::{RsmVersion, Versions};
 use super::state::upgrades::FailedUpgrade;
-use crate::services::raft::{Index, MarkDigests, MemoryLimits};
+use crate::services::raft::{Index, MarkDigests, MemoryLimits, NodeId};
 use crate::services::rsm::StateCheck;
 
 /// How far the applier has come. What each command asks is atomic, and the rest is in the summary.
@@ -87,6 +87,8 @@ pub(super) struct CheckSummary {
     pub(super) has_new_difference: bool,
     /// Whether a check has found that they may be wrong, for whatever reason.
     pub(super) is_in_doubt: bool,
+    /// The voters that stood for the previous release at the last check.
+    pub(super) seniors: Vec<NodeId>,
     /// At a leader: the highest applied index with which a member has asked for a comparison of the states.
     pub(super) state_check_asked_at: Option<Index>,
 }
@@ -119,6 +121,8 @@ pub(super) struct LeaderNeeds {
     pub(super) state_check: bool,
     /// A snapshot waits until the states are compared. A follower reports this too.
     pub(super) state_check_now: bool,
+    /// A snapshot waits for a check to end, and not just because the node stops.
+    pub(super) result: bool,
     /// A snapshot waits until this node has handed over.
     pub(super) successor: bool,
 }

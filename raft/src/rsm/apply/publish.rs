@@ -38,6 +38,7 @@ impl Applier {
         summary.checks.is_on_trial = state.digests.is_on_trial && state.versions.rsm().checks_consistency();
         summary.checks.has_new_difference = state.digests.fails_readiness();
         summary.checks.is_in_doubt = state.digests.is_in_doubt();
+        summary.checks.seniors.clone_from(&state.digests.seniors);
     }
 
     /// Reports the problems that only a decision or a restore changes, or that they are over.

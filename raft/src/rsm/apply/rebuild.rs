@@ -32,6 +32,8 @@ pub(super) struct Recovery {
     pub(super) last_abort_entry: Index,
     /// Whether a leader has said how much was committed when this node started.
     knows_history_end: bool,
+    /// The same for `first_contact`.
+    knows_first_contact: bool,
 }
 
 impl Recovery {
@@ -43,6 +45,7 @@ impl Recovery {
             is_abandoned: false,
             last_abort_entry: 0,
             knows_history_end: false,
+            knows_first_contact: false,
         }
     }
 
@@ -116,6 +119,7 @@ impl Applier {
     pub(super) fn look_ahead(&mut self, first: Index, entries: &[raft::Entry]) -> Result<bool, FatalError> {
         // `learn_abort` must know which entries are older than this process.
         self.learn_history_end();
+        self.learn_first_contact();
         let mut needs_rebuild = self.forget_replaced_entries(first, entries);
         for (entry_index, entry) in (first..).zip(entries) {
             let Some(decision) = Decision::peek(entry) else { continue };
@@ -135,6 +139,18 @@ impl Applier {
             self.status.note_settled(settled);
         }
         Ok(needs_rebuild)
+    }
+
+    /// Notes what the cluster has, the first time that this node knows a leader.
+    fn learn_first_contact(&mut self) {
+        if self.recovery.knows_first_contact {
+            return;
+        }
+        let status = self.raft.status();
+        if status.leader.is_some() {
+            self.recovery.knows_first_contact = true;
+            self.state.lock().lookahead.first_contact = Some(status.newest_index());
+        }
     }
 
     /// Extends `history_end`, the last entry that is older than this process, to what the cluster has committed while

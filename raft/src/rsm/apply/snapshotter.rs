@@ -268,7 +268,7 @@ impl Snapshotter {
     pub(super) fn step(&mut self, state: &AppliedState, holds_version: bool) -> SnapshotSummary {
         let keeps_newest = self.keeps_newest(state);
         // While the previous release may have to return, a snapshot holds only a state that a check has compared.
-        let may_roll_back = holds_version || state.digests.is_on_trial;
+        let may_roll_back = holds_version || state.digests.is_on_trial || !state.digests.seniors.is_empty();
         let lacks_comparison =
             may_roll_back && state.versions.rsm().compares_states_on_request() && !state.digests.is_state_compared();
         self.resolve_unconfirmed(state, !keeps_newest && !lacks_comparison);
@@ -280,6 +280,7 @@ impl Snapshotter {
             check: replies == CheckState::Unchecked && followers_need_check(self.config, self.log.since_check),
             state_check: limit.is_some_and(|limit| self.log.since_state_check >= limit),
             state_check_now: false,
+            result: false,
             successor: false,
         };
         if let Some(reason) = self.reason(state, limit)
@@ -303,6 +304,7 @@ impl Snapshotter {
                 Step::AwaitAgreement => {}
             }
         }
+        needs.result = self.shutdown.is_none() && (needs.check || needs.state_check_now || self.unconfirmed.is_some());
         SnapshotSummary {
             needs,
             unsaved_log_bytes: (self.log.since_snapshot + self.log.in_unsaved_snapshots) as u64,

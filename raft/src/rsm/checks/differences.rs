@@ -16,7 +16,7 @@ const CAUSE: &str = "A command depends on its node, or stores something else tha
 pub(in crate::rsm) struct Difference {
     pub(in crate::rsm) check: Index,
     pub(in crate::rsm) field: String,
-    /// Whether no data counts as right. Otherwise that of a quorum does, or that of a leader with an older binary.
+    /// Whether no data counts as right. Otherwise that of a quorum does, or that of the previous release.
     pub(in crate::rsm) is_disputed: bool,
 }
 

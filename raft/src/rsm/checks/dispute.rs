@@ -20,7 +20,7 @@ pub(super) struct Dispute {
 pub(super) enum Side {
     /// The dispute is not between releases, so any node may be right.
     Unknown,
-    /// It has the replies that the leader has given with the previous release.
+    /// It has the replies of the previous release.
     Older,
     Newer,
 }
@@ -34,7 +34,7 @@ pub(super) struct Refusals {
 }
 
 impl Side {
-    /// `older` has the leader's replies, if only newer binaries have others.
+    /// `older` has the replies of the previous release, if only newer binaries have others.
     pub(super) fn new(own: &Sums, older: Option<&Sums>) -> Self {
         match older {
             None => Self::Unknown,
@@ -65,8 +65,8 @@ impl Dispute {
                 .to_owned(),
         };
         format!(
-            "up to index {} the nodes have different replies (`{}`), {cause}. No node takes snapshots. {remedy}. \
-             {SEE_GUIDE}",
+            "up to index {} the nodes have different replies or timers (`{}`), {cause}. No node takes snapshots. \
+             {remedy}. {SEE_GUIDE}",
             self.check,
             Excerpt(&self.field)
         )

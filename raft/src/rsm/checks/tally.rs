@@ -18,6 +18,14 @@ pub(in crate::rsm) struct Tally {
     pub(in crate::rsm) awaited: Vec<NodeId>,
 }
 
+/// What a leader knows of a rollout.
+pub(in crate::rsm) struct Rollout<'a> {
+    /// See [`seniors`](super::seniority::seniors).
+    pub(in crate::rsm) seniors: Vec<NodeId>,
+    /// Whether the binary of a node is known to have a table.
+    pub(in crate::rsm) has_table: &'a dyn Fn(NodeId, &str) -> bool,
+}
+
 /// Decides about the first command that has panicked on some node: `Abort` if it has panicked on a quorum, and `Ran` if
 /// a quorum has applied it. `None` while the reports show neither.
 ///
@@ -52,7 +60,7 @@ pub(in crate::rsm) fn tally_check(
     reports: &Reports,
     membership: &Membership,
     check: Index,
-    seniority: Option<&Seniority<'_>>,
+    rollout: Rollout<'_>,
 ) -> Option<Tally> {
     let mut reply_sums = BTreeMap::new();
     let mut state_sums = BTreeMap::new();
@@ -74,7 +82,9 @@ pub(in crate::rsm) fn tally_check(
     // Not every check compares the states, so there is a result even without this one.
     let mut state = compare(&state_sums, membership);
     let mut rows = compare(&row_sums, membership);
-    if let Some(seniority) = seniority {
+    let Rollout { seniors, has_table } = rollout;
+    if let Some(senior) = seniors.iter().find(|node| reply_sums.contains_key(node)) {
+        let seniority = Seniority::new(*senior, reports, has_table);
         replies = seniority.decide_replies(&reply_sums, replies);
         state = state.map(|found| seniority.decide_state(&state_sums, found));
         rows = seniority.decide_rows(&row_sums, rows);
@@ -89,19 +99,28 @@ pub(in crate::rsm) fn tally_check(
         awaited = membership.nodes();
         awaited.retain(|node| membership.is_voter(*node) && !reply_sums.contains_key(node));
     }
-    Some(Tally { result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state, rows }, awaited })
+    Some(Tally { result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state, rows, seniors }, awaited })
+}
+
+/// Whether none of these nodes has reported its digests for a check, and one still may.
+pub(in crate::rsm) fn are_all_awaited(reports: &Reports, nodes: &[NodeId], check: Index) -> bool {
+    let has_reported = |node: &NodeId| reports.get(node).is_some_and(|report| has_digests(report, check));
+    !nodes.iter().any(has_reported) && nodes.iter().any(|node| may_report(reports, *node, check))
 }
 
 /// Whether no quorum can report digests for a check any more. A node that has installed a later snapshot has none.
 pub(in crate::rsm) fn is_lost(reports: &Reports, membership: &Membership, check: Index) -> bool {
-    // A node may still report if it has not been heard, has the digests of this check (their `mark` is its index), or
-    // has yet to reach it.
-    let may_report = |node: NodeId| {
-        let Some(report) = reports.get(&node) else { return true };
-        let has_digests = report.digests.as_ref().is_some_and(|digests| digests.mark == check);
-        has_digests || report.applied < check
-    };
-    !membership.has_quorum(may_report)
+    !membership.has_quorum(|node| may_report(reports, node, check))
+}
+
+/// A node may still report if it has not been heard, has the digests of this check, or has yet to reach it.
+fn may_report(reports: &Reports, node: NodeId, check: Index) -> bool {
+    reports.get(&node).is_none_or(|report| has_digests(report, check) || report.applied < check)
+}
+
+/// The `mark` of digests is the index of their check.
+fn has_digests(report: &NodeReport, check: Index) -> bool {
+    report.digests.as_ref().is_some_and(|digests| digests.mark == check)
 }
 
 /// Compares the digests of nodes, each of which has a hash (a sum) for each field. They are `Agreed` if one quorum has
@@ -145,6 +164,7 @@ fn compare(digests: &Digests<'_>, membership: &Membership) -> Option<Comparison>
 
 #[cfg(test)]
 mod tests {
+    use super::super::seniority::seniors;
     use super::*;
     use crate::services::raft::MarkDigests;
 
@@ -171,37 +191,62 @@ mod tests {
         described(compare(&heard, &Membership::from_voters(1..=all.len() as u64)))
     }
 
-    /// The tally of node 1, whose binary has all tables. The digests are as for `found`, and a `+` marks a node with a
-    /// newer binary. They stand for the replies, the state and the rows alike.
-    fn tallied(digests: &str) -> Tally {
+    /// The digests are as for `found`, and stand for the replies, the state and the rows alike. A `+` marks a node with
+    /// a newer binary, and a `?` one that is in doubt.
+    fn reported(digests: &str) -> (Reports, Membership) {
         let mut reports = Reports::new();
         for (node, text) in (1..).zip(digests.split(' ')).filter(|(_, text)| *text != "-") {
-            let own = sums(text.trim_start_matches('+'));
+            let own = sums(text.trim_start_matches(['+', '?']));
             let rows = Some(own.clone()).filter(|rows| !rows.is_empty());
             let digests = MarkDigests { format: DIGEST_FORMAT, mark: 7, replies: own.clone(), state: Some(own), rows };
             let binary = Some(u64::from(text.starts_with('+')));
-            reports.insert(
-                node,
-                NodeReport { digests: Some(digests), binary, binary_since: binary, ..Default::default() },
-            );
+            let is_in_doubt = text.contains('?');
+            let report = NodeReport { binary, binary_since: binary, is_in_doubt, ..Default::default() };
+            reports.insert(node, NodeReport { digests: Some(digests), ..report });
         }
-        let membership = Membership::from_voters(1..=digests.split(' ').count() as u64);
-        tally_check(&reports, &membership, 7, Seniority::new(1, &reports, &|_| true).as_ref()).unwrap()
+        (reports, Membership::from_voters(1..=digests.split(' ').count() as u64))
+    }
+
+    /// The binary of node 1 is known to have all tables.
+    fn tallied(digests: &str) -> Tally {
+        let (reports, membership) = reported(digests);
+        let seniors = seniors(&reports, &membership, &[]);
+        tally_check(&reports, &membership, 7, Rollout { seniors, has_table: &|node, _| node == 1 }).unwrap()
     }
 
     #[test]
-    fn newer_binaries_alone_do_not_outvote_a_leader() {
+    fn a_check_awaits_the_previous_release_until_one_node_with_it_has_reported() {
+        for (digests, before, older, is_awaited) in [
+            ("a a a", &[][..], &[][..], false),
+            ("a a +a", &[], &[1, 2], false),
+            ("a - +a", &[1, 2], &[1, 2], false),
+            ("- +a +a", &[1], &[1], true),
+            ("- +a +a", &[], &[], false),
+            ("+a +a +a", &[1], &[], false),
+            ("?a +a +a", &[1], &[], false),
+            ("+a +?b +?b", &[1], &[1], false),
+        ] {
+            let (reports, membership) = reported(digests);
+            assert_eq!(seniors(&reports, &membership, before), older, "{digests}");
+            assert_eq!(are_all_awaited(&reports, older, 7), is_awaited, "{digests}");
+        }
+    }
+
+    #[test]
+    fn newer_binaries_alone_do_not_outvote_the_previous_release() {
         for (digests, replies, state, rows) in [
             ("a +a +a", "[1, 2, 3] a", "[1, 2, 3] a", "[1, 2, 3] a"),
             ("a +b +b", "older a", "[1] a", "[1] a"),
             ("a +b -", "older a", "[1] a", "[1] a"),
             ("a +b a", "[1, 3] a", "[1, 3] a", "[1, 3] a"),
             ("a a +b +b +b", "older a", "[1, 2] a", "[1, 2] a"),
-            // A node with the leader's binary contradicts it too.
+            // A node with the same binary contradicts it too, or it differed before.
             ("a +b b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
+            ("?a +b +b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
             // The leader has the newer binary.
             ("+a b b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
-            ("+a +a b", "[1, 2] a", "[1, 2] a", "[1, 2] a"),
+            ("+a +a b", "older b", "[3] b", "[3] b"),
+            ("+ax +ax a.", "[1, 2, 3] ax", "[1, 2, 3] ax", "[1, 2, 3] ax"),
             // One release has another field, or writes a table that the other leaves alone.
             ("a. +ax +ax", "[1, 2, 3] ax", "[1, 2, 3] ax", "[1] a0"),
             ("a. +ax +ay", "disputed 1", "disputed 1", "[1] a0"),

@@ -44,9 +44,11 @@ pub(in crate::rsm) struct DigestTracker {
     pub(in crate::rsm) first_format_crc: u32,
     /// The state when it was last hashed.
     pub(in crate::rsm) hashed_state: Option<HashedState>,
-    /// Whether the binary is new, and no check has compared its data since this process started.
+    /// Whether the binary is new or a rollout was going on, and no check has compared the data since the start.
     pub(in crate::rsm) is_on_trial: bool,
     pub(in crate::rsm) differences: Differences,
+    /// The voters that stood for the previous release at the last check.
+    pub(in crate::rsm) seniors: Vec<NodeId>,
     /// The last check that has ended; 0 if none has.
     ended_check: Index,
     dispute: Option<Dispute>,
@@ -222,7 +224,8 @@ impl DigestTracker {
         on_mismatch: OnMismatch,
         supported: &SupportedVersions,
     ) -> Result<Option<EndedCheck>, Mismatch> {
-        let CheckResult { check, digest_format, replies, state, rows } = result;
+        let CheckResult { check, digest_format, replies, state, rows, seniors } = result;
+        self.seniors = seniors;
         // A release with another format of digests has written this result. It cannot be held against this node.
         let is_comparable = digest_format == DIGEST_FORMAT;
         let rows = if is_comparable { rows } else { None };

@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::poll::ANSWER_TIME;
 use super::{LeaderTasks, RETRY_PAUSE};
-use crate::rsm::checks::policy::{CheckInputs, includes_state, is_check_due};
-use crate::rsm::checks::seniority::Seniority;
-use crate::rsm::checks::tally::{Tally, decide_panic, is_lost, tally_check};
+use crate::rsm::checks::policy::{CheckInputs, includes_state, is_check_due, waits_for_previous_release};
+use crate::rsm::checks::seniority;
+use crate::rsm::checks::tally::{Rollout, Tally, are_all_awaited, decide_panic, is_lost, tally_check};
 use crate::rsm::log::decision::Decision;
 use crate::services::raft::{Index, Membership, NodeId, NodeReport, Term};
 use crate::services::rsm::Agreement;
@@ -27,11 +27,17 @@ const TENURE_MIN: Duration = Duration::from_secs(3);
 /// The checks of this leader so far.
 struct CheckHistory {
     /// The check that waits for its result.
-    open: Option<Index>,
+    open: Option<OpenCheck>,
     last_check_at: Instant,
     last_state_check_at: Option<Instant>,
     /// The index of that check; 0 if there was none.
     last_state_check: Index,
+}
+
+#[derive(Clone, Copy)]
+struct OpenCheck {
+    index: Index,
+    began_at: Instant,
 }
 
 impl LeaderTasks {
@@ -58,7 +64,7 @@ impl LeaderTasks {
                 continue;
             };
             if let Decision::BeginCheck { with_state } = decision {
-                history.open = Some(index);
+                history.open = Some(OpenCheck { index, began_at: Instant::now() });
                 history.last_check_at = Instant::now();
                 if with_state {
                     history.last_state_check_at = Some(history.last_check_at);
@@ -103,7 +109,7 @@ impl LeaderTasks {
     ///
     /// Returns `None` once nothing is left to decide, and also after a while, so that the next poll includes new
     /// members.
-    async fn collect_reports(&self, open_check: &mut Option<Index>) -> Option<Decision> {
+    async fn collect_reports(&self, open_check: &mut Option<OpenCheck>) -> Option<Decision> {
         let mut poll = self.poll();
         let began = Instant::now();
         let mut disputed_since = None;
@@ -134,7 +140,7 @@ impl LeaderTasks {
                     }
                 }
                 // The check is lost if too many nodes have passed it without digests, as by installing a snapshot.
-                if is_lost(&reports, &membership, check) {
+                if is_lost(&reports, &membership, check.index) {
                     *open_check = None;
                 }
             }
@@ -148,17 +154,24 @@ impl LeaderTasks {
         None
     }
 
-    /// The result of a check so far. `None` until a quorum has reported its digests.
-    fn tally(&self, reports: &BTreeMap<NodeId, NodeReport>, membership: &Membership, check: Index) -> Option<Tally> {
-        let has_own_digests = reports[&self.raft.id()].digests.as_ref().is_some_and(|digests| digests.mark == check);
-        // A leader that differed before must not stop the rollout that may repair the cluster.
-        let is_trusted = has_own_digests && !self.status.summary().checks.is_in_doubt;
-        if !is_trusted || !self.status.rsm_version().upholds_older_leader() {
-            return tally_check(reports, membership, check, None);
+    /// The result of a check so far. `None` until a quorum has reported its digests, and during a rollout until a node
+    /// with the previous release has. That node may have answered callers just before it stopped.
+    fn tally(&self, reports: &BTreeMap<NodeId, NodeReport>, membership: &Membership, open: OpenCheck) -> Option<Tally> {
+        let summary = self.status.summary().clone();
+        let mut seniors = Vec::new();
+        if summary.state.versions.rsm().upholds_previous_release() {
+            seniors = seniority::seniors(reports, membership, &summary.checks.seniors);
         }
-        let has_table = |name: &str| self.reporter.supported.has_table(name);
-        let seniority = Seniority::new(self.raft.id(), reports, &has_table);
-        tally_check(reports, membership, check, seniority.as_ref())
+        if are_all_awaited(reports, &seniors, open.index) {
+            if waits_for_previous_release(open.began_at.elapsed(), summary.snapshots.needs.result) {
+                return None;
+            }
+            seniors.retain(|node| reports.contains_key(node));
+        }
+        let own = &reports[&self.raft.id()];
+        let has_table =
+            |node: NodeId, name: &str| reports[&node].binary == own.binary && self.reporter.supported.has_table(name);
+        tally_check(reports, membership, open.index, Rollout { seniors, has_table: &has_table })
     }
 
     /// Notes the members that ask for a comparison of the states.
@@ -169,10 +182,12 @@ impl LeaderTasks {
         checks.state_check_asked_at = checks.state_check_asked_at.max(asked_at);
     }
 
-    /// A leader sends its state to nodes that are behind, so one whose state differs from a quorum's must not lead.
+    /// A leader sends its state to nodes that are behind, so one whose state differs from the right one must not lead.
+    /// Nor must one whose new binary gives other replies.
     async fn hand_over_if_state_differs(&self) {
-        let result = self.status.summary().checks.last_result;
-        if result.is_some_and(|result| result.agreement == Agreement::Differs) {
+        let checks = self.status.summary().checks.clone();
+        let is_outvoted = checks.last_result.is_some_and(|result| result.agreement == Agreement::Differs);
+        if is_outvoted || checks.has_new_difference {
             self.hand_over().await;
         }
     }

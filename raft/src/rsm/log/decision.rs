@@ -101,18 +101,21 @@ pub(in crate::rsm) struct CheckResult {
     /// The changes to the rows of tables. `None` if no quorum has reported any. Only format 5 has this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::rsm) rows: Option<Comparison>,
+    /// The voters that stand for the previous release during a rollout, for the next leader. Only format 6 has this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::rsm) seniors: Vec<NodeId>,
 }
 
 /// What the digests of the nodes say about replies, or about states.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(in crate::rsm) enum Comparison {
-    /// These nodes have these sums. They are a quorum, or only newer binaries than the leader's have other data.
+    /// These nodes have these sums. They are a quorum, or only newer binaries than theirs have other data.
     Agreed { nodes: Vec<NodeId>, sums: Sums },
     /// No quorum agrees about this field.
     Disputed {
         field: String,
-        /// The leader's replies, if only newer binaries than its own have others. Only format 6 has this.
+        /// The replies of one of the `seniors`, if only newer binaries have others.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         older: Option<Sums>,
     },
@@ -138,7 +141,7 @@ impl Decision {
     fn lowest_format(&self) -> u32 {
         match self {
             Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
-            Self::EndCheck(CheckResult { replies: Comparison::Disputed { older: Some(_), .. }, .. }) => 6,
+            Self::EndCheck(result) if !result.seniors.is_empty() => 6,
             Self::Begin(_)
             | Self::Raise { .. }
             | Self::BeginCheck { .. }
@@ -234,7 +237,7 @@ mod tests {
     #[test]
     fn decisions_keep_their_stored_names() {
         let replies = Comparison::Disputed { field: "a".into(), older: None };
-        let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None };
+        let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None, seniors: Vec::new() };
         for (decision, stored) in [
             (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),
             (Decision::EndCheck(result), r#"{"verdict":{"mark":5,"digests":2,"replies":{"disputed":{"field":"a"}}}}"#),

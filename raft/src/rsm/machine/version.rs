@@ -237,8 +237,8 @@ impl RsmVersion {
         self.0 >= 6
     }
 
-    /// Newer binaries alone do not outvote a leader in a check.
-    pub(crate) fn upholds_older_leader(self) -> bool {
+    /// Newer binaries alone do not outvote the previous release in a check.
+    pub(crate) fn upholds_previous_release(self) -> bool {
         self.0 >= 6
     }
 

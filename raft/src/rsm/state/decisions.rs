@@ -116,6 +116,11 @@ impl AppliedState {
         if is_excused && !did_differ {
             self.digests.differences.mark_as_older();
         }
+        // A node that returns during a rollout may be the one that the others await. An operator must not go on before
+        // they have heard it.
+        if index <= self.lookahead.history_end && !self.digests.seniors.is_empty() {
+            self.digests.is_on_trial = true;
+        }
         let Some(ended) = ended else { return Ok(()) };
         // Only a result that was written after this process started says anything about its binary.
         if index <= self.lookahead.history_end {
@@ -124,8 +129,9 @@ impl AppliedState {
         if ended.has_confirmed_replies {
             self.digests.is_binary_confirmed = true;
         }
+        let is_current = self.lookahead.first_contact.is_some_and(|contact| check > contact);
         // An older leader may never compare a large state.
-        if ended.has_compared_state || !self.versions.rsm().compares_states_on_request() {
+        if ended.has_compared_state && is_current || !self.versions.rsm().compares_states_on_request() {
             self.digests.is_on_trial = false;
         }
         Ok(())

@@ -42,6 +42,7 @@ impl Reporter {
             has_disk_fault: self.problems.has_disk_fault(),
             binary: Some(self.status.binary),
             binary_since: Some(self.binary_since),
+            is_in_doubt: summary.checks.is_in_doubt,
             variants: self.variants.checksum(),
             wants_state_check,
         }

@@ -36,9 +36,12 @@ pub struct NodeReport {
     /// A checksum of its binary. An upgrade that has failed is not tried again with the same binaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary: Option<u64>,
-    /// When it first ran that binary, in milliseconds since 1970. Newer binaries alone do not outvote a leader.
+    /// When it first ran that binary, in milliseconds since 1970. Newer binaries alone do not outvote an older.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary_since: Option<u64>,
+    /// Whether a consistency check has found that its replies or its data may be wrong.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_doubt: bool,
     /// A checksum of the variants that the arguments of its commands can have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variants: Option<u32>,

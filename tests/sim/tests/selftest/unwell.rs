@@ -9,8 +9,8 @@ use traitwire_sim::violation::Rule;
 /// Each bug, a seed that finds it, and the rule that it breaks.
 const BUGS: [(Bug, u64, Rule); 5] = [
     (Bug::Node(HealthBug::OutdatedStreamsGoOn), 6, Rule::Watches),
-    (Bug::Lock(LockBug::WaiterWatchesFromNow), 1, Rule::Liveness),
-    (Bug::Node(HealthBug::RevisionsGoOn), 19, Rule::MutualExclusion),
+    (Bug::Lock(LockBug::WaiterWatchesFromNow), 2, Rule::Liveness),
+    (Bug::Node(HealthBug::RevisionsGoOn), 26, Rule::MutualExclusion),
     (Bug::Node(HealthBug::DamageStays), 4, Rule::Storage),
     (Bug::Node(HealthBug::DamageCutsTheLog), 2, Rule::StaysUp),
 ];

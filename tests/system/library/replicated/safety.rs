@@ -356,13 +356,14 @@ where
 {
     let mut nodes = Nodes::new().await;
     let saving = RsmConfig { snapshot_log_bytes: 1, snapshot_ratio: 0 };
-    let (mut odd, _) = open::<Odd>(&nodes.config(0).rsm(saving));
-    nodes.serve(0, odd.clone()).await;
     let mut even = Vec::new();
     for place in 1..3 {
         even.push(open::<Even>(&nodes.config(place)).0);
         nodes.serve(place, even[place - 1].clone()).await;
     }
+    // This binary comes last, because newer ones would not outvote it.
+    let (mut odd, _) = open::<Odd>(&nodes.config(0).rsm(saving));
+    nodes.serve(0, odd.clone()).await;
     let book = BookStub::cluster(nodes.urls.clone());
     soon(book.shuffle(1)).await.unwrap();
     reports(&odd, &format!("in `{name}/tags/[]`")).await;

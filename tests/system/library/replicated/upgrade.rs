@@ -14,10 +14,12 @@ use traitwire_testkit::wait::{PATIENCE, soon, until};
 use super::{NotesReplica, NotesStub, Texts, later};
 use crate::common::machines::{LONG_ELECTION_TIMEOUT, Machines};
 
+type Serving = JoinHandle<std::io::Result<()>>;
+
 /// Three nodes in this process, with the ports and folders of machines.
 pub(super) struct Nodes {
     pub(super) urls: Vec<String>,
-    running: [Option<(oneshot::Sender<()>, JoinHandle<std::io::Result<()>>)>; 3],
+    running: [Option<(oneshot::Sender<()>, Serving)>; 3],
     machines: Machines,
 }
 
