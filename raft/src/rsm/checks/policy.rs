@@ -55,8 +55,8 @@ pub(in crate::rsm) fn is_check_due(inputs: &CheckInputs) -> bool {
     }
 }
 
-/// Whether a check that has been open for this time goes on to wait for a node with the previous release. It never holds
-/// up a snapshot for that, since the log and the changed rows would then grow without a bound.
+/// Whether a check that has been open for this time goes on to wait for a node with the previous release. It never
+/// holds up a snapshot for that, since the log and the changed rows would then grow without a bound.
 pub(in crate::rsm) fn waits_for_previous_release(open_for: Duration, does_snapshot_wait: bool) -> bool {
     open_for < PREVIOUS_RELEASE_WAIT_MAX && !does_snapshot_wait
 }

@@ -9,7 +9,7 @@ use traitwire_testkit::wait::{PATIENCE, soon, until};
 use super::super::{Cluster, open};
 use super::{Book, Hotfix, LeavesOutTheWrite, Rebuilt, Right, TillStub, balance_at};
 
-/// One follower has the release `R`, and the other one is stopped for it. Returns the places of the leader and of those.
+/// One follower has the release `R`, and the other one is stopped for it. Returns the leader's place and theirs.
 async fn halfway<R: Replicated<State: Default>>() -> (Cluster, [usize; 3]) {
     let mut cluster = Cluster::start::<Right>(|config| config).await;
     soon(TillStub::cluster(cluster.nodes.urls.clone()).visit()).await.unwrap();
