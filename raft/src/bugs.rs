@@ -155,8 +155,6 @@ pub mod bounds {
     pub enum BoundBug {
         /// A node refuses commands by its own limits, and not by those in the log.
         OwnLimitsApply,
-        /// A node refuses commands by the lengths of its own replies.
-        OwnSizesApply,
         /// A snapshot does not hold the limits.
         SnapshotForgetsLimits,
         /// A command is refused because its key does not fit, but it runs anyway.
@@ -165,6 +163,8 @@ pub mod bounds {
         SpillLosesTombstones,
         /// Spilled changes stay when a snapshot replaces the state.
         SpillOutlivesRestore,
+        /// A node refuses commands by the lengths of its own replies.
+        OwnSizesApply,
     }
 
     impl BoundBug {
