@@ -64,7 +64,11 @@ impl DynRsm {
         if first_unknown().is_some() && self.raft.is_leader() {
             let _ = timeout_at(deadline_within(ASKING_WAIT_MAX), commands.inquiries().ask()).await;
         }
-        let Some(name) = first_unknown().filter(|_| !VersionBug::NewVariantPasses.is_seeded()) else { return Ok(()) };
+        let Some(name) = first_unknown() else { return Ok(()) };
+        // Only a test of the simulator switches on this bug.
+        if VersionBug::NewVariantPasses.is_seeded() {
+            return Ok(());
+        }
         Err(ReplyErr::NotYetKnown(format!("not every voter knows the variant `{name}` yet: {UPGRADE_THE_REST}")))
     }
 

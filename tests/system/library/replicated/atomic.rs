@@ -13,7 +13,7 @@ use super::versions::open;
 
 #[traitwire::service(prefix = "notes", replicated, atomic, events = u8)]
 trait Notes {
-    /// Makes the changes that follow from the seed, and then fails if it is told to.
+    /// Makes random changes, chosen by `seed`. Returns an error afterwards if `fails` is true.
     fn change(&mut self, cx: &NotesContext, seed: u64, fails: bool) -> RpcResult<()>;
     #[rpc(timer)]
     fn remind(&mut self, seed: u64);
