@@ -126,7 +126,17 @@ impl Jobs for Queue {
     }
 
     fn outbox(&self) -> Vec<(u64, String)> {
-        self.outbox.iter().take(20).collect()
+        let mut results = Vec::new();
+        let mut bytes = 0;
+        for (number, result) in self.outbox.iter().take(20) {
+            bytes += result.len();
+            results.push((number, result));
+            // A query has little time, so large results come a few at a time.
+            if bytes >= 1_000_000 {
+                break;
+            }
+        }
+        results
     }
 
     fn delivered(&mut self, cx: &ApplyContext, number: u64) {

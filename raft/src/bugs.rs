@@ -159,9 +159,9 @@ pub mod bounds {
         SnapshotForgetsLimits,
         /// A command is refused because its key does not fit, but it runs anyway.
         RefusedCommandRuns,
-        /// A scratch tree does not keep tombstones.
+        /// A spill leaves out the tombstones.
         SpillLosesTombstones,
-        /// Spilled changes stay when a snapshot replaces the state.
+        /// A spill writes to the base of a checkpoint, so its changes stay when that replaces the state.
         SpillOutlivesRestore,
         /// A node refuses commands by the lengths of its own replies.
         OwnSizesApply,

@@ -2,17 +2,15 @@
 //!
 //! A row is looked up in three layers: the table's current changes (`raw`), changes that were frozen for a checkpoint
 //! or a backup (`layers`), and the base on disk (`base`). Commands write only to the first. Frozen changes that outgrow
-//! the memory wait in a scratch tree (`spill`). A node finds the tables of its state through serde (`serde_context`).
+//! the memory go to a fork of the base (`forks`). A node finds the tables of its state through serde (`serde_context`).
 //!
 //! A checkpoint is a snapshot whose file holds the frozen changes in place of all rows. That file is the only commit
 //! point. Once it is durable, a flush writes the changes into the base. A start that finds the base behind takes them
-//! from the file.
+//! from the file, and reads them there if the disk is full (`saved`).
 //!
 //! Invariants:
-//! - The base holds the rows at the index of one snapshot, which is not after the newest one.
-//! - The newest snapshot holds every change that the base lacks.
-//! - Frozen changes stay, in memory or spilled, until the base has them. So a newer base never changes what a table
-//!   reads.
+//! - The base that the newest snapshot names holds no change from after it, and the snapshot holds all that it lacks.
+//! - Frozen changes stay until the base has them. So a newer base never changes what a table reads.
 
 mod backend;
 mod base;
@@ -22,6 +20,7 @@ mod decoding;
 mod disk;
 #[cfg(feature = "tables")]
 mod engine;
+mod forks;
 mod frozen;
 mod gaps;
 mod header;
@@ -34,8 +33,8 @@ mod merge;
 pub(crate) mod meter;
 mod raw;
 mod row_type;
+mod saved;
 pub(crate) mod serde_context;
-mod spill;
 mod store;
 mod stream;
 mod totals;

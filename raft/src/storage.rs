@@ -28,6 +28,7 @@ mod memory;
 mod paced;
 mod persister;
 mod readable;
+mod saved_state;
 mod snapshot_file;
 mod snapshot_view;
 mod snapshots;
@@ -50,6 +51,7 @@ pub use evicted::EntryReader;
 pub use identity_file::{IdentityFile, NodeIdentity, Standing};
 pub use memory::Memory;
 pub use persister::PersisterStorage;
+pub(crate) use saved_state::SavedState;
 pub use snapshot_view::SnapshotView;
 pub(crate) use snapshots::file_name as snapshot_name;
 pub(crate) use unfinished::Unfinished;
@@ -321,9 +323,13 @@ impl StorageError {
 
     /// Whether the disk is full, and otherwise works.
     pub fn is_full(&self) -> bool {
-        use io::ErrorKind::{QuotaExceeded, StorageFull};
-        matches!(self, Self::Io { error, .. } if matches!(error.kind(), StorageFull | QuotaExceeded))
+        matches!(self, Self::Io { error, .. } if is_disk_full(error))
     }
+}
+
+/// Whether an error says that the disk, or this user's share of it, is full.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Locks a directory for this process. It does not wait: a directory that is locked already gives

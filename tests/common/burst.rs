@@ -161,7 +161,7 @@ pub(crate) async fn finish_large_jobs(machines: &Machines, takes: &[Outcome]) {
 }
 
 /// The number of the job in a reply to `jobs.take`. Only the beginning of the reply is kept, so it is not valid JSON.
-fn job_number(reply: &str) -> Option<u64> {
+pub(crate) fn job_number(reply: &str) -> Option<u64> {
     let rest = reply.strip_prefix(r#"{"number":"#)?;
     let digits = rest.split(',').next()?;
     digits.parse().ok()

@@ -7,6 +7,7 @@ pub(crate) mod burst;
 pub(crate) mod contention;
 pub(crate) mod credentials;
 pub(crate) mod exit;
+pub(crate) mod full_disk;
 pub(crate) mod harness;
 pub(crate) mod history;
 pub(crate) mod kv_cluster;
@@ -30,6 +31,14 @@ pub(crate) fn seed() -> u64 {
     match std::env::var("TRAITWIRE_TEST_SEED") {
         Ok(seed) => seed.parse().unwrap_or_else(|_| panic!("TRAITWIRE_TEST_SEED={seed} is not a number")),
         Err(_) => 1,
+    }
+}
+
+/// How often a slow test repeats its random case: `TRAITWIRE_TEST_ROUNDS`, or `usual`.
+pub(crate) fn rounds(usual: u64) -> u64 {
+    match std::env::var("TRAITWIRE_TEST_ROUNDS") {
+        Ok(count) => count.parse().unwrap_or_else(|_| panic!("TRAITWIRE_TEST_ROUNDS={count} is not a number")),
+        Err(_) => usual,
     }
 }
 

@@ -15,6 +15,10 @@ trait Model {
     /// Does the work, and notes its `id`.
     fn work(&mut self, cx: &ModelContext, id: u64, work: Work) -> String;
 
+    /// The same, with a mark that the work need not deserve.
+    #[rpc(frees_space)]
+    fn marked_work(&mut self, cx: &ModelContext, id: u64, work: Work) -> String;
+
     /// Removes the rows from `first_row` on, and returns how many of them existed.
     #[rpc(frees_space)]
     fn remove(&mut self, first_row: u64, rows: u64) -> u64;
@@ -98,6 +102,10 @@ impl Model for State {
             cx.timer(timer_key(id, timer)).after(delay).fire("t".repeat(work.timer_bytes));
         }
         "a".repeat(work.reply_bytes)
+    }
+
+    fn marked_work(&mut self, cx: &ModelContext, id: u64, work: Work) -> String {
+        self.work(cx, id, work)
     }
 
     fn remove(&mut self, first_row: u64, rows: u64) -> u64 {

@@ -1,5 +1,6 @@
 //! A cluster under load goes from the program of a release to today's, node by node.
 
+mod full_disks;
 mod keys;
 mod overloaded;
 mod split;

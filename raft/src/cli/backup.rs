@@ -15,6 +15,7 @@ use serde_json::json;
 use tempfile::{Builder, NamedTempFile};
 use traitwire::log::Excerpt;
 use traitwire::{CallOptions, RpcClient};
+use traitwire_raft_client::replicated::Consistency;
 
 pub(super) use self::download::Interrupted;
 use self::download::Unsaved;
@@ -55,6 +56,10 @@ pub(super) struct Backup {
     /// always stays.
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
+    /// Take the state of the node that has come furthest, as it is. This needs no leader and no free disk on any node,
+    /// but may lack acknowledged commands. The output names its revision.
+    #[arg(long, conflicts_with = "keep")]
+    stale: bool,
     #[command(flatten)]
     endpoints: Endpoints,
     /// Print a JSON object that describes the backup. Cannot be combined with `--out -`.
@@ -68,11 +73,16 @@ struct Written {
     client: RpcClient,
     header: BackupHeader,
     summary: Summary,
+    is_stale: bool,
 }
 
 impl Written {
     /// Tells the node that the backup is safe, for the alert about missing backups. An earlier release refuses that.
     async fn confirm(&self) {
+        // A stale backup may be older than the last good one.
+        if self.is_stale {
+            return;
+        }
         let _ = BackupStub::new(self.client.clone()).with(CallOptions::new().timeout(CONFIRM_TIME)).confirm().await;
     }
 }
@@ -203,11 +213,13 @@ impl Backup {
         &self,
         mut output: impl FnMut() -> Result<W, Unsaved>,
     ) -> Result<Written, Unsaved> {
-        let mut sources = Sources::find(&self.endpoints).await?;
+        let is_stale = self.stale;
+        let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
+        let mut sources = Sources::find(&self.endpoints, consistency).await?;
         loop {
             let Begun { url, client, head, download } = sources.begin_at_next().await?;
             match download.copy_to(output()?).await {
-                Ok(summary) => return Ok(Written { url, client, header: head.header, summary }),
+                Ok(summary) => return Ok(Written { url, client, header: head.header, summary, is_stale }),
                 // A write error is final, since it is not the node's fault.
                 Err(Interrupted::Output(unsaved)) => return Err(unsaved),
                 // Output in a pipe cannot be taken back, so another attempt would follow a broken one.
@@ -233,6 +245,7 @@ fn json_of(written: &Written, file: &Path) -> serde_json::Value {
         "time_ms": header.time_ms,
         "file_bytes": summary.file_bytes,
         "state_bytes": summary.state_bytes,
+        "stale": written.is_stale,
     })
 }
 
@@ -240,8 +253,9 @@ fn json_of(written: &Written, file: &Path) -> serde_json::Value {
 fn text(written: &Written, file: Option<&Path>) -> String {
     let Written { url, header, summary, .. } = written;
     let file = file.map_or_else(|| "standard output".to_owned(), |file| file.display().to_string());
+    let caveat = if written.is_stale { ". It is stale: the cluster may have acknowledged later commands" } else { "" };
     format!(
-        "saved revision {} of cluster `{}` from node {} at {url} to {file}: {} bytes",
+        "saved revision {} of cluster `{}` from node {} at {url} to {file}: {} bytes{caveat}",
         header.revision,
         Excerpt(&header.cluster),
         header.node,

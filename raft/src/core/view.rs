@@ -45,6 +45,17 @@ impl Core {
         Some(SnapshotMeta { last_index: index, last_term, membership })
     }
 
+    /// Describes the state after the entry at `index`, which this node has applied in an earlier run. So that entry is
+    /// committed, although no leader may have said so since. `None` if it is compacted.
+    pub(crate) fn applied_meta(&self, index: Index) -> Option<SnapshotMeta> {
+        let last_term = self.node.log.term_at(index)?;
+        Some(SnapshotMeta {
+            last_index: index,
+            last_term,
+            membership: Box::new(self.node.membership_at(index).clone()),
+        })
+    }
+
     /// The settings.
     pub fn config(&self) -> &RaftConfig {
         &self.node.config

@@ -8,6 +8,7 @@ use traitwire::{RpcResult, RpcStream};
 
 use super::backups::log_throttled;
 use super::service::NodeService;
+use super::state_service::accepts_stale;
 use crate::access::caller::WatchPermit;
 use crate::backup::{ReadBack, send_chunks};
 use crate::platform;
@@ -25,7 +26,7 @@ impl Backup for NodeService {
         let slot = self.backups.reserve()?;
         // The leader knows what is acknowledged. This node waits until it has that, and can then serve the backup
         // alone.
-        let index = self.leader.read_index().await?;
+        let index = if accepts_stale()? { self.rsm.applied_index() } else { self.leader.read_index().await? };
         let Frozen { meta, state, bytes_estimate } = self.rsm.freeze(index, Instant::now() + CATCH_UP_MAX).await?;
         let since_epoch = platform::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let header = BackupHeader {

@@ -11,20 +11,24 @@ use traitwire::prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use traitwire::prometheus_client::metrics::MetricType;
 use traitwire::prometheus_client::metrics::gauge::ConstGauge;
 use traitwire::prometheus_client::registry::Registry;
+use traitwire::sync::Mutex;
 
 use super::DynNode;
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
+use crate::services::raft::NodeId;
 use crate::services::rsm::VersionInfo;
 use crate::shared::problems::MachineProblem;
 
-/// What other parts of a node note for its metrics.
+/// What other parts of a node note for its metrics and its readiness.
 #[derive(Default)]
 pub(super) struct Noted {
     /// The voters that do not answer. A new one counts as reachable until a call to it fails.
     pub(super) silent_voters: AtomicU64,
     /// In seconds since 1970; 0 if no backup was confirmed since the start.
     pub(super) last_backup_time_s: AtomicU64,
+    /// The leader, while this node hears from it and cannot call it.
+    pub(super) leader_out_of_reach: Mutex<Option<NodeId>>,
 }
 
 fn voters(node: &DynNode) -> u64 {

@@ -6,13 +6,14 @@ mod commands;
 mod overdue;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
-use traitwire::RpcError;
 use traitwire::log::Excerpt;
+use traitwire::{RpcError, RpcResult};
 
 use self::overdue::OverdueWatch;
 use super::freshness::Freshness;
@@ -31,6 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long a peer may take to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A late probe goes on for this long. It may be opening a connection, for which no caller has the time.
+const LATE_PROBE_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// How often the time is recorded in the log while no commands arrive. A new leader continues from that time.
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10);
@@ -118,6 +122,8 @@ impl Monitor {
         // That must happen even if nobody asks for `/readyz`.
         self.freshness.lag.entries_left_to_start(status.newest_index(), applied, status.leader.is_some());
         self.observe_peers(now);
+        let is_out_of_reach = |leader| self.peers.get(&leader).is_some_and(|peer| peer.contact.is_out_of_reach(now));
+        *self.noted.leader_out_of_reach.lock() = status.leader.filter(|leader| is_out_of_reach(*leader));
         self.observe_disk();
         self.observe_time(now);
         // A node that has a leader is a member after all, even if a peer has refused it.
@@ -249,14 +255,7 @@ impl Monitor {
                 && let Some(probe) = self.others.probe(*peer)
             {
                 // In a task, so that a peer that hangs does not delay the others.
-                let peer = *peer;
-                let rsm = self.rsm.clone();
-                tokio::spawn(async move {
-                    let late = |_| Err(RpcError::deadline_exceeded("no answer in time"));
-                    let answer = timeout(PROBE_TIMEOUT, probe).await.unwrap_or_else(late);
-                    // A later tick finds this outcome, like that of any other call.
-                    rsm.raft().contacts().note(peer, answer.as_ref());
-                });
+                tokio::spawn(run_probe(self.rsm.clone(), *peer, probe));
             }
         }
         self.note_silent_voters();
@@ -295,6 +294,19 @@ impl Monitor {
             }
         }
     }
+}
+
+/// Notes the outcome of a probe. A later tick finds it, like that of any other call.
+async fn run_probe(rsm: Arc<DynRsm>, peer: NodeId, probe: impl Future<Output = RpcResult<()>>) {
+    let contacts = rsm.raft().contacts();
+    let mut probe = pin!(probe);
+    if let Ok(answer) = timeout(PROBE_TIMEOUT, &mut probe).await {
+        contacts.note(peer, answer.as_ref());
+        return;
+    }
+    contacts.note(peer, Err::<&(), _>(&RpcError::deadline_exceeded("no answer in time")));
+    // Its connection then stays open for other calls. The next probe shows whether the peer is fast enough on it.
+    let _ = timeout(LATE_PROBE_TIMEOUT, probe).await;
 }
 
 /// Reports a problem if a peer has rejected this node as expelled, or as a node of another cluster. An answer from that

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use traitwire::RpcError;
 use traitwire::sync::Mutex;
+use traitwire::{Code, RpcError};
 
 use crate::Contacted;
 use crate::services::raft::Index;
@@ -14,6 +14,9 @@ use crate::shared::contacts::reason;
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 /// The same for a peer that was unreachable recently, so that an unstable link does not fill the log.
 const UNREACHABLE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// A peer is out of reach once no call has got through for this long. A lost leader is replaced sooner.
+const OUT_OF_REACH_AFTER: Duration = Duration::from_secs(5);
+
 /// How long an outage counts as recent.
 const RECENTLY: Duration = Duration::from_secs(60);
 /// How many different reasons are reported during one outage. A peer that was down may return with a wrong setup.
@@ -93,6 +96,8 @@ pub(super) struct PeerContact {
     down: Option<Instant>,
     /// The first of the failed calls since the last answer.
     failing: Option<Instant>,
+    /// The first of the latest calls that have not got through. A refusal has.
+    silent: Option<Instant>,
     /// The last time that something was sent to the peer, approximately.
     contacted: Instant,
     /// What was reported since the last answer.
@@ -110,12 +115,25 @@ pub(super) enum ContactChange {
 
 impl PeerContact {
     pub(super) fn new(now: Instant) -> Self {
-        Self { reach: Reach::Unknown, changed: now, down: None, failing: None, contacted: now, reasons: Vec::new() }
+        Self {
+            reach: Reach::Unknown,
+            changed: now,
+            down: None,
+            failing: None,
+            silent: None,
+            contacted: now,
+            reasons: Vec::new(),
+        }
     }
 
     /// Whether the last call to the peer has failed.
     pub(super) fn is_failing(&self) -> bool {
         self.failing.is_some()
+    }
+
+    /// Whether no call has got through to the peer for a while.
+    pub(super) fn is_out_of_reach(&self, now: Instant) -> bool {
+        self.silent.is_some_and(|since| now.saturating_duration_since(since) >= OUT_OF_REACH_AFTER)
     }
 
     /// Notes the outcome of the requests since the last call. Returns the change to report, if any.
@@ -131,6 +149,7 @@ impl PeerContact {
     fn on_answer(&mut self, now: Instant) -> Option<ContactChange> {
         self.contacted = now;
         self.failing = None;
+        self.silent = None;
         self.reasons.clear();
         let outage = match self.reach {
             Reach::Reachable => return None,
@@ -147,6 +166,8 @@ impl PeerContact {
     fn on_failure(&mut self, now: Instant, error: RpcError) -> Option<ContactChange> {
         self.contacted = now;
         let failing_since = *self.failing.get_or_insert(now);
+        let is_unanswered = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
+        self.silent = is_unanswered.then(|| self.silent.unwrap_or(now));
         if self.reach != Reach::Unreachable {
             let was_down_recently = self.down.is_some_and(|at| now.saturating_duration_since(at) < RECENTLY);
             let grace = if was_down_recently { UNREACHABLE_AGAIN_AFTER } else { UNREACHABLE_AFTER };
@@ -235,6 +256,25 @@ mod tests {
 
     fn secs(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_peer_is_out_of_reach_after_five_seconds_without_an_answer_or_a_refusal() {
+        let start = Instant::now();
+        let mut peer = PeerContact::new(start);
+        let refused = Contacted::Failed(RpcError::new(Code::PermissionDenied, "no"));
+        for (second, contacted, is_out_of_reach) in [
+            (0, failed(), false),
+            (4, failed(), false),
+            (5, Contacted::Not, true),
+            (6, refused, false),
+            (7, failed(), false),
+            (12, failed(), true),
+            (13, Contacted::Answered, false),
+        ] {
+            peer.observe(start + secs(second), contacted);
+            assert_eq!(peer.is_out_of_reach(start + secs(second)), is_out_of_reach, "{second}");
+        }
     }
 
     #[test]

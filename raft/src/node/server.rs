@@ -118,15 +118,18 @@ impl DynNode {
         self.freshness.check_data(&self.rsm)
     }
 
-    /// Checks that the node knows a leader, and finds no other cluster at its URL.
+    /// Checks that the node knows a leader, can call it, and finds no other cluster at its URL.
     fn check_leader(&self) -> Result<(), String> {
         let Some(leader) = self.rsm.raft().status().leader else {
             return Err("no leader known".to_owned());
         };
-        match self.rsm.raft().problems().leader_in_other_cluster(Some(leader)) {
-            Some(problem) => Err(problem),
-            None => Ok(()),
+        if let Some(problem) = self.rsm.raft().problems().leader_in_other_cluster(Some(leader)) {
+            return Err(problem);
         }
+        if *self.noted.leader_out_of_reach.lock() == Some(leader) {
+            return Err(format!("the leader, node {leader}, does not answer the calls of this node"));
+        }
+        Ok(())
     }
 
     /// Checks that the node has replayed its log, and has applied everything that was committed a while ago.

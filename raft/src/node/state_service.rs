@@ -21,6 +21,13 @@ pub(crate) const NOT_CURRENT: &str = "not_current";
 /// How long a node may take to find a leader and to catch up with it.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
+/// Whether the current caller takes the state of this node as it is.
+pub(super) fn accepts_stale() -> RpcResult<bool> {
+    // This is `None` outside a call.
+    let consistency = CallContext::read_headers(Consistency::from_headers).transpose()?;
+    Ok(consistency == Some(Consistency::Stale))
+}
+
 impl NodeService {
     /// Refuses a caller that may not take a backup, and then waits until the state is as recent as the call demands.
     async fn prepare_to_read(&self) -> RpcResult<()> {
@@ -28,9 +35,7 @@ impl NodeService {
         let download = Call::new("backup.download", "{}");
         WrappedLayers::check_allowed(download, |name| BACKUP_SERVICE.method(name)).await?;
 
-        // This is `None` outside a call.
-        let consistency = CallContext::read_headers(Consistency::from_headers).transpose()?.unwrap_or_default();
-        if consistency == Consistency::Stale {
+        if accepts_stale()? {
             return Ok(());
         }
         let reason = match timeout(CATCH_UP_MAX, self.leader.catch_up()).await {

@@ -7,6 +7,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::base::{Base, require_index};
 use super::damage::{Damage, damaged, is_damage};
@@ -15,9 +16,12 @@ use super::engine::Engine;
 use super::header::{NeededBase, TablesHeader};
 use super::memory::MemoryBase;
 use crate::services::raft::Index;
-use crate::storage::{Disk, StorageError};
+use crate::storage::{Disk, RealDisk, StorageError};
 
 const NAME_PREFIX: &str = "tables-";
+
+/// Releases up to 0.1.4 spill rows to directories with such names, and leave them behind if they are killed.
+const SCRATCH_PREFIX: &str = "scratch-";
 
 #[derive(Clone)]
 pub(crate) enum Backend {
@@ -35,6 +39,32 @@ pub(super) struct OpenBase {
     pub(super) number: Option<u32>,
     pub(super) base: Box<dyn Base>,
     pub(super) damage: Arc<Damage>,
+    /// Whether a checkpoint names it, or is about to. Otherwise no start can use it.
+    is_named: AtomicBool,
+    /// `None` if it has no directory.
+    directory: Option<PathBuf>,
+}
+
+impl OpenBase {
+    pub(super) fn is_named(&self) -> bool {
+        self.is_named.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_named(&self) {
+        self.is_named.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for OpenBase {
+    fn drop(&mut self) {
+        self.base.close();
+        if let Some(directory) = &self.directory
+            && !self.is_named()
+        {
+            // If this fails, the next start removes it.
+            let _ = std::fs::remove_dir_all(directory);
+        }
+    }
 }
 
 impl Backend {
@@ -48,21 +78,56 @@ impl Backend {
         }
     }
 
+    /// The disk with the snapshots that belong to the base, if there is one.
+    pub(super) fn disk(&self) -> Option<Arc<dyn Disk>> {
+        match self {
+            Self::Directory { path, .. } => Some(Arc::new(RealDisk::view(path))),
+            Self::Simulated(disk) => Some(disk.clone()),
+            Self::Memory => None,
+        }
+    }
+
     /// Creates an empty base with a new number.
     pub(super) fn create(&self) -> io::Result<OpenBase> {
         let number = fastrand::u32(..);
-        let damage = self.new_damage(number);
-        let base: Box<dyn Base> = match self {
+        let damage = Arc::<Damage>::default();
+        let created: io::Result<Box<dyn Base>> = match self {
             #[cfg(feature = "tables")]
             Self::Directory { cache_bytes, .. } => {
-                Box::new(Engine::create(&self.path(number), *cache_bytes, damage.clone())?)
+                Engine::create(&self.path(number), *cache_bytes, damage.clone()).map(|engine| Box::new(engine) as _)
             }
             #[cfg(not(feature = "tables"))]
-            Self::Directory { .. } => return Err(no_engine()),
-            Self::Simulated(disk) => Box::new(MemoryBase::default().with_file(disk.clone(), base_name(number))),
-            Self::Memory => return Ok(OpenBase { number: None, base: Box::new(MemoryBase::default()), damage }),
+            Self::Directory { .. } => Err(no_engine()),
+            Self::Simulated(disk) => Ok(Box::new(MemoryBase::default().with_file(disk.clone(), base_name(number)))),
+            Self::Memory => Ok(Box::new(MemoryBase::default())),
         };
-        Ok(OpenBase { number: Some(number), base, damage })
+        self.keep_new(number, created, damage)
+    }
+
+    /// Creates a base with a new number and the rows of another, whose files it shares.
+    pub(super) fn fork(&self, original: &OpenBase) -> io::Result<OpenBase> {
+        let number = fastrand::u32(..);
+        self.keep_new(number, original.base.fork(&base_name(number)), original.damage.clone())
+    }
+
+    /// Takes a base that was just created, or removes what a failure has left of it.
+    fn keep_new(&self, number: u32, created: io::Result<Box<dyn Base>>, damage: Arc<Damage>) -> io::Result<OpenBase> {
+        if created.is_err()
+            && let Some(directory) = self.directory(number)
+        {
+            // The directory may not exist.
+            let _ = std::fs::remove_dir_all(directory);
+        }
+        Ok(self.opened(number, created?, damage))
+    }
+
+    fn opened(&self, number: u32, base: Box<dyn Base>, damage: Arc<Damage>) -> OpenBase {
+        let directory = self.directory(number);
+        if let Some(directory) = &directory {
+            damage.extend_to(directory.clone());
+        }
+        let number = if matches!(self, Self::Memory) { None } else { Some(number) };
+        OpenBase { number, base, damage, is_named: false.into(), directory }
     }
 
     /// Opens the base that the checkpoint at `index` needs. The checkpoint holds the changes from `needed.after` to
@@ -82,7 +147,7 @@ impl Backend {
     /// Opens the existing base with this number in its name, whose index must be in `needed`. A base that was only in
     /// memory cannot be opened.
     fn open_by_number(&self, number: u32, needed: &RangeInclusive<Index>) -> io::Result<OpenBase> {
-        let damage = self.new_damage(number);
+        let damage = Arc::<Damage>::default();
         let base: Box<dyn Base> = match self {
             #[cfg(feature = "tables")]
             Self::Directory { cache_bytes, .. } => {
@@ -98,7 +163,9 @@ impl Backend {
             }
             Self::Memory => return Err(io::Error::other("the snapshot lacks the rows of its tables: use a backup")),
         };
-        Ok(OpenBase { number: Some(number), base, damage })
+        let opened = self.opened(number, base, damage);
+        opened.note_named();
+        Ok(opened)
     }
 
     /// Checks every byte of the base that a start with the snapshot at `index` would open, and changes nothing. A full
@@ -114,20 +181,21 @@ impl Backend {
         checked.map_err(|error| self.storage_error(needed.number, error))
     }
 
-    /// Removes all bases. None may be open for writing.
-    pub(crate) fn remove_bases(&self) -> io::Result<()> {
+    /// Removes all bases but those with the numbers `kept`. No other may be open for writing.
+    pub(crate) fn remove_bases(&self, kept: &[u32]) -> io::Result<()> {
+        let is_unwanted = |name: &str| is_base_name(name) && !kept.iter().any(|number| name == base_name(*number));
         match self {
             Self::Directory { path, .. } => {
                 for entry in std::fs::read_dir(path)? {
                     let entry = entry?;
-                    if entry.file_name().to_str().is_some_and(is_base_name) {
+                    if entry.file_name().to_str().is_some_and(is_unwanted) {
                         std::fs::remove_dir_all(entry.path())?;
                     }
                 }
             }
             Self::Simulated(disk) => {
                 for name in disk.list()? {
-                    if is_base_name(&name) {
+                    if is_unwanted(&name) {
                         disk.remove(&name)?;
                     }
                 }
@@ -137,20 +205,17 @@ impl Backend {
         Ok(())
     }
 
-    /// The directory of a base. Other backends have only its name, for messages.
-    fn path(&self, number: u32) -> PathBuf {
+    /// The directory of a base, if it has one.
+    fn directory(&self, number: u32) -> Option<PathBuf> {
         match self {
-            Self::Directory { path, .. } => path.join(base_name(number)),
-            Self::Simulated(_) | Self::Memory => base_name(number).into(),
+            Self::Directory { path, .. } => Some(path.join(base_name(number))),
+            Self::Simulated(_) | Self::Memory => None,
         }
     }
 
-    /// An empty record of damage for a base.
-    fn new_damage(&self, number: u32) -> Arc<Damage> {
-        match self {
-            Self::Directory { .. } => Damage::new(Some(self.path(number))),
-            Self::Simulated(_) | Self::Memory => Damage::new(None),
-        }
+    /// The directory of a base. Other backends have only its name, for messages.
+    fn path(&self, number: u32) -> PathBuf {
+        self.directory(number).unwrap_or_else(|| base_name(number).into())
     }
 
     /// Classifies an error in opening or checking a base as damage, or as another failure of I/O.
@@ -165,9 +230,10 @@ fn base_name(number: u32) -> String {
     format!("{NAME_PREFIX}{number:08x}")
 }
 
-/// Whether a name is that of a base, or of the temporary file of a simulated one.
+/// Whether a name is that of a base, of the temporary file of a simulated one, or of an earlier release's spills.
 fn is_base_name(name: &str) -> bool {
-    let Some(number) = name.trim_end_matches(".tmp").strip_prefix(NAME_PREFIX) else { return false };
+    let name = name.trim_end_matches(".tmp");
+    let Some(number) = name.strip_prefix(NAME_PREFIX).or(name.strip_prefix(SCRATCH_PREFIX)) else { return false };
     number.len() == 8 && number.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 

@@ -1,4 +1,4 @@
-//! The lowest layer: all rows at the index of one snapshot. `engine` keeps it in a directory, and `memory` in maps.
+//! The lowest layer: all rows at one index of the log. `engine` keeps it in a directory, and `memory` in maps.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -19,9 +19,18 @@ pub(super) trait Base: Send + Sync {
     /// The rows as they are now. This never waits for the disk.
     fn view(&self) -> Arc<dyn BaseView>;
 
-    /// Moves the base to the snapshot at `index`, durably and atomically: applies the changes, and drops the tables
+    /// Moves the base to the state at `index`, durably and atomically: applies the changes, and drops the tables
     /// that the header lacks.
     fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()>;
+
+    /// Creates a second base with the same rows, under this name. It shares their files, so it takes next to no disk.
+    fn fork(&self, name: &str) -> io::Result<Box<dyn Base>>;
+
+    /// Notes that no other base has its files any more, so that rewriting them frees their space.
+    fn note_unshared(&self) {}
+
+    /// Stops the compactions and waits for their end, or lets them go on.
+    fn pause_compactions(&self, _is_paused: bool) {}
 
     /// Starts the work in the background, on a base that was just opened for the checkpoint at `index`.
     fn resume(&self, _index: Index, _header: &TablesHeader) -> io::Result<()> {
@@ -57,7 +66,7 @@ pub(super) fn require_index(index: Index, needed: &RangeInclusive<Index>) -> io:
 
 /// The base at one moment. Later writes and compactions do not change it.
 pub(super) trait BaseView: Send + Sync {
-    /// The index of the snapshot whose rows these are, or 0 before the first write.
+    /// The index of the state whose rows these are, or 0 before the first write.
     fn index(&self) -> Index;
 
     /// The value of a row. `None` if the row does not exist or was removed.

@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
+use traitwire::sync::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::stream::require;
@@ -20,32 +21,84 @@ const ADVICE: &str = "If the cluster has other nodes, start this one while they 
     exits: it then fetches their data. The only node checks all rows at its next start, and continues if they are \
     intact. Otherwise restore a backup";
 
-/// The first error in reading a base, if there has been one.
+/// A process forgets at most this many errors. A disk that has more is failing, even if each read succeeds later.
+const PASSING_ERRORS_MAX: u32 = 3;
+
+/// The first error in reading a base or its forks, if there has been one.
 #[derive(Default)]
-pub(super) struct Damage {
-    /// The directory of the base, if it has one.
-    directory: Option<PathBuf>,
-    first_error: OnceLock<String>,
+pub(super) struct Damage(Mutex<Record>);
+
+#[derive(Default)]
+struct Record {
+    /// The directories of the base and its forks, the oldest first.
+    directories: Vec<PathBuf>,
+    first_error: Option<String>,
+    /// Whether another error has come since the files began to be verified.
+    has_recurred: bool,
+    /// How often the files have been verified after an error.
+    recheck_count: u32,
+}
+
+impl Record {
+    /// Has the next start check every byte. If this fails, the scrub finds the damage again after that start.
+    fn mark_as_suspect(&self) {
+        for directory in &self.directories {
+            let _ = File::create(directory.join(SUSPECT_NAME));
+        }
+    }
 }
 
 impl Damage {
-    pub(super) fn new(directory: Option<PathBuf>) -> Arc<Self> {
-        Arc::new(Self { directory, first_error: OnceLock::new() })
+    /// Adds the directory of a base or a fork.
+    pub(super) fn extend_to(&self, directory: PathBuf) {
+        let mut record = self.0.lock();
+        record.directories.retain(|earlier| earlier.exists());
+        record.directories.push(directory);
+        if record.first_error.is_some() {
+            record.mark_as_suspect();
+        }
     }
 
     /// Records an error if it is the first, and marks the base as suspect for the next start.
     pub(super) fn note(&self, error: &io::Error) {
-        let is_first = self.first_error.set(error.to_string()).is_ok();
-        if is_first && let Some(directory) = &self.directory {
-            // If this fails, the scrub finds the damage again after the next start.
-            let _ = File::create(directory.join(SUSPECT_NAME));
+        let mut record = self.0.lock();
+        record.has_recurred = true;
+        if record.first_error.is_none() {
+            record.first_error = Some(error.to_string());
+            record.mark_as_suspect();
         }
     }
 
     /// The recorded error, with advice for the operator.
     pub(super) fn get(&self) -> Option<StorageError> {
-        let error = self.first_error.get()?;
-        Some(damaged(self.directory.clone().unwrap_or_default(), error))
+        let record = self.0.lock();
+        let error = record.first_error.as_ref()?;
+        Some(damaged(record.directories.last().cloned().unwrap_or_default(), error))
+    }
+
+    /// Notes that all files are about to be verified. Returns false if the error is no longer worth that.
+    pub(super) fn begin_recheck(&self) -> bool {
+        let mut record = self.0.lock();
+        if record.first_error.is_none() || record.recheck_count >= PASSING_ERRORS_MAX {
+            return false;
+        }
+        record.recheck_count += 1;
+        record.has_recurred = false;
+        true
+    }
+
+    /// Forgets the error, unless another has come since [`Damage::begin_recheck`]. Then it stays for good.
+    pub(super) fn end_recheck(&self) {
+        let mut record = self.0.lock();
+        if record.has_recurred {
+            record.recheck_count = PASSING_ERRORS_MAX;
+            return;
+        }
+        record.first_error = None;
+        for directory in &record.directories {
+            // A marker that stays only makes the next start slow.
+            let _ = std::fs::remove_file(directory.join(SUSPECT_NAME));
+        }
     }
 }
 

@@ -8,9 +8,11 @@ mod compactor;
 mod directory;
 mod filter;
 mod flush;
+mod fork;
 mod gate;
 mod manifest;
 mod policy;
+mod purge;
 mod recovery;
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,7 @@ use std::ops::RangeInclusive;
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fs, io};
@@ -34,6 +36,7 @@ use self::compactor::Activity;
 use self::gate::{CommitGate, Writer};
 use self::manifest::Manifest;
 pub(super) use self::policy::reserved_bytes;
+use self::purge::Pass;
 use self::tree::Tree;
 use self::view::{EngineView, call_engine};
 use super::base::{Base, BaseView, TableChanges};
@@ -61,10 +64,13 @@ pub(super) struct Engine {
 struct EngineInner {
     /// Flushes and compactions share this lock, and reopening the tree takes it exclusively.
     tree: RwLock<Tree>,
-    /// Set after a failed change. The tree is reopened before the next change begins.
+    /// Set after a purge or a failed change. The tree is reopened before the next change begins.
     needs_reopening: AtomicBool,
     directory: PathBuf,
     cache_bytes: u64,
+    /// The files with lower ids are also those of the base that this one was forked from. It is 0 once that is gone.
+    first_own_id: AtomicU64,
+    pass: Mutex<Pass>,
     /// The newest view. This lock is held only to clone or replace the pointer, so reads never wait for I/O.
     view: Mutex<Arc<EngineView>>,
     /// Earlier views, which others may still read. Dropping a view deletes files and may block, so readers leave that
@@ -82,6 +88,8 @@ struct Shared {
     contents: Mutex<Contents>,
     gate: CommitGate,
     free_bytes: FreeBytes,
+    /// Whether compactions must end, and none may begin.
+    is_paused: AtomicBool,
     is_closed: AtomicBool,
 }
 
@@ -144,10 +152,18 @@ impl Engine {
 
     /// Opens the tree without any check, or creates one if the directory is empty.
     fn new(directory: &Path, cache_bytes: u64, damage: Arc<Damage>, free_bytes: FreeBytes) -> io::Result<Self> {
-        let shared =
-            Shared { contents: Mutex::default(), gate: CommitGate::default(), free_bytes, is_closed: false.into() };
-        let shared = Arc::new(shared);
-        let cache = Arc::new(Cache::with_capacity_bytes(cache_bytes));
+        Self::with_cache(directory, Arc::new(Cache::with_capacity_bytes(cache_bytes)), damage, free_bytes)
+    }
+
+    fn with_cache(directory: &Path, cache: Arc<Cache>, damage: Arc<Damage>, free_bytes: FreeBytes) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            contents: Mutex::default(),
+            gate: CommitGate::default(),
+            free_bytes,
+            is_paused: false.into(),
+            is_closed: false.into(),
+        });
+        let cache_bytes = cache.capacity();
         let tree = Tree::open(directory, cache, shared.clone(), policy::BLOCK_BYTES_MIN)?;
         let view = EngineView::new(&tree.lsm)?;
         let inner = EngineInner {
@@ -155,6 +171,8 @@ impl Engine {
             needs_reopening: false.into(),
             directory: directory.to_owned(),
             cache_bytes,
+            first_own_id: AtomicU64::new(0),
+            pass: Mutex::default(),
             view: Mutex::new(Arc::new(view)),
             retired_views: Mutex::default(),
             activity: Mutex::default(),
@@ -185,6 +203,9 @@ impl Engine {
     /// Makes the compactor look for work, and starts its thread if there is none.
     fn wake_compactor(&self) -> io::Result<()> {
         let mut compactor = self.compactor.lock();
+        if self.inner.is_closed() {
+            return Ok(());
+        }
         if let Some(running) = &*compactor {
             running.thread().unpark();
         } else {
@@ -238,11 +259,34 @@ impl Base for Engine {
                 flushed_bytes += change_bytes(change);
             }
         });
-        let written = inner.change_files(Writer::Flush, |lsm| inner.add_run(lsm, index, header, &mut changes));
+        let written = inner.change_files(Writer::Flush, |tree| inner.add_run(&tree.lsm, index, header, &mut changes));
         inner.activity.lock().end_flush(flushed_bytes);
         // After a failure, the compactor removes the unfinished files.
         let woken = self.wake_compactor();
         written.map_err(write_error).and(woken)
+    }
+
+    fn fork(&self, name: &str) -> io::Result<Box<dyn Base>> {
+        let fork = self.fork_to(&self.inner.directory.with_file_name(name)).map_err(write_error)?;
+        Ok(Box::new(fork))
+    }
+
+    fn note_unshared(&self) {
+        if self.inner.first_own_id.swap(0, Ordering::Relaxed) > 0 {
+            // The next flush wakes it too.
+            let _ = self.wake_compactor();
+        }
+    }
+
+    fn pause_compactions(&self, is_paused: bool) {
+        self.inner.shared.is_paused.store(is_paused, Ordering::Relaxed);
+        if !is_paused {
+            // The next flush wakes it too.
+            let _ = self.wake_compactor();
+        }
+        while is_paused && self.inner.activity.lock().is_compacting() {
+            thread::sleep(COMPACTION_POLL);
+        }
     }
 
     fn resume(&self, index: Index, header: &TablesHeader) -> io::Result<()> {
@@ -267,6 +311,11 @@ impl Base for Engine {
     /// the content of each file.
     fn file_verifiers(&self) -> io::Result<Vec<FileVerifier>> {
         let inner = &self.inner;
+        // A purge removes files before the view is renewed, but not while this lock is held.
+        let tree = inner.tree.read();
+        if tree.has_purged_files() {
+            return Ok(Vec::new());
+        }
         // While this lock is held, the view stays the newest one, so none of its files is removed.
         let retired_views = inner.retired_views.lock();
         let mut verifiers = Vec::new();
@@ -275,6 +324,7 @@ impl Base for Engine {
             verifiers.push(FileVerifier::new(&file.path, file.checksum().into_u128(), inner.damage.clone()));
         }
         drop(retired_views);
+        drop(tree);
         self.check_manifest()?;
         Ok(verifiers)
     }

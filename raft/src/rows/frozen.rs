@@ -11,14 +11,12 @@ use super::merge::merge;
 use super::store::{LowerLayers, RowStore};
 use super::stream::{TableChange, read_rows, write_rows};
 use super::totals::Totals;
+use crate::bugs::bounds::BoundBug;
 use crate::bugs::tables::TableBug;
 use crate::services::raft::Index;
 
-/// A transfer holds the changes of a checkpoint in memory until its end. With more than this, it waits for their flush.
+/// A transfer holds the changes of a checkpoint in memory until its end. More than this are read in their file.
 const TRANSFERRED_CHANGE_BYTES_MAX: u64 = 16 << 20;
-
-/// One scratch tree waits for the flush of the checkpoint that holds it, and another takes the changes after that.
-const SCRATCH_TREES_MAX: usize = 2;
 
 /// The rows of all tables at one freeze. It keeps its frozen layers in memory, and its files on the disk, until it is
 /// dropped.
@@ -45,19 +43,14 @@ impl FrozenRows {
     /// All rows at `index`, put together from the base and from this node's checkpoint at that index. A checkpoint
     /// holds only the changes that the base lacks. They are read from `stream`, unless the base has them by now.
     ///
-    /// `None` if those rows are not available: the base has been replaced since, has the changes of a later checkpoint,
-    /// or still lacks too many of this one.
+    /// `None` if those rows are not available: the base is gone, or has the changes of a later checkpoint.
     pub(crate) fn from_checkpoint(
         store: &Arc<RowStore>,
         (index, header): (Index, &TablesHeader),
         stream: &mut dyn Read,
     ) -> io::Result<Option<Self>> {
-        let Some(opened) = store.base() else { return Ok(None) };
         // Each base has a random number, by which a checkpoint names it.
-        let needed_number = header.base.map(|needed| needed.number);
-        if opened.number != needed_number {
-            return Ok(None);
-        }
+        let Some(opened) = store.base_with(header.base.map(|needed| needed.number)) else { return Ok(None) };
         let view = opened.base.view();
         if view.index() > index {
             return Ok(None);
@@ -65,10 +58,12 @@ impl FrozenRows {
         let is_flushed = view.index() == index;
         let mut frozen = FrozenLayers::default();
         if !is_flushed {
-            match load_rows(&mut read_rows(header, stream), TRANSFERRED_CHANGE_BYTES_MAX)? {
-                Loaded::All(changes) => frozen = FrozenLayers::from_snapshot(changes),
-                Loaded::First(_) => return Ok(None),
-            }
+            let mut stream = stream.take(u64::MAX);
+            let loaded = load_rows(&mut read_rows(header, &mut stream), TRANSFERRED_CHANGE_BYTES_MAX)?;
+            frozen = match loaded {
+                Loaded::All(changes) => FrozenLayers::from_snapshot(changes),
+                Loaded::First(_) => store.layers_in_place(index, header, stream)?,
+            };
         }
         Ok(Some(Self {
             store: store.clone(),
@@ -102,7 +97,7 @@ impl FrozenRows {
     /// The tables header and the stream for a checkpoint: a snapshot with only the changes that the base lacks. Without
     /// a base that outlasts the process, this returns a full snapshot instead.
     pub(crate) fn checkpoint(&self) -> (TablesHeader, Box<dyn Read + Send>) {
-        let Some(needed) = self.durable_base() else { return self.full_snapshot() };
+        let Some(needed) = self.name_base() else { return self.full_snapshot() };
         let header = TablesHeader { base: Some(needed), ..self.header.clone() };
         // A checkpoint must hold every change that the base lacks, because a crash may come before the flush. Only a
         // test of the simulator switches on this bug, which leaves them out.
@@ -112,7 +107,7 @@ impl FrozenRows {
         (header, Box::new(write_rows(self.changes())))
     }
 
-    /// Lets go of the base's files, after which only [`FrozenRows::flush`] may follow. A flush may wait for a
+    /// Lets go of the base's files, after which only a flush or a spill may follow. Either may wait for a
     /// compaction to make room, and a view would keep the files that this replaces.
     pub(crate) fn release_view(&mut self) {
         self.view = None;
@@ -122,6 +117,11 @@ impl FrozenRows {
     /// `index`, must be durable. This blocks while it writes, and fails once the store is closed.
     pub(crate) fn flush(&self, index: Index) -> io::Result<()> {
         let _writing = self.store.begin_writing()?;
+        self.store.note_saved(self.lower.base.as_ref().and_then(|opened| opened.number));
+        // A spill since the freeze has taken these changes along.
+        if self.store.lower.lock().written_freeze >= self.lower.last_freeze {
+            return Ok(());
+        }
         if let Some(opened) = &self.lower.base
             && self.has_tables()
         {
@@ -133,39 +133,44 @@ impl FrozenRows {
             // This creates the first base, or deletes the base after the last table is gone.
             self.store.replace_base(index, &self.header, &mut self.all_rows())?;
         }
-        // `self` still holds these layers, so their rows are not freed under the lock.
-        self.store.lower.lock().frozen.remove_up_to(self.lower.last_freeze);
+        self.note_written();
         Ok(())
     }
 
-    /// Moves the frozen changes that are in memory to a scratch tree. No flush may run between the freeze and this. It
-    /// blocks while it writes, and fails once the store is closed.
-    ///
-    /// A flush frees a scratch tree only if its checkpoint has all that the tree holds. So while a checkpoint waits to
-    /// be saved, the changes after it get a tree of their own.
-    pub(crate) fn spill(&self, is_checkpoint_waiting: bool) -> io::Result<()> {
+    /// Moves the frozen changes, those of the state at `index`, out of memory without a checkpoint. No flush may run
+    /// between the freeze and this. It blocks while it writes, and fails once the store is closed.
+    pub(crate) fn spill(&self, index: Index) -> io::Result<()> {
         let _writing = self.store.begin_writing()?;
-        let spilled = &self.lower.frozen.spilled;
-        let needs_own_tree = is_checkpoint_waiting && spilled.len() < SCRATCH_TREES_MAX;
-        let scratch = match spilled.last() {
-            Some(newest) if !needs_own_tree => newest.scratch.clone(),
-            Some(_) | None => self.store.create_scratch()?,
-        };
-        let mut changes = self.merge_layers(self.lower.frozen.without_spilled(), None);
-        let layer = scratch.write(self.lower.last_freeze, &self.header, &mut changes)?;
-        // `self` still holds the replaced layers, so they are not freed under the lock.
-        self.store.lower.lock().frozen.replace_by(layer);
+        if let Some(opened) = &self.lower.base {
+            // `is_lost` is always false, unless a test of the simulator has switched that bug on.
+            let is_lost = |change: &_| BoundBug::SpillLosesTombstones.is_seeded() && is_tombstone(change);
+            let mut changes = self.changes().filter(|change| !is_lost(change));
+            self.store.write_ahead(opened, (index, &self.header), &mut changes)?;
+        } else {
+            self.store.replace_base(index, &self.header, &mut self.all_rows())?;
+        }
+        self.note_written();
         Ok(())
+    }
+
+    /// Removes the frozen layers from the store, whose base has them now.
+    fn note_written(&self) {
+        let mut lower = self.store.lower.lock();
+        lower.written_freeze = self.lower.last_freeze;
+        // `self` still holds these layers, so their rows are not freed under the lock.
+        lower.frozen.remove_up_to(self.lower.last_freeze);
     }
 
     fn has_tables(&self) -> bool {
         !self.header.tables.is_empty()
     }
 
-    /// The base as a checkpoint names it. `None` if there is none, or if it is only in memory.
-    fn durable_base(&self) -> Option<NeededBase> {
-        let number = self.lower.base.as_ref()?.number?;
+    /// Names the base for a checkpoint. `None` if there is none, or if it is only in memory.
+    fn name_base(&self) -> Option<NeededBase> {
+        let opened = self.lower.base.as_ref()?;
+        let number = opened.number?;
         let after = self.view.as_ref()?.index();
+        opened.note_named();
         Some(NeededBase { number, after })
     }
 

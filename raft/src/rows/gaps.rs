@@ -10,8 +10,9 @@ use xxhash_rust::xxh3::xxh3_64 as hash;
 
 use super::header::{SavedGap, SavedKey};
 use super::key_range::{Bytes, Direction, KeyRange};
+use super::meter::BYTES_PER_STEP;
 
-/// One key in this many is a sample. So 3,000 consecutive tombstones, which take about a millisecond to pass, lack a
+/// One key of small rows in this many is a sample. So 3,000 consecutive tombstones, which take about a millisecond to pass, lack a
 /// sample once in 100,000 times.
 const KEYS_PER_SAMPLE: u64 = 256;
 
@@ -27,8 +28,10 @@ const KEY_OVERHEAD_BYTES: usize = 24;
 
 /// Whether a key is a sample. Its hash decides, because a count of removals could fall in step with their pattern, and
 /// always choose the same tenant's queue.
-pub(super) fn is_sample(key: &[u8]) -> bool {
-    hash(key).is_multiple_of(KEYS_PER_SAMPLE)
+///
+/// Passing a tombstone reads the row that it hides, so the chance grows with that row. From 1 MiB on, it is certain.
+pub(super) fn is_sample(key: &[u8], hidden_bytes: u64) -> bool {
+    hash(key) % KEYS_PER_SAMPLE <= hidden_bytes / BYTES_PER_STEP
 }
 
 /// Key ranges without rows. No gap is empty, and none overlaps or touches another.

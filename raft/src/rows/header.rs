@@ -83,6 +83,13 @@ impl TablesHeader {
         self.base.is_none()
     }
 
+    /// Whether a table has been dropped. One with an id above `last_id` is newer than this header, or is the reserved
+    /// one that holds the index of a base.
+    #[cfg(feature = "tables")]
+    pub(super) fn has_dropped(&self, table: TableId) -> bool {
+        table <= self.last_id && !self.tables.contains_key(&table)
+    }
+
     /// Leaves out the gaps of all tables, which costs only time.
     pub(crate) fn forget_gaps(&mut self) {
         for table in self.tables.values_mut() {

@@ -1,4 +1,4 @@
-//! The changes between the current ones and the base: frozen layers in memory, and spilled ones on the disk.
+//! The changes between the current ones and the base: frozen layers in memory, and the rows of a snapshot in its file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,18 +10,16 @@ use super::header::TableId;
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::merge::{Change, Layer, change_bytes};
 use super::meter::CHANGE_OVERHEAD_BYTES;
-use super::spill::SpilledLayer;
+use super::saved::SavedRows;
 use super::stream::TableChange;
 
 /// The frozen layers of all tables. A clone shares the rows.
-///
-/// Invariant: each layer in memory is newer than all spilled ones.
 #[derive(Clone, Default)]
 pub(super) struct FrozenLayers {
     /// By their table and the number of their freeze.
     in_memory: BTreeMap<(TableId, u64), Arc<Changes>>,
-    /// The oldest first.
-    pub(super) spilled: Vec<SpilledLayer>,
+    /// The rows of the restored snapshot, if they are read in its file. They are older than all layers in memory.
+    pub(super) saved: Option<Arc<SavedRows>>,
 }
 
 impl FrozenLayers {
@@ -41,6 +39,11 @@ impl FrozenLayers {
         layers
     }
 
+    /// One layer with the rows of a snapshot, which stay in its file.
+    pub(super) fn in_place(rows: Arc<SavedRows>) -> Self {
+        Self { saved: Some(rows), ..Self::default() }
+    }
+
     /// Adds the changes that a freeze has taken from a table.
     pub(super) fn insert(&mut self, table: TableId, freeze: u64, changes: Arc<Changes>) {
         self.in_memory.insert((table, freeze), changes);
@@ -49,19 +52,7 @@ impl FrozenLayers {
     /// Removes the layers that hold nothing after a freeze, because the base has those changes.
     pub(super) fn remove_up_to(&mut self, last_freeze: u64) {
         self.in_memory.retain(|(_, freeze), _| *freeze > last_freeze);
-        self.spilled.retain(|layer| layer.last_freeze > last_freeze);
-    }
-
-    /// Puts a spilled layer in the place of all that it holds: layers in memory, and an earlier view of its tree.
-    pub(super) fn replace_by(&mut self, layer: SpilledLayer) {
-        self.in_memory.retain(|(_, freeze), _| *freeze > layer.last_freeze);
-        self.spilled.retain(|earlier| !Arc::ptr_eq(&earlier.scratch, &layer.scratch));
-        self.spilled.push(layer);
-    }
-
-    /// Only the layers in memory.
-    pub(super) fn without_spilled(&self) -> Self {
-        Self { in_memory: self.in_memory.clone(), spilled: Vec::new() }
+        self.saved = None;
     }
 
     /// The newest change of a row in memory. The inner `None` is a tombstone.
@@ -75,8 +66,8 @@ impl FrozenLayers {
         for changes in self.newest_first(table) {
             layers.push(changes.clone().layer(range.clone(), direction));
         }
-        for spilled in self.spilled.iter().rev() {
-            layers.push(spilled.iter(table, range, direction));
+        if let Some(saved) = &self.saved {
+            layers.push(saved.iter(table, range, direction));
         }
         layers
     }

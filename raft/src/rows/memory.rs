@@ -106,6 +106,12 @@ impl Base for MemoryBase {
         drop(old_view);
         Ok(())
     }
+
+    /// The fork gets its file with its first write.
+    fn fork(&self, name: &str) -> io::Result<Box<dyn Base>> {
+        let file = self.file.as_ref().map(|(disk, _)| (disk.clone(), name.to_owned()));
+        Ok(Box::new(Self { view: Mutex::new(self.view.lock().clone()), file }))
+    }
 }
 
 impl BaseView for MemoryView {

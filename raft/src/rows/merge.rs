@@ -34,6 +34,11 @@ impl Layer {
         Self { changes, complete: None }
     }
 
+    /// The same layer for a reader that needs only the keys, and whether each has a row. Its values are arbitrary.
+    pub(super) fn for_keys(self) -> Self {
+        Self::whole(self.changes)
+    }
+
     fn completed(&self, (key, value): Change) -> io::Result<Change> {
         let value = match (value, &self.complete) {
             (Some(stored), Some(complete)) => Some(complete(&key, stored)?),

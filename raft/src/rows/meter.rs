@@ -18,11 +18,11 @@ pub const CHANGE_BYTES_MAX: u64 = 32 << 20;
 pub(super) const CHANGE_OVERHEAD_BYTES: u64 = 96;
 
 /// A query may take this many steps however long that takes, so a slow disk does not fail small queries. A step is a
-/// row, a tombstone, or [`BYTES_PER_STEP`] of rows.
+/// row, a tombstone, or [`BYTES_PER_STEP`] of rows, removed ones included.
 const QUERY_STEPS_MIN: u64 = 1_024;
 
 /// About one block of a file. So rows of 1 MiB are 257 steps each, and the clock starts at the fourth.
-const BYTES_PER_STEP: u64 = 4 << 10;
+pub(super) const BYTES_PER_STEP: u64 = 4 << 10;
 
 /// How long a query may go on after those steps. It blocks the node's thread meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_millis(50);
@@ -49,12 +49,18 @@ pub(crate) struct Meter {
     read_bytes: u64,
     /// The tombstones that scans have stepped over. Those in a gap that they have jumped over do not count.
     pub(crate) passed_tombstones: u64,
+    /// The records that scans have taken from files, also those that a newer change hides.
+    pub(crate) scanned_bytes: u64,
     /// After how many steps a query next reads the clock.
     next_clock_read: u64,
     /// When a query times out. It is set once the query has taken [`QUERY_STEPS_MIN`] steps.
     deadline: Option<Instant>,
     /// By how much the current changes have grown.
     pub(crate) dirty_bytes: u64,
+    /// By how much rows have grown, including those that were added.
+    pub(crate) added_bytes: u64,
+    /// Whether the call has written a row, and not only removed some.
+    pub(crate) has_written_row: bool,
     /// By how much rows have shrunk, including those that were removed.
     pub(crate) freed_bytes: u64,
     /// The size of the plain state, if a savepoint has copied it.
@@ -79,9 +85,12 @@ impl Meter {
             read_rows: 0,
             read_bytes: 0,
             passed_tombstones: 0,
+            scanned_bytes: 0,
             next_clock_read: QUERY_STEPS_MIN,
             deadline: None,
             dirty_bytes: 0,
+            added_bytes: 0,
+            has_written_row: false,
             freed_bytes: 0,
             copied_bytes: None,
             has_read_error: false,
@@ -136,12 +145,26 @@ pub(super) fn note_read(bytes: usize) {
     unwind_if_timed_out();
 }
 
-/// Counts tombstones that a scan has stepped over, and unwinds if the call is a query whose time is up.
-pub(super) fn note_tombstones(count: u64) {
+/// Counts tombstones that a scan has stepped over, and the bytes that it has read below them. Unwinds if the call is a
+/// query whose time is up.
+pub(super) fn note_tombstones(count: u64, hidden_bytes: u64) {
     if count > 0 {
-        METER.with_borrow_mut(|meter| meter.passed_tombstones += count);
+        METER.with_borrow_mut(|meter| {
+            meter.passed_tombstones += count;
+            meter.read_bytes += hidden_bytes;
+        });
         unwind_if_timed_out();
     }
+}
+
+/// Adds to [`Meter::scanned_bytes`].
+pub(super) fn note_scanned(bytes: usize) {
+    METER.with_borrow_mut(|meter| meter.scanned_bytes += bytes as u64);
+}
+
+/// [`Meter::scanned_bytes`] of the running call.
+pub(crate) fn scanned_bytes() -> u64 {
+    METER.with_borrow(|meter| meter.scanned_bytes)
 }
 
 fn unwind_if_timed_out() {
@@ -165,9 +188,15 @@ pub(super) fn note_write(bytes: u64) {
     );
 }
 
-/// Adds to [`Meter::dirty_bytes`], which makes a checkpoint due.
-pub(super) fn note_dirty(bytes: u64) {
-    METER.with_borrow_mut(|meter| meter.dirty_bytes += bytes);
+/// Notes that a row has gone from `old_bytes` to `new_bytes`, which are 0 if it does not exist, and that the current
+/// changes have grown by `dirty_bytes`.
+pub(super) fn note_change(old_bytes: u64, new_bytes: u64, dirty_bytes: u64) {
+    METER.with_borrow_mut(|meter| {
+        meter.dirty_bytes += dirty_bytes;
+        meter.added_bytes += new_bytes.saturating_sub(old_bytes);
+        meter.freed_bytes += old_bytes.saturating_sub(new_bytes);
+        meter.has_written_row |= new_bytes > 0;
+    });
 }
 
 /// Adds to [`Meter::freed_bytes`]. They make a checkpoint due too, because no compaction frees their space before one.
@@ -184,6 +213,7 @@ pub(crate) fn note_copied(bytes: usize) {
 pub(crate) fn note_undone() {
     METER.with_borrow_mut(|meter| {
         meter.dirty_bytes = 0;
+        meter.added_bytes = 0;
         meter.freed_bytes = 0;
     });
 }
@@ -214,8 +244,9 @@ mod tests {
             count
         };
         assert_eq!(reads(Limit::Query, || note_read(0)), 1_023);
-        assert_eq!(reads(Limit::Query, || note_tombstones(100)), 10);
+        assert_eq!(reads(Limit::Query, || note_tombstones(100, 0)), 10);
+        assert_eq!(reads(Limit::Query, || note_tombstones(1, 1 << 20)), 3);
         assert_eq!(reads(Limit::Query, || note_read(1 << 20)), 3);
-        assert_eq!(reads(Limit::Command, || note_tombstones(100)), 2_000);
+        assert_eq!(reads(Limit::Command, || note_tombstones(100, 0)), 2_000);
     }
 }

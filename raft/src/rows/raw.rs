@@ -19,7 +19,7 @@ use super::changes::Changes;
 use super::gaps::Gaps;
 use super::header::{SavedGap, TableId, TableInfo};
 use super::key_range::{Bytes, Direction, KeyRange};
-use super::merge::{Change, LayerIter, merge};
+use super::merge::{Change, Layer, LayerIter, merge};
 use super::meter::{self, CHANGE_OVERHEAD_BYTES};
 use super::store::RowStore;
 use super::totals::{RowHashes, Totals};
@@ -27,7 +27,7 @@ use super::totals::{RowHashes, Totals};
 /// A sorted map of bytes. If the base cannot be read, its methods unwind; see [`meter`].
 ///
 /// It has a lock because a freeze changes it from within `Serialize::serialize`, which takes `&self`. Only a
-/// [`HeldTable`] shares that with it.
+/// [`HeldTable`] and an inspection share that with it.
 #[derive(Default)]
 pub(crate) struct RawTable(Arc<Locked>);
 
@@ -82,8 +82,8 @@ impl RawTable {
         // gaps, it jumps over them. `meter::run` catches the unwinding of a read error. Its result is not needed,
         // because that error has been recorded as damage.
         let _ = meter::run(meter::Limit::None, || {
-            table.scan(KeyRange::all()).next(Direction::Forward);
-            table.scan(KeyRange::all()).next(Direction::Reverse);
+            table.scan(KeyRange::all()).next_key(Direction::Forward);
+            table.scan(KeyRange::all()).next_key(Direction::Reverse);
         });
         table
     }
@@ -92,17 +92,9 @@ impl RawTable {
         self.0.lock().totals
     }
 
-    /// A second table with the same rows, for reading. Drop it before the next write, which would copy the current
-    /// changes otherwise.
+    /// The same table, for reading. It keeps the gaps that the reader finds.
     pub(super) fn share(&self) -> Self {
-        let inner = self.0.lock();
-        Self::new(Inner {
-            current: inner.current.clone(),
-            stored: inner.stored.clone(),
-            totals: inner.totals,
-            gaps: inner.gaps.clone(),
-            ..Inner::default()
-        })
+        Self(self.0.clone())
     }
 
     /// Its id in the row store. `None` while all its rows are in memory.
@@ -149,7 +141,8 @@ impl RawTable {
         }
         // Only a stored table has tombstones.
         if new.is_none() && inner.stored.is_some() {
-            inner.probes.note_removal(&key, needs_tombstone, &inner.gaps);
+            let hidden_bytes = needs_tombstone.then_some(old_totals.bytes);
+            inner.probes.note_removal(&key, hidden_bytes, &inner.gaps);
         }
         let journal_key = inner.journal.is_open().then(|| key.clone());
         let current = Arc::make_mut(&mut inner.current);
@@ -158,8 +151,7 @@ impl RawTable {
         // The node learns by how much the changes in memory have grown, and the rows have shrunk. Both make a
         // checkpoint due.
         let replaced_bytes = replaced.as_ref().map_or(0, |value| change_bytes(key_bytes, value.as_ref()));
-        meter::note_dirty(written_bytes.saturating_sub(replaced_bytes));
-        meter::note_freed(old_totals.bytes.saturating_sub(new_totals.bytes));
+        meter::note_change(old_totals.bytes, new_totals.bytes, written_bytes.saturating_sub(replaced_bytes));
         if let Some(key) = journal_key {
             inner.journal.push(JournalEntry { key, replaced, had_row: old.is_some() });
         }
@@ -252,12 +244,15 @@ impl Inner {
         }
     }
 
-    /// The newest change of each key in a range, from all layers.
-    fn merge_layers(&self, range: &KeyRange, direction: Direction) -> LayerIter {
+    /// The newest change of each key in a range, from all layers. Without `needs_values`, the values are arbitrary.
+    fn merge_layers(&self, range: &KeyRange, direction: Direction, needs_values: bool) -> LayerIter {
         let mut layers = match &self.stored {
             Some(stored) => stored.store.layer_iters(stored.id, range, direction),
             None => Vec::new(),
         };
+        if !needs_values {
+            layers = layers.into_iter().map(Layer::for_keys).collect();
+        }
         // A merge takes its layers newest first, and the current changes are the newest.
         layers.insert(0, self.current.clone().layer(range.clone(), direction));
         merge(layers, direction)
@@ -298,6 +293,7 @@ impl Stored {
     /// one change of each layer, however many rows were removed.
     fn read_max_key(&self) -> Bytes {
         let layers = self.store.layer_iters(self.id, &KeyRange::all(), Direction::Reverse);
+        let layers = layers.into_iter().map(Layer::for_keys).collect();
         let Some(last_change) = merge(layers, Direction::Reverse).next() else { return Bytes::default() };
         let (key, _) = self.or_unwind(last_change);
         key

@@ -8,30 +8,30 @@ use traitwire::sync::Mutex;
 
 use super::backend::{Backend, OpenBase};
 use super::base::{BaseView, TableChanges};
-use super::damage::{FileVerifier, is_damage};
+use super::forks::FormerBases;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::layers::{FrozenLayers, Loaded, load_rows};
 use super::merge::Layer;
 use super::row_type::RowTypes;
-use super::spill::{Scratch, SpilledLayer, remove_scratch_trees};
+use super::saved::SavedRows;
 use super::stream::read_rows;
-use crate::bugs::bounds::BoundBug;
 use crate::services::raft::Index;
-use crate::storage::StorageError;
+use crate::storage::{SavedState, StorageError, is_disk_full};
 
 /// A full snapshot with fewer bytes of rows is restored to memory, so that a start with it writes nothing.
 const LOADED_BYTES_MIN: u64 = 4 << 20;
 
 /// A checkpoint whose flush did not finish is restored to memory up to this size, for the same reason. A larger one is
-/// flushed at once.
+/// flushed at once, if the disk has room.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
 
 /// Holds the lower layers of all tables of a node.
 pub(crate) struct RowStore {
-    backend: Backend,
+    pub(super) backend: Backend,
     /// Reads take this lock, so it is never held during I/O.
     pub(super) lower: Mutex<LowerLayers>,
+    pub(super) former: Mutex<FormerBases>,
     /// Held while the base is written or replaced.
     writing: Mutex<()>,
     is_closed: AtomicBool,
@@ -50,6 +50,8 @@ pub(super) struct LowerLayers {
     pub(super) last_id: TableId,
     /// The number of the last freeze. Freezes count from 1.
     pub(super) last_freeze: u64,
+    /// The last freeze whose changes the base has.
+    pub(super) written_freeze: u64,
 }
 
 impl LowerLayers {
@@ -65,6 +67,7 @@ impl RowStore {
         Arc::new(Self {
             backend,
             lower: Mutex::default(),
+            former: Mutex::default(),
             writing: Mutex::default(),
             is_closed: false.into(),
             row_types: Mutex::default(),
@@ -83,14 +86,14 @@ impl RowStore {
         if let Some(value) = lower.frozen.get_in_memory(table, key) {
             return Ok(value.clone());
         }
-        let spilled = lower.frozen.spilled.clone();
+        let saved = lower.frozen.saved.clone();
         let view = lower.view();
         // Both may read from the disk, which must not happen under the lock.
         drop(lower);
-        for layer in spilled.iter().rev() {
-            if let Some(value) = layer.get(table, key)? {
-                return Ok(value);
-            }
+        if let Some(saved) = saved
+            && let Some(value) = saved.get(table, key)?
+        {
+            return Ok(value);
         }
         let Some(view) = view else { return Ok(None) };
         view.get(table, key)
@@ -120,38 +123,6 @@ impl RowStore {
         self.base().map_or(0, |opened| opened.base.view().file_bytes())
     }
 
-    /// The first error in reading the base or a scratch tree, if there has been one.
-    pub(crate) fn damage(&self) -> Option<StorageError> {
-        let of_scratch = self.lower.lock().frozen.spilled.iter().find_map(SpilledLayer::damage);
-        of_scratch.or_else(|| self.base()?.damage.get())
-    }
-
-    pub(super) fn create_scratch(&self) -> io::Result<Arc<Scratch>> {
-        Scratch::create(&self.backend)
-    }
-
-    /// Removes the changes that an earlier process has spilled. The caller must hold the lock of the data directory.
-    pub(crate) fn discard_spilled(&self) {
-        if let Backend::Directory { path, .. } = &self.backend {
-            remove_scratch_trees(path);
-        }
-    }
-
-    /// A verifier for each file of the base. If the manifest is damaged or a file is missing, this records the damage
-    /// and returns none. After another error, such as a lack of file descriptors, it only returns none.
-    pub(crate) fn file_verifiers(&self) -> Vec<FileVerifier> {
-        let Some(opened) = self.base() else { return Vec::new() };
-        match opened.base.file_verifiers() {
-            Ok(verifiers) => verifiers,
-            Err(error) => {
-                if is_damage(&error) {
-                    opened.damage.note(&error);
-                }
-                Vec::new()
-            }
-        }
-    }
-
     /// Opens the base that the snapshot at `index` needs, and closes any other. Does nothing if that base is open, or
     /// if the snapshot is a full one, which needs none.
     pub(crate) fn open(&self, index: Index, header: &TablesHeader) -> Result<(), StorageError> {
@@ -172,30 +143,39 @@ impl RowStore {
         let _writing = self.begin_writing()?;
         self.set_frozen(FrozenLayers::default());
         self.lower.lock().last_id = header.last_id;
+        self.forget_former_bases();
         if header.is_full() {
             self.replacement_count.fetch_add(1, Ordering::Relaxed);
-            // This closes the old base, and leaves its files.
             self.set_base(None);
         } else {
             self.open(index, header).map_err(io::Error::other)?;
         }
-
-        let is_directory = matches!(self.backend, Backend::Directory { .. });
-        if header.tables.is_empty() {
-            // Index 0 is the initial state. Only a real snapshot shows that no base is needed any more.
-            if index > 0 && is_directory {
-                // If this fails, the old base only takes space.
-                let _ = self.backend.remove_bases();
-            }
-            return Ok(true);
+        // Index 0 is the initial state. Only a real snapshot shows which bases are not needed any more.
+        if index > 0 {
+            self.note_saved(header.base.map(|needed| needed.number));
         }
         let is_flushed = self.base().is_some_and(|opened| opened.base.view().index() == index);
-        if is_flushed {
+        if header.tables.is_empty() || is_flushed {
             return Ok(true);
         }
 
+        // This counts what is read, since the rows end the snapshot.
+        let mut stream = stream.take(u64::MAX);
+        match self.take_rows(index, header, &mut stream) {
+            Err(error) if is_disk_full(&error) => {
+                tracing::warn!(index, "reads the rows of a snapshot in its file, because the disk is full");
+                self.set_frozen(self.layers_in_place(index, header, stream)?);
+                Ok(false)
+            }
+            taken => taken,
+        }
+    }
+
+    /// Brings the rows of a snapshot into memory or into the base. The result is that of [`RowStore::restore`].
+    fn take_rows(&self, index: Index, header: &TablesHeader, stream: &mut dyn Read) -> io::Result<bool> {
         // A full snapshot becomes a base at once, unless it is small and the base would be a directory: a start with
         // such a snapshot writes nothing.
+        let is_directory = matches!(self.backend, Backend::Directory { .. });
         let bytes = header.totals().bytes;
         let needs_new_base = header.is_full() && (bytes >= LOADED_BYTES_MIN || !is_directory);
         let mut rows = read_rows(header, stream);
@@ -221,13 +201,28 @@ impl RowStore {
         }
     }
 
+    /// A layer that reads the rows of the newest snapshot in its file. `stream` has those rows, and has counted down
+    /// from `u64::MAX` what was read of them.
+    pub(super) fn layers_in_place(
+        &self,
+        index: Index,
+        header: &TablesHeader,
+        mut stream: io::Take<impl Read>,
+    ) -> io::Result<FrozenLayers> {
+        io::copy(&mut stream, &mut io::sink())?;
+        let disk = self.backend.disk().ok_or(io::ErrorKind::NotFound)?;
+        let file = SavedState::open(&*disk, index)?;
+        Ok(FrozenLayers::in_place(SavedRows::open(file, header, u64::MAX - stream.limit())?))
+    }
+
     /// Deletes the base, and writes all rows at `index` to a new one, unless there are no tables.
     ///
     /// The caller must hold the guard of [`RowStore::begin_writing`]. The newest snapshot must be a full one or have no
     /// tables, because a crash in between leaves no base.
     pub(super) fn replace_base(&self, index: Index, header: &TablesHeader, rows: TableChanges<'_>) -> io::Result<()> {
         self.set_base(None);
-        self.backend.remove_bases()?;
+        self.forget_former_bases();
+        self.backend.remove_bases(&[])?;
         if header.tables.is_empty() {
             return Ok(());
         }
@@ -242,18 +237,14 @@ impl RowStore {
         Ok(())
     }
 
-    fn set_frozen(&self, mut layers: FrozenLayers) {
-        // Spilled changes come after the snapshot that is restored. Only a test of the simulator switches on this bug.
-        if BoundBug::SpillOutlivesRestore.is_seeded() {
-            layers.spilled.clone_from(&self.lower.lock().frozen.spilled);
-        }
+    fn set_frozen(&self, layers: FrozenLayers) {
         let old_layers = std::mem::replace(&mut self.lower.lock().frozen, layers);
         // Freeing many rows takes time, so it happens without the lock.
         drop(old_layers);
     }
 
-    /// Switches to another base, and closes the old one. Its files stay.
-    fn set_base(&self, base: Option<OpenBase>) {
+    /// Switches to another base, and closes the old one. Its files stay if a checkpoint names it.
+    pub(super) fn set_base(&self, base: Option<OpenBase>) {
         let old_base = std::mem::replace(&mut self.lower.lock().base, base.map(Arc::new));
         if let Some(opened) = old_base {
             opened.base.close();
@@ -279,18 +270,13 @@ impl RowStore {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         // A flush may hold `writing` while it waits for compactions. Closing the base ends that wait.
-        self.close_trees();
+        self.close_base();
         let _writing = self.writing.lock();
-        // The last writer may have installed a new tree meanwhile.
-        self.close_trees();
+        // The last writer may have installed a new base meanwhile.
+        self.close_base();
     }
 
-    /// Closes the base and the scratch trees.
-    fn close_trees(&self) {
-        let spilled = self.lower.lock().frozen.spilled.clone();
-        for layer in spilled {
-            layer.close();
-        }
+    fn close_base(&self) {
         if let Some(opened) = self.base() {
             opened.base.close();
         }

@@ -23,6 +23,9 @@ pub const VALUE_BYTES_MAX: usize = 32 << 20;
 /// About how much is encoded or read at once.
 const PIECE_BYTES: usize = 32 << 10;
 
+/// The two lengths with which a record begins take this much.
+const LENGTHS_BYTES: usize = 6;
+
 /// The id that ends the stream. No table has it.
 const END: TableId = 0;
 
@@ -110,11 +113,38 @@ pub(crate) fn read_rows(header: &TablesHeader, stream: &mut dyn Read) -> impl It
 
 /// Checks rows as [`read_rows`] does, and holds no value in memory.
 pub(crate) fn skip_rows(header: &TablesHeader, stream: &mut dyn Read) -> io::Result<()> {
+    locate_rows(header, stream, |_table, _key, _offset| {})
+}
+
+/// Checks rows as [`skip_rows`] does, and tells `visit` the table, the key and the offset of each record.
+pub(super) fn locate_rows(
+    header: &TablesHeader,
+    stream: &mut dyn Read,
+    mut visit: impl FnMut(TableId, &[u8], u64),
+) -> io::Result<()> {
     let mut reader = RowReader::new(header, stream);
+    let mut offset = 0;
+    let mut last_table = END;
     while let Some(value_bytes) = reader.next_key()? {
+        // The writer names a table only before a row of it.
+        if reader.table != last_table {
+            last_table = reader.table;
+            offset += (LENGTHS_BYTES + size_of::<TableId>()) as u64;
+        }
+        visit(reader.table, &reader.last_key, offset);
         reader.skip_value(value_bytes)?;
+        offset += (LENGTHS_BYTES + reader.last_key.len() + value_bytes) as u64;
     }
     Ok(())
+}
+
+/// Reads the beginning of a record: the length of its key, and that of its value.
+pub(super) fn read_lengths(stream: &mut impl Read) -> io::Result<(usize, usize)> {
+    let mut lengths = [0; LENGTHS_BYTES];
+    stream.read_exact(&mut lengths)?;
+    let [key_low, key_high, value_length @ ..] = lengths;
+    let key_bytes = usize::from(u16::from_le_bytes([key_low, key_high]));
+    Ok((key_bytes, u32::from_le_bytes(value_length) as usize))
 }
 
 struct RowReader<'a, R> {
@@ -167,11 +197,7 @@ impl<'a, R: Read> RowReader<'a, R> {
     /// `None` at the end of the stream.
     fn next_key(&mut self) -> io::Result<Option<usize>> {
         loop {
-            let mut lengths = [0; 6];
-            self.stream.read_exact(&mut lengths)?;
-            let [key_low, key_high, value_length @ ..] = lengths;
-            let key_bytes = usize::from(u16::from_le_bytes([key_low, key_high]));
-            let value_bytes = u32::from_le_bytes(value_length) as usize;
+            let (key_bytes, value_bytes) = read_lengths(&mut self.stream)?;
             if key_bytes > 0 {
                 self.new_key.resize(key_bytes, 0);
                 self.stream.read_exact(&mut self.new_key)?;

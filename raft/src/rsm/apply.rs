@@ -3,9 +3,11 @@
 //! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there. Between entries, it takes
 //! snapshots (`snapshotter`, `save`), keeps changed rows within their memory (`spill`), and keeps the applied marker up
-//! to date (`marker`). `replay` and `start` have what comes before the task.
+//! to date (`marker`). `replay` and `start` have what comes before the task, and `own_log` what it does without a
+//! leader.
 
 pub(super) mod marker;
+mod own_log;
 mod publish;
 mod rebuild;
 pub(super) mod replay;
@@ -23,6 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use self::marker::MarkerWriter;
+use self::own_log::OwnLog;
 use self::rebuild::{PanickedCommand, Recovery};
 use self::snapshotter::Snapshotter;
 pub(super) use self::start::Start;
@@ -73,6 +76,7 @@ pub(super) struct Applier {
     /// `None` on a node without a data directory, and after its last write.
     marker: Option<MarkerWriter>,
     recovery: Recovery,
+    own_log: Option<OwnLog>,
     /// The last committed entry that Raft has delivered. It is ahead of the state while a command that has panicked
     /// blocks the applier, and behind it after a start that has replayed the log.
     seen: Index,
@@ -99,7 +103,7 @@ struct Turn {
 impl Applier {
     /// Creates the task, and publishes the status of the state that it starts from.
     pub(super) fn new(raft: Arc<RaftHandle>, start: Start, waiters: Waiters, config: RsmConfig) -> Self {
-        let Start { mut state, initial, marker, failure, binary, drop_rules, .. } = start;
+        let Start { mut state, initial, marker, failure, applied_before, binary, drop_rules, .. } = start;
         let last_index = raft.status().last_index;
         // The entries up to here are older than this process, so applying them counts as a replay.
         state.lookahead.history_end = last_index;
@@ -112,6 +116,7 @@ impl Applier {
         // A command is settled once a quorum has run or aborted it. The restored snapshot holds only such commands.
         status.note_settled(state.restored.index);
         let applier = Self {
+            own_log: OwnLog::new(state.position.index, applied_before),
             snapshotter: Snapshotter::new(raft.clone(), config, &state),
             raft,
             handles: state.handles.clone(),
@@ -211,6 +216,7 @@ impl Applier {
                     // Another snapshot may have become due meanwhile, and no further entry may come to notice it.
                     self.persist_progress();
                 }
+                () = sleep_until_some(self.own_log.map(|own_log| own_log.due_at)) => self.apply_own_log().await?,
                 // `persist_progress` writes the marker and begins a snapshot, as far as they are due.
                 () = sleep_until_some(wake_up) => self.persist_progress(),
                 () = self.handles.snapshot_requests.changed() => self.persist_progress(),

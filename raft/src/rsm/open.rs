@@ -172,7 +172,6 @@ fn open_directory(
     }
     let snapshots = log.storage.snapshots();
     let rows = new_row_store(&snapshots, memory_limit());
-    rows.discard_spilled();
     // This opens the files of rows that the newest snapshot needs, if it needs any.
     open_base(&rows, &snapshots)?;
     Ok(OpenDirectory { identity: found, log, rows })

@@ -89,6 +89,7 @@ pub(super) fn resume(
         }
         let snapshot = log.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index);
         inherit(&mut start.state, marker, is_same_binary, snapshot);
+        start.applied_before = marker.index;
     }
     // Another binary may lack the method of a pending timer, or have other types for the stored rows.
     if !is_same_binary && start.failure.is_none() {

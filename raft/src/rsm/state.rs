@@ -28,7 +28,7 @@ use traitwire::log::{Excerpt, LogThrottle};
 
 use self::dropped::KnownFields;
 use self::dyn_machine::DynMachine;
-use self::footprints::Footprints;
+use self::footprints::{Footprints, Growth};
 use self::halt::Halt;
 use self::limits::Limits;
 use self::panics::Panics;
@@ -81,6 +81,8 @@ pub(super) struct AppliedState {
     /// For the next binary, since the newest snapshot may be older than the data in a field.
     pub(super) known_fields: KnownFields,
     pub(super) runner: Runner,
+    /// What the last command or timer has done to rows, until that is noted for its method.
+    row_growth: Growth,
     pub(super) handles: StateHandles,
     pub(super) restored: RestoredSnapshot,
     pub(super) lookahead: Lookahead,
@@ -205,6 +207,7 @@ impl AppliedState {
             handles,
             restored: RestoredSnapshot::default(),
             lookahead: Lookahead { skipped, ..Lookahead::default() },
+            row_growth: Growth::default(),
             cluster: None,
         }
     }

@@ -13,6 +13,8 @@ use super::rsm::StateCheck;
 /// A backup is one consistent state, which has everything that was acknowledged before the call of `backup.begin`.
 /// Commands go on while it is read. A backup belongs to the node that has begun it and ends with that node, when its
 /// last piece was read and nobody asks for it again, or when no piece is read for half a minute.
+///
+/// With the header `x-traitwire-consistency: stale`, a backup has whatever its node has, and needs no leader.
 #[traitwire::service(prefix = "backup", compat = "backward", grpc = "traitwire.backup.v1", numbers = "numbers.json")]
 pub trait Backup: Send + Sync {
     /// Begins a backup. A node that has too many of them under way refuses.

@@ -64,6 +64,8 @@ pub(crate) enum MachineProblem {
     ConsistencyCheck,
     /// An upgrade method of this binary has panicked.
     FailedUpgrade,
+    /// The disk is full. This names the revision of the node, and the room that it needs.
+    MissingRoom,
     /// The last snapshot could not be saved, or its rows could not be flushed.
     Snapshot,
     /// Changed rows could not be spilled, so the node applies no entries.

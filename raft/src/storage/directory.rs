@@ -52,6 +52,13 @@ pub(crate) fn newest_state(disk: &dyn Disk) -> Result<Option<impl std::io::Read>
     Ok(newest_in(disk)?.map(super::snapshots::Stream::new))
 }
 
+/// Whether a directory may have more than one snapshot. An older one goes once the name of the newer is durable, so it
+/// is then unknown which of them a start would find.
+pub(crate) fn may_have_several_snapshots(disk: &dyn Disk) -> bool {
+    let Ok(names) = disk.list() else { return true };
+    names.iter().filter(|name| is_snapshot(name)).count() > 1
+}
+
 /// The snapshots and then the segments, each the oldest first.
 fn data_files(disk: &dyn Disk) -> Result<Vec<String>, StorageError> {
     let mut names = disk.list().map_err(StorageError::io(disk, ""))?;

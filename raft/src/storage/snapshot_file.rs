@@ -199,7 +199,7 @@ pub(super) struct Reader {
     path: PathBuf,
     layout: Layout,
     file: Box<dyn DiskFile>,
-    state_bytes: u64,
+    pub(super) state_bytes: u64,
 }
 
 impl Reader {

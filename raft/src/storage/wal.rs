@@ -10,6 +10,8 @@
 //! one is filled. It is either a new file of zeros or the oldest segment, if that is obsolete: recycled under its new
 //! number without being zeroed.
 //!
+//! Commands leave the end of each segment to votes and blank entries, so a log without a next segment still takes those.
+//!
 //! After a large frame, the space of a new file is reserved instead of zeroed. Its syncs still find space, but do write
 //! metadata.
 //!
@@ -303,14 +305,15 @@ impl Wal {
             self.end_segment()?;
         }
         while !rest.is_empty() {
-            let mut bytes = record::bytes_within(rest, self.active.room());
+            let first = record::first(rest).expect("the log has encoded it");
+            let room_for_first =
+                if first.kind == Kind::Command { self.room_for_commands() } else { self.active.room() };
             // If not even one record fits, go on in the next segment, unless this one is still empty.
-            if bytes == 0 && self.active.is_begun() {
-                self.begin_segment()?;
-                bytes = record::bytes_within(rest, self.active.room());
+            if first.bytes() > room_for_first && self.active.is_begun() {
+                self.begin_segment(first.bytes())?;
             }
             // A record that is larger than a segment extends the file.
-            let bytes = bytes.max(record::first(rest).expect("the log has encoded it").bytes());
+            let bytes = record::bytes_within(rest, self.room_for_commands()).max(first.bytes());
             let (records, later) = rest.split_at(bytes);
             // `head` follows the records first, which panics before an invalid one reaches the disk.
             self.advance_head(records);
@@ -320,6 +323,11 @@ impl Wal {
         self.pending = pending;
         empty_for_reuse(&mut self.pending);
         Ok(())
+    }
+
+    /// The greatest length of the records in the next frame that leaves the room for elections.
+    fn room_for_commands(&self) -> usize {
+        self.active.room().saturating_sub(self.allocator.election_bytes())
     }
 
     /// Updates the state of the stream by records that are about to be written.
@@ -369,18 +377,21 @@ impl Wal {
         self.prepare(self.allocator.segment_bytes)?;
         // A segment in which nothing was written yet cannot be left: it would be a gap in the stream.
         if self.space == Space::Free && self.active.is_begun() {
-            self.begin_segment()?;
+            self.begin_segment(0)?;
         }
         Ok(())
     }
 
     /// Finishes allocating the next segment and makes it the active one. Its header is written with its first frame.
-    /// Fails if a full disk has left no next segment at all.
-    fn begin_segment(&mut self) -> Result<(), StorageError> {
+    /// Fails if a full disk has left none, or too little of one for a record of this length and for elections.
+    fn begin_segment(&mut self, record_bytes: usize) -> Result<(), StorageError> {
         // If somebody has deleted the file of the active segment, this is the last chance to write it again.
         self.active.restore_if_removed(&*self.disk).map_err(StorageError::io(&*self.disk, ""))?;
         self.prepare(self.allocator.segment_bytes)?;
-        let Some(next_segment) = self.next_segment.take() else {
+        let election_bytes = self.allocator.election_bytes();
+        let needed_bytes = self.allocator.segment_bytes.min((record_bytes + 2 * election_bytes) as u64);
+        let is_usable = |next: &mut NextSegment| election_bytes == 0 || next.prepared >= needed_bytes;
+        let Some(next_segment) = self.next_segment.take_if(is_usable) else {
             let path = self.disk.path(&file_name(self.active.number + 1));
             let error = io::Error::new(io::ErrorKind::StorageFull, "there is no next segment");
             return Err(StorageError::Io { path, error });

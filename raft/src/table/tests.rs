@@ -1,6 +1,7 @@
 //! Tables against `BTreeMap`, through freezes, checkpoints, transfers and restarts.
 
 mod gaps;
+mod large_rows;
 mod undo;
 
 use std::cmp::Reverse;
@@ -53,6 +54,12 @@ impl<S: Snapshot + Default> Node<S> {
         let (rest, frozen) = serde_context::freeze(&self.store, true, || self.state.compact_snapshot());
         let (header, rows) = frozen.checkpoint();
         (Saved(index, header, bytes(rest), bytes(rows)), frozen)
+    }
+
+    fn spill(&self, index: u64) {
+        let (_, mut frozen) = serde_context::freeze(&self.store, true, || self.state.compact_snapshot());
+        frozen.release_view();
+        frozen.spill(index).unwrap();
     }
 
     fn checkpoint(&self, index: u64) -> Saved {
@@ -109,9 +116,15 @@ fn live(backend: &Backend, mut random: fastrand::Rng) {
     let mut newest = (node.checkpoint(1), model.clone());
     let mut unflushed = None;
     let mut backup = None;
-    for index in 2..60 {
+    for round in 2..60 {
+        let index = 2 * round;
         for side in std::iter::repeat_n([0, 1], random.usize(..40)).flatten() {
             change(&mut node.state[side], &mut model[side], &mut random);
+        }
+        // The last checkpoint may still wait for its flush.
+        if random.u8(..4) == 0 {
+            node.spill(index - 1);
+            change(&mut node.state[0], &mut model[0], &mut random);
         }
         // Commands have gone on since the freeze. Some flushes fail.
         if let Some(frozen) = unflushed.take().filter(|_| random.u8(..5) > 0) {
@@ -136,7 +149,7 @@ fn live(backend: &Backend, mut random: fastrand::Rng) {
                 (node, model) = (Node::open(backend.clone(), &newest.0).unwrap(), newest.1.clone());
             }
         }
-        for (table, map) in node.state.iter().zip(&model).filter(|_| index % 4 == 3) {
+        for (table, map) in node.state.iter().zip(&model).filter(|_| round % 4 == 3) {
             assert_eq!(&table.iter().collect::<BTreeMap<_, _>>(), map);
             assert_eq!(table.raw.totals(), table.clone().raw.totals());
         }
@@ -296,6 +309,57 @@ fn removed_rows_and_dropped_tables_give_their_space_back() {
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     assert_eq!(node.state[1].keys().collect::<Vec<_>>(), [0]);
+}
+
+#[test]
+fn a_spill_shares_the_files_of_the_base_which_goes_with_the_next_checkpoint() {
+    let directory = tempfile::tempdir().unwrap();
+    let backend = in_directory(directory.path());
+    let bases = || std::fs::read_dir(directory.path()).unwrap().count();
+    let mut node = Node::<Table<u32, String>>::new(backend.clone());
+    node.state.extend((0..100).map(|key| (key, "old".repeat(1_000))));
+    node.checkpoint(1);
+    let before = node.checkpoint(2);
+    node.state.extend((0..50).map(|key| (key, "new".repeat(1_000))));
+    node.spill(3);
+    assert_eq!(bases(), 2);
+
+    // No checkpoint has the spilled changes.
+    drop(node);
+    node = Node::open(backend.clone(), &before).unwrap();
+    assert_eq!((node.state.get(&0), bases()), (Some("old".repeat(1_000)), 1));
+
+    node.state.extend((0..50).map(|key| (key, "new".repeat(1_000))));
+    node.spill(3);
+    let after = node.checkpoint(4);
+    assert!(after.3.len() < 100 && bases() == 1, "the checkpoint has copied the spill, or kept the old base");
+    drop(node);
+    node = Node::open(backend, &after).unwrap();
+    assert_eq!(node.state.iter().filter(|(_, value)| value.starts_with("new")).count(), 50);
+}
+
+#[test]
+fn damage_is_forgotten_if_the_files_verify() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node { state: Table::<u8, u8>::from([(1, 10)]), store: RowStore::new(in_directory(directory.path())) };
+    node.checkpoint(1);
+    let file = std::fs::read_dir(directory.path()).unwrap().next().unwrap().unwrap().path().join("tables/0");
+    let sound = std::fs::read(&file).unwrap();
+    let verify = |content: &[u8]| {
+        std::fs::write(&file, content).unwrap();
+        for verifier in node.store.file_verifiers() {
+            assert!(verifier.step().and_then(|it| it.step()).is_none());
+        }
+    };
+    let flipped: Vec<u8> = sound.iter().map(|byte| !byte).collect();
+    for (content, is_forgotten) in [(&sound, true), (&flipped, false)] {
+        verify(&flipped);
+        assert!(node.store.damage().is_some() && node.store.begin_recheck());
+        verify(content);
+        node.store.end_recheck();
+        assert_eq!(node.store.damage().is_none(), is_forgotten);
+    }
+    assert!(!node.store.begin_recheck());
 }
 
 #[test]

@@ -79,11 +79,16 @@ impl Call {
         Self { idempotency_key: Some(key.to_string()), ..self }
     }
 
+    /// Sends the call once.
+    pub(crate) async fn attempt(&self) -> Outcome {
+        self.send(self.connect().await).await
+    }
+
     /// Repeats the call until it succeeds. Without an idempotency key, only a refusal is repeated.
     pub(crate) async fn insist(&self) -> String {
         let deadline = Instant::now() + BURST_PATIENCE / 2;
         loop {
-            let outcome = self.send(self.connect().await).await;
+            let outcome = self.attempt().await;
             if let Outcome::Done(reply) = outcome {
                 return reply;
             }

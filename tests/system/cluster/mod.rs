@@ -11,6 +11,7 @@ mod keys;
 mod links;
 mod member;
 pub(crate) mod secure;
+mod slow_connections;
 mod synced;
 mod tables;
 mod threads;

@@ -10,6 +10,7 @@ use tokio::io::AsyncWriteExt;
 use traitwire::{CallOptions, RpcClient};
 use traitwire_raft::backup::{Reader, Writer};
 
+use crate::common::burst::Call;
 use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program, binary};
 use crate::common::process::new_command;
@@ -107,6 +108,37 @@ pub(super) async fn queue(nodes: u64) -> Example {
 fn seconds_until(date: &Value) -> i64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     date.as_str().unwrap().parse::<chrono::DateTime<chrono::Utc>>().unwrap().timestamp() - now.as_secs().cast_signed()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stale_backup_or_export_needs_no_quorum() {
+    let mut jobs = queue(3).await;
+    jobs.machines.settled().await;
+    jobs.machines.kill(2).await;
+    jobs.machines.leader().await;
+    let add = Call::new(&jobs.machines, 3, "jobs.add", json!({ "task": "last" })).with_key("last");
+    add.insist().await;
+    // The query shows that node 3 has applied the command.
+    assert_eq!(Call::new(&jobs.machines, 3, "jobs.open", json!({})).json().await, 4);
+    let revision = jobs.machines.status_of(3).await.applied_index;
+    jobs.machines.kill(1).await;
+
+    let file = jobs.machines.data(1).with_extension("backup");
+    let saved = jobs.lines(&format!("backup --stale --json --out {}", file.display())).await.remove(0);
+    assert!(saved["stale"] == true && saved["revision"].as_u64() >= Some(revision), "{saved}");
+    let rows = jobs.lines("state export --stale --table open").await;
+    assert_eq!(rows.iter().filter(|line| line["table"].is_string()).count(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: rows of 30 MB"]
+async fn the_largest_rows_can_be_listed() {
+    let model = Example::start("model", 1).await;
+    for row in 0..3 {
+        let work = json!({ "first_row": row, "rows": 1, "row_bytes": 30_000_000 });
+        Call::new(&model.machines, 1, "model.work", json!({ "id": row, "work": work })).insist().await;
+    }
+    assert_eq!(model.lines("state list rows").await.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

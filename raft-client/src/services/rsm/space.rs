@@ -23,6 +23,9 @@ pub struct SpaceReply {
     /// About how much the state can grow until the disk of the node refuses writes, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_room_bytes: Option<u64>,
+    /// How much more free space the node needs until it takes any command again. Absent while its disk has room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_missing_bytes: Option<u64>,
 }
 
 /// The size of all tables of a state.

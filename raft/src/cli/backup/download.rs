@@ -14,6 +14,7 @@ use crate::backup::{Reader, Summary, send_chunks};
 use crate::cli::failure::Failure;
 use crate::cli::output::write_failure;
 use crate::services::backup::{Backup as _, BackupChunk, BackupReply, BackupStub, EndBackupArgs};
+use crate::storage::is_disk_full;
 
 /// How long a node may take to begin a backup, and to send each chunk.
 const BEGIN_TIME: Duration = Duration::from_secs(10);
@@ -48,8 +49,7 @@ pub(in crate::cli) struct Unsaved {
 
 impl Unsaved {
     pub(super) fn caused_by(error: &io::Error, failure: Failure) -> Self {
-        let is_disk_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-        Self { failure, is_disk_full }
+        Self { failure, is_disk_full: is_disk_full(error) }
     }
 }
 

@@ -1,16 +1,19 @@
 //! Chooses the node that a backup comes from, and the next one if that fails.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use traitwire::{Code, RpcClient, RpcError};
+use traitwire_raft_client::replicated::Consistency;
 
 use super::download::Download;
 use crate::cli::arguments::{Endpoints, attempts};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
 use crate::services::backup::BackupReply;
+use crate::services::raft::Index;
 use crate::services::rsm::{Agreement, NodeRole, Rsm, RsmStub, StatusReply};
 
 /// How long a node may take to report its role, by which the nodes are ordered.
@@ -35,8 +38,9 @@ pub(in crate::cli) struct Begun {
 
 impl Sources {
     /// Each node is tried once. A single URL, which may be a load balancer, is tried several times.
-    pub(in crate::cli) async fn find(endpoints: &Endpoints) -> Result<Self, Failure> {
-        Ok(Self { untried: VecDeque::from_iter(attempts(nodes(endpoints).await?)), first_failure: None })
+    pub(in crate::cli) async fn find(endpoints: &Endpoints, consistency: Consistency) -> Result<Self, Failure> {
+        let nodes = nodes(endpoints, consistency).await?;
+        Ok(Self { untried: VecDeque::from_iter(attempts(nodes)), first_failure: None })
     }
 
     /// Begins a backup at the next node that can. If none is left, returns the first failure.
@@ -64,6 +68,8 @@ impl Sources {
 /// How suitable a node is as the source of a backup, best first. Followers come first, to spare the leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Preference {
+    /// For a stale backup, only the revision counts.
+    Applied(Reverse<Index>),
     Follower,
     Learner,
     LeaderOrCandidate,
@@ -72,7 +78,10 @@ enum Preference {
 }
 
 impl Preference {
-    fn for_node(status: &StatusReply) -> Self {
+    fn for_node(status: &StatusReply, consistency: Consistency) -> Self {
+        if consistency == Consistency::Stale {
+            return Self::Applied(Reverse(status.applied_index));
+        }
         if status.leader.is_none() {
             return Self::KnowsNoLeader;
         }
@@ -85,19 +94,20 @@ impl Preference {
 }
 
 /// Asks all nodes for their status at once, and returns them in the order of their [`Preference`].
-async fn nodes(endpoints: &Endpoints) -> Result<Vec<(String, RpcClient)>, Failure> {
+async fn nodes(endpoints: &Endpoints, consistency: Consistency) -> Result<Vec<(String, RpcClient)>, Failure> {
     let mut asked = Vec::new();
     // This fails if the nodes belong to several clusters. The clients have no deadline.
     for (url, client) in endpoints.in_one_cluster().await?.clients(None) {
         let stub = RsmStub::new(client.clone());
         let status = tokio::spawn(async move { timeout(STATUS_TIME, stub.status()).await });
+        let client = if consistency == Consistency::Stale { client.with(consistency.into()) } else { client };
         asked.push(((url, client), status));
     }
     let mut nodes = Vec::new();
     for (node, status) in asked {
         // The task, the time limit and the call can each fail.
         let preference = match status.await {
-            Ok(Ok(Ok(status))) => Preference::for_node(&status),
+            Ok(Ok(Ok(status))) => Preference::for_node(&status, consistency),
             Ok(_) | Err(_) => Preference::NoAnswer,
         };
         nodes.push((preference, node));

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use tempfile::Builder;
 use tokio::sync::oneshot;
+use traitwire_raft_client::replicated::Consistency;
 
 use self::lines::{Exported, Lines};
 use crate::backup::{BackupError, StateFile};
@@ -46,6 +47,9 @@ pub(crate) struct Export {
     /// Replace the file of --out if it exists.
     #[arg(long)]
     force: bool,
+    /// Export the state of the node that has come furthest, which may be behind. This works without a leader.
+    #[arg(long, conflicts_with = "from")]
+    stale: bool,
     #[command(flatten)]
     endpoints: Endpoints,
 }
@@ -110,7 +114,8 @@ impl Export {
     async fn read(&self, job: Job) -> Result<Exported, Failure> {
         match &self.from {
             Some(path) => read_file(Input::open(path, "exporting")?, job).await,
-            None => read_cluster(&self.endpoints, job).await,
+            None if self.stale => read_cluster(&self.endpoints, Consistency::Stale, job).await,
+            None => read_cluster(&self.endpoints, Consistency::Linearizable, job).await,
         }
     }
 }
@@ -132,8 +137,8 @@ async fn read_file(input: Input, job: Job) -> Result<Exported, Failure> {
 }
 
 /// Exports a backup of the first node that begins one. No other node can continue it, since lines have been written.
-async fn read_cluster(endpoints: &Endpoints, job: Job) -> Result<Exported, Failure> {
-    let Begun { url, head, download, .. } = Sources::find(endpoints).await?.begin_at_next().await?;
+async fn read_cluster(endpoints: &Endpoints, consistency: Consistency, job: Job) -> Result<Exported, Failure> {
+    let Begun { url, head, download, .. } = Sources::find(endpoints, consistency).await?.begin_at_next().await?;
     let progress = job.progress(head.state_bytes_estimate);
     let exported = download.read(io::sink(), progress, |file| {
         let file = StateFile::open(Box::new(file), None).map_err(Stopped::Input)?;

@@ -16,6 +16,7 @@
 //! value that it replaces. So the newest record of each key fits the newest head, and compactions need not know chunks.
 
 use std::io;
+use std::ops::Range;
 
 use crate::rows::key_range::Bytes;
 use crate::rows::merge::Change;
@@ -58,6 +59,12 @@ fn chunk_key(key: &[u8], number: usize) -> Bytes {
     Bytes::fused(key, &(number as u16).to_be_bytes())
 }
 
+/// The keys of all chunks of a row, from the key of any one of them. Its head is below that range.
+pub(super) fn keys_of_row(chunk_key: &[u8]) -> Range<Bytes> {
+    let row_key = &chunk_key[..chunk_key.len().saturating_sub(size_of::<u16>())];
+    Bytes::fused(row_key, &[0])..Bytes::fused(row_key, &[0xff])
+}
+
 /// The head and the chunks of a large value, in the order of their keys.
 pub(super) fn split(key: &Bytes, value: &[u8]) -> impl Iterator<Item = Change> {
     let length = (value.len() as u32).to_le_bytes();
@@ -68,7 +75,7 @@ pub(super) fn split(key: &Bytes, value: &[u8]) -> impl Iterator<Item = Change> {
 }
 
 /// The tombstones of the chunks with these numbers.
-pub(super) fn tombstones(key: &Bytes, numbers: std::ops::Range<usize>) -> impl Iterator<Item = Change> {
+pub(super) fn tombstones(key: &Bytes, numbers: Range<usize>) -> impl Iterator<Item = Change> {
     numbers.map(|number| (chunk_key(key, number), None))
 }
 

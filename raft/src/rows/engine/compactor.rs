@@ -17,7 +17,9 @@ use super::directory::{bytes_from, remove_unlisted};
 use super::gate::Writer;
 use super::manifest::Manifest;
 use super::policy::{self, Compaction, DiskUsage, Plan};
+use super::tree::Tree;
 use super::view::{call_engine, file_bytes};
+use crate::rows::base::BaseView;
 
 /// The size of the files that a major or a leveled compaction writes.
 const FILE_BYTES: u64 = 32 << 20;
@@ -43,6 +45,10 @@ pub(super) struct Activity {
 }
 
 impl Activity {
+    pub(super) fn is_compacting(&self) -> bool {
+        self.running.is_some()
+    }
+
     pub(super) fn lasting_failure(&self) -> Option<String> {
         if self.failures_in_a_row >= LASTING_FAILURES_MIN { Some(self.last_error.clone()) } else { None }
     }
@@ -67,11 +73,13 @@ impl Activity {
 }
 
 impl EngineInner {
-    /// The body of the compactor's thread, which returns only once the engine is closed or damaged.
+    /// The body of the compactor's thread, which returns only once the engine is closed.
     pub(super) fn run_compactor(&self) {
         while !self.is_closed() {
             self.drop_unused_views();
-            let compacted = self.change_files(Writer::Compaction, |lsm| self.compact(lsm));
+            let compacted = self.change_files(Writer::Compaction, |tree| self.compact(tree));
+            // This completes a purge.
+            let compacted = compacted.and_then(|has_compacted| self.reopen_if_needed().map(|()| has_compacted));
             // Waiting flushes go on only after the replaced files are gone.
             let has_old_views = self.drop_unused_views();
             self.activity.lock().running = None;
@@ -90,7 +98,9 @@ impl EngineInner {
                 // meets it too.
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
                     self.damage.note(&error);
-                    return;
+                    while self.damage.get().is_some() && !self.is_closed() {
+                        thread::park_timeout(RETRY_PAUSE);
+                    }
                 }
                 Err(error) => {
                     if error.kind() != ErrorKind::Interrupted {
@@ -136,7 +146,7 @@ impl EngineInner {
 
     /// Whether a flush should wait for the compaction that is running, or is about to.
     pub(super) fn flush_must_wait(&self) -> bool {
-        // The compactor of a damaged base may have ended.
+        // The compactor of a damaged base may be waiting for its repair.
         if self.damage.get().is_some() {
             return false;
         }
@@ -151,20 +161,26 @@ impl EngineInner {
                 _ => return self.activity.lock().running.is_some(),
             },
         };
+        self.has_too_many_runs() || !plan.has_room_for_flush()
+    }
+
+    fn has_too_many_runs(&self) -> bool {
         let view = self.view();
-        let has_too_many_runs = view.runs.len() >= policy::runs_max(&view.sizes(), self.cache_bytes);
-        has_too_many_runs || !plan.has_room_for_flush(self.expected_bytes())
+        view.runs.len() >= policy::runs_max(&view.sizes(), self.cache_bytes)
     }
 
     /// Does one compaction, if one is due and has room. Returns whether there was one.
-    fn compact(&self, lsm: &AnyTree) -> lsm_tree::Result<bool> {
+    fn compact(&self, tree: &Tree) -> lsm_tree::Result<bool> {
+        let lsm = &tree.lsm;
         // No flush commits between the plan and the engine's choice of files. The filter then leaves the gate.
         self.shared.gate.enter(Writer::Compaction)?;
         let Some(plan) = self.plan(lsm) else { return Ok(false) };
-        let has_room_for_flush = plan.has_room_for_flush(self.expected_bytes());
         let mut activity = self.activity.lock();
+        if self.shared.is_paused.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
         // A flush that has begun cannot wait, and the two do not fit together. It wakes the compactor when it ends.
-        if activity.is_flushing && !has_room_for_flush {
+        if activity.is_flushing && !plan.has_room_for_flush() {
             return Ok(false);
         }
         activity.running = Some(plan);
@@ -174,6 +190,11 @@ impl EngineInner {
             Compaction::Major => self.compact_all(lsm)?,
             Compaction::Leveled => lsm.compact(Arc::new(leveled()), SeqNo::MAX)?,
             Compaction::Young { level } => lsm.compact(Arc::new(PullDown(0, level)), SeqNo::MAX)?,
+            Compaction::Purge => {
+                // The engine commits nothing here, so flushes need not wait.
+                self.shared.gate.leave(Writer::Compaction);
+                self.purge(tree)?;
+            }
         }
         Ok(true)
     }
@@ -206,12 +227,17 @@ impl EngineInner {
             let Some(level) = version.level(number) else { return 0 };
             level.iter().flat_map(|run| run.iter()).map(file_bytes).sum()
         });
+        let first_own_id = self.first_own_id.load(Ordering::Relaxed);
+        let free_bytes = (self.shared.free_bytes)();
         policy::choose_compaction(&DiskUsage {
             level_bytes,
+            shared_bytes: version.iter_tables().filter(|file| file.id() < first_own_id).map(file_bytes).sum(),
             young_runs: version.l0().run_count(),
+            has_too_many_runs: self.has_too_many_runs(),
+            may_purge_gain: self.pass.lock().may_gain(self.view().index(), free_bytes),
             expected_bytes: self.expected_bytes(),
             leveled_bytes,
-            free_bytes: (self.shared.free_bytes)(),
+            free_bytes,
         })
     }
 

@@ -1,18 +1,20 @@
 //! The filter through which a compaction passes each row. It drops the rows of tables that are gone, and interrupts the
-//! compaction when the node stops or the disk fills.
+//! compaction when the node stops, the disk fills, or the base is about to be forked.
 //!
 //! It also opens the gate for flushes while the compaction merges, because the engine calls nothing else of ours then.
 
 use std::io;
 use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
 use super::Shared;
 use super::gate::{Writer, interrupted};
 use super::policy::margin_bytes;
-use crate::rows::header::{TableId, TablesHeader};
+use super::view::table_of;
+use crate::rows::header::TablesHeader;
 
 /// A compaction looks at the free space each time that it has kept this many more bytes.
 const CHECK_INTERVAL_BYTES: u64 = 256 << 10;
@@ -44,9 +46,12 @@ struct Filter {
 }
 
 impl Filter {
-    /// Fails if the compaction could not commit, or would take the last free bytes. Those belong to the log.
+    /// Fails if the compaction could not commit, is paused, or would take the last free bytes from the log.
     fn check_progress(&self) -> io::Result<()> {
         self.shared.gate.check()?;
+        if self.shared.is_paused.load(Ordering::Relaxed) {
+            return Err(interrupted("the base is being forked"));
+        }
         if (self.shared.free_bytes)() < margin_bytes(self.kept_bytes) {
             return Err(interrupted("the disk has no more room for the compaction"));
         }
@@ -58,12 +63,7 @@ impl CompactionFilter for Filter {
     /// Drops a row if its table no longer exists, and keeps it otherwise. An error ends the compaction.
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         self.shared.check_open()?;
-        // Each key in the tree begins with the id of its table.
-        let table = item.key().first_chunk().map_or(TableId::MAX, |id| TableId::from_be_bytes(*id));
-        // An id above `last_id` is not in the header, but must stay. It belongs to a table that is newer than the
-        // header, or to the reserved table that holds the index of the base.
-        let is_dropped = table <= self.header.last_id && !self.header.tables.contains_key(&table);
-        if is_dropped {
+        if self.header.has_dropped(table_of(item.key())) {
             return Ok(Verdict::Destroy);
         }
         self.kept_bytes += (item.key().len() + item.value()?.len()) as u64;

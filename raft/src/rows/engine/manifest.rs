@@ -3,6 +3,7 @@
 //! The manifest number 7 is the file `v7`. The file `current` names the live one, and has its checksum. The engine can
 //! neither read a manifest without deleting all others, nor write the one that it has in memory again.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -34,7 +35,7 @@ pub(super) struct Manifest {
 
 type ListedRun = Vec<ListedFile>;
 
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct ListedFile {
     pub(super) id: u64,
     pub(super) checksum: u128,
@@ -102,6 +103,19 @@ impl Manifest {
         let current = Current { number: self.number, checksum: self.checksum() };
         replace_file(directory, &manifest_name(self.number), &self.encode()).map_err(write_error)?;
         replace_file(directory, CURRENT_NAME, &current.encode()).map_err(write_error)
+    }
+
+    /// Puts copies in the place of the files with these ids. A file without a copy leaves its run.
+    pub(super) fn replace_files(&mut self, copies: &BTreeMap<u64, Option<ListedFile>>) {
+        for level in &mut self.levels {
+            for run in level.iter_mut() {
+                let replace = |file: ListedFile| copies.get(&file.id).cloned().unwrap_or(Some(file));
+                *run = run.drain(..).filter_map(replace).collect();
+            }
+            level.retain(|run| !run.is_empty());
+        }
+        // After a failed commit, `current` may name the very next number.
+        self.number += 2;
     }
 
     /// The runs of all levels, the newest first.

@@ -1,7 +1,7 @@
 //! Decides which compaction runs, when a flush waits for it, and how much free disk the compactor needs.
 //!
-//! Invariant: while [`reserved_bytes`] were free without garbage, a major compaction is due before it lacks room. So
-//! rows can be rewritten without end, and removed rows always give their space back.
+//! Invariant: garbage that is due goes as long as the disk has room for one file. So rows can be rewritten without
+//! end, and removed rows always give their space back.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types, clippy::wildcard_enum_match_arm)]
 
 /// The engine's last level. Flushes add runs to level 0, and each other level has one run.
@@ -17,6 +17,15 @@ const MERGED_BYTES_MIN: u64 = 8 << 20;
 /// It never waits with fewer runs than this, because the engine merges level 0 only from four on.
 const RUNS_MIN: usize = 6;
 
+/// A purge gives way to a merge from this many young runs on, so that flushes need not wait.
+const CROWDED_RUNS_MIN: usize = 8;
+
+/// No other compaction runs beside a major one, so a larger base is purged instead. This takes a few seconds.
+const MAJOR_BYTES_MAX: u64 = 1 << 30;
+
+/// The size of the largest files, which a flush writes.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
 /// What a flush is taken to write.
 const FLUSH_BYTES: u64 = 16 << 20;
 
@@ -30,8 +39,8 @@ const MARGIN_BYTES_MAX: u64 = 8 << 20;
 /// gain.
 const GARBAGE_BYTES_MAX: u64 = 8 << 20;
 
-/// Even on a full disk, a major compaction must gain this much, and an eighth of what it writes.
-const GAIN_BYTES_MIN: u64 = 1 << 20;
+/// Even on a full disk, garbage stays until there is this much of it, and an eighth of the rows.
+pub(super) const GAIN_BYTES_MIN: u64 = 1 << 20;
 
 /// The indexes of files with less data than this are mostly of a fixed size, and predict nothing.
 const SAMPLE_BYTES_MIN: u64 = 8 << 20;
@@ -51,6 +60,8 @@ pub(super) enum Compaction {
     Leveled,
     /// Merges level 0 with this level. All levels in between are empty.
     Young { level: u8 },
+    /// Rewrites some files, each alone and without its garbage.
+    Purge,
 }
 
 /// A compaction that is due and has room.
@@ -69,18 +80,9 @@ impl Plan {
         self.free_bytes = self.free_bytes.saturating_sub(flushed_bytes);
     }
 
-    /// Whether a flush fits beside this compaction. It must also leave the room for a major one after it, which its
-    /// garbage may make due, unless that room is gone already.
-    ///
-    /// `expected_bytes` must be that of the rows as they are now, because they may grow during a slow compaction.
-    pub(super) fn has_room_for_flush(&self, expected_bytes: Option<u64>) -> bool {
-        let mut needed = needed_bytes(self.output_bytes);
-        if let Some(needed_by_major) = expected_bytes.map(needed_bytes)
-            && needed_by_major <= self.free_bytes
-        {
-            needed = needed.max(needed_by_major);
-        }
-        needed + FLUSH_BYTES <= self.free_bytes
+    /// Whether a flush fits beside this compaction.
+    pub(super) fn has_room_for_flush(&self) -> bool {
+        needed_bytes(self.output_bytes) + FLUSH_BYTES <= self.free_bytes
     }
 }
 
@@ -89,8 +91,14 @@ impl Plan {
 pub(super) struct DiskUsage {
     /// The size of the files in each level.
     pub(super) level_bytes: [u64; LAST_LEVEL as usize + 1],
+    /// The part of those files that another base has too. Rewriting them frees nothing.
+    pub(super) shared_bytes: u64,
     /// The number of runs in level 0.
     pub(super) young_runs: usize,
+    /// Whether flushes wait for a merge.
+    pub(super) has_too_many_runs: bool,
+    /// False if purges have found nothing that they had room for, and nothing has changed since.
+    pub(super) may_purge_gain: bool,
     /// The size that the files would have without garbage, if that is known.
     pub(super) expected_bytes: Option<u64>,
     /// The size of the files that the engine wants to merge: 0 for a move, and `None` if it has nothing to do.
@@ -100,17 +108,38 @@ pub(super) struct DiskUsage {
 
 /// The first compaction that is due and has room for its own output.
 pub(super) fn choose_compaction(usage: &DiskUsage) -> Option<Plan> {
+    let plan = |compaction, output_bytes| Plan { compaction, output_bytes, free_bytes: usage.free_bytes };
+    let has_room = |plan: &Plan| needed_bytes(plan.output_bytes) <= usage.free_bytes;
+    let mut major = None;
+    let mut purge = None;
+    let due_bytes = usage.expected_bytes.filter(|bytes| is_garbage_due(usage, *bytes));
+    if let Some(expected_bytes) = due_bytes {
+        if usage.shared_bytes == 0 && expected_bytes <= MAJOR_BYTES_MAX {
+            major = Some(plan(Compaction::Major, expected_bytes)).filter(has_room);
+        }
+        // A purge finds out itself which files it has room for.
+        if usage.may_purge_gain {
+            purge = Some(plan(Compaction::Purge, expected_bytes.min(FILE_BYTES_MAX)));
+        }
+    }
+    let merges = due_merges(usage, due_bytes.is_some());
+    let merge = merges.into_iter().map(|(compaction, bytes)| plan(compaction, bytes)).find(has_room);
+    let is_crowded = usage.young_runs >= CROWDED_RUNS_MIN || usage.has_too_many_runs;
+    if is_crowded { major.or(merge).or(purge) } else { major.or(purge).or(merge) }
+}
+
+/// The merges that are due, the best first, each with the size of its output.
+fn due_merges(usage: &DiskUsage, is_garbage_due: bool) -> Vec<(Compaction, u64)> {
     let mut due = Vec::new();
-    if let Some(expected_bytes) = usage.expected_bytes
-        && is_major_due(usage, expected_bytes)
-    {
-        due.push((Compaction::Major, expected_bytes));
+    // A fork would hold the merged rows once more.
+    if usage.shared_bytes > 0 && !usage.has_too_many_runs {
+        return due;
     }
     if let Some(leveled_bytes) = usage.leveled_bytes {
         due.push((Compaction::Leveled, leveled_bytes));
     }
-    // If those lack room, merging the youngest runs still keeps their number and their garbage down.
-    if !due.is_empty() && usage.young_runs >= 2 {
+    // If better ones lack room, merging the youngest runs still keeps their number and their garbage down.
+    if (is_garbage_due || usage.leveled_bytes.is_some()) && usage.young_runs >= 2 {
         let young_bytes = usage.level_bytes[0];
         let level = (1..LAST_LEVEL).find(|level| usage.level_bytes[usize::from(*level)] > 0).unwrap_or(LAST_LEVEL);
         due.push((Compaction::Young { level }, young_bytes + usage.level_bytes[usize::from(level)]));
@@ -118,15 +147,13 @@ pub(super) fn choose_compaction(usage: &DiskUsage) -> Option<Plan> {
             due.push((Compaction::Young { level: level - 1 }, young_bytes));
         }
     }
-    let free_bytes = usage.free_bytes;
-    let (compaction, output_bytes) = due.into_iter().find(|(_, bytes)| needed_bytes(*bytes) <= free_bytes)?;
-    Some(Plan { compaction, output_bytes, free_bytes })
+    due
 }
 
 /// Whether the garbage exceeds the rows, or the room that is left beside the reserve. So the fuller the disk is, the
 /// sooner it is compacted: with 100 MiB of rows, above 108 MiB of garbage at the latest, and 12.5 MiB at the earliest.
-fn is_major_due(usage: &DiskUsage, expected_bytes: u64) -> bool {
-    let garbage_bytes = usage.level_bytes.iter().sum::<u64>().saturating_sub(expected_bytes);
+fn is_garbage_due(usage: &DiskUsage, expected_bytes: u64) -> bool {
+    let garbage_bytes = usage.level_bytes.iter().sum::<u64>().saturating_sub(usage.shared_bytes + expected_bytes);
     let room_bytes = usage.free_bytes.saturating_sub(reserved_bytes(expected_bytes) + CHECKPOINT_ROOM_BYTES);
     let gain_bytes_min = GAIN_BYTES_MIN.max(expected_bytes / 8);
     garbage_bytes > room_bytes.clamp(gain_bytes_min, expected_bytes + GARBAGE_BYTES_MAX)
@@ -134,7 +161,7 @@ fn is_major_due(usage: &DiskUsage, expected_bytes: u64) -> bool {
 
 /// The free disk that a compaction needs, since the old files stay until all new ones are written. The eighth is for an
 /// estimate that is too low.
-fn needed_bytes(output_bytes: u64) -> u64 {
+pub(super) fn needed_bytes(output_bytes: u64) -> u64 {
     output_bytes + output_bytes / 8 + margin_bytes(output_bytes)
 }
 
@@ -144,7 +171,8 @@ pub(super) fn margin_bytes(output_bytes: u64) -> u64 {
 }
 
 /// The free disk that files of this size need: room for a major compaction, for the garbage that makes it due, and for
-/// the flush that brings the last of that garbage. That is 120.5 + 12.5 + 16 = 149 MiB for 100 MiB.
+/// the flush that brings the last of that garbage. That is 120.5 + 12.5 + 16 = 149 MiB for 100 MiB. A burst that
+/// rewrites every row fits there too.
 pub(in crate::rows) fn reserved_bytes(expected_bytes: u64) -> u64 {
     needed_bytes(expected_bytes) + expected_bytes / 8 + expected_bytes.min(FLUSH_BYTES)
 }
@@ -194,7 +222,7 @@ impl FileSizes {
 
 #[cfg(test)]
 mod tests {
-    use super::Compaction::{Leveled, Major, Young};
+    use super::Compaction::{Leveled, Major, Purge, Young};
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -213,7 +241,10 @@ mod tests {
             ("garbage above the room", old(50, 100), 3, Some(100), None, 262, Some(Major)),
             ("too little gain", old(12, 100), 1, Some(100), None, 130, None),
             ("just enough gain and room", old(13, 100), 1, Some(100), None, 121, Some(Major)),
-            ("no room for the major one", old(13, 100), 1, Some(100), None, 120, None),
+            ("no room for the major one", old(13, 100), 1, Some(100), None, 120, Some(Purge)),
+            ("a large base", old(3_000, 2_000), 7, Some(2_000), Some(72), 9_000, Some(Purge)),
+            ("with many young runs", old(3_000, 2_000), 8, Some(2_000), Some(72), 9_000, Some(Leveled)),
+            ("and no room to merge them", old(3_000, 2_000), 8, Some(2_000), Some(72), 0, Some(Purge)),
             ("a queue that was drained", old(25, 100), 48, Some(15), Some(125), 111, Some(Major)),
             ("a small merge in a large base", old(40, 3_000), 4, Some(3_040), Some(72), 89, Some(Leveled)),
             ("no room for that merge", old(40, 3_000), 4, Some(3_040), Some(72), 88, Some(Young { level: 5 })),
@@ -225,7 +256,11 @@ mod tests {
         ] {
             let usage = DiskUsage {
                 level_bytes: levels.map(|mib: u64| mib * MIB),
+                shared_bytes: 0,
                 young_runs,
+                has_too_many_runs: false,
+                // The last cases are about what follows when purges have gained nothing.
+                may_purge_gain: expected != Some(90),
                 expected_bytes: expected.map(|mib: u64| mib * MIB),
                 leveled_bytes: leveled.map(|mib: u64| mib * MIB),
                 free_bytes: free * MIB,
@@ -235,21 +270,32 @@ mod tests {
     }
 
     #[test]
-    fn a_small_compaction_leaves_flushes_only_what_a_major_one_does_not_need() {
-        for (case, output, free, flushed, expected, has_room) in [
-            ("room for the major one and a flush", 0, 114, 0, Some(80), true),
-            ("room only for the major one", 0, 113, 0, Some(80), false),
-            ("just that", 0, 98, 0, Some(80), false),
-            ("no room for it anyway", 0, 97, 0, Some(80), true),
-            ("no totals", 0, 16, 0, None, true),
-            ("its own output", 80, 113, 0, None, false),
-            ("earlier flushes have taken the room", 0, 128, 15, Some(80), false),
-            ("the rows have stayed small", 8, 182, 78, Some(8), true),
-            ("they have grown since the plan", 8, 182, 78, Some(72), false),
-        ] {
+    fn a_fork_merges_only_when_flushes_wait_and_purges_only_its_own_garbage() {
+        for (own, has_too_many_runs, compaction) in
+            [(100, false, None), (100, true, Some(Leveled)), (209, false, Some(Purge))]
+        {
+            let usage = DiskUsage {
+                level_bytes: [own, 0, 0, 0, 0, 0, 100].map(|mib: u64| mib * MIB),
+                shared_bytes: 100 * MIB,
+                young_runs: 4,
+                has_too_many_runs,
+                may_purge_gain: true,
+                expected_bytes: Some(100 * MIB),
+                leveled_bytes: Some(200 * MIB),
+                free_bytes: 1_000 * MIB,
+            };
+            assert_eq!(choose_compaction(&usage).map(|plan| plan.compaction), compaction, "{usage:?}");
+        }
+    }
+
+    #[test]
+    fn a_flush_leaves_a_compaction_its_room() {
+        for (output, free, flushed, has_room) in
+            [(80, 114, 0, true), (80, 113, 0, false), (80, 128, 15, false), (0, 16, 0, true)]
+        {
             let mut plan = Plan { compaction: Leveled, output_bytes: output * MIB, free_bytes: free * MIB };
             plan.note_flush(flushed * MIB);
-            assert_eq!(plan.has_room_for_flush(expected.map(|mib: u64| mib * MIB)), has_room, "{case}");
+            assert_eq!(plan.has_room_for_flush(), has_room, "{plan:?}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod large_rows;
+mod purge;
 mod sweep;
 
 use std::collections::BTreeMap;
@@ -200,7 +201,8 @@ fn a_compaction_that_was_underestimated_gives_up_before_the_disk_is_full() {
     rig.write(0..0, None).unwrap();
     until("an attempt", || rig.engine.inner.shared.contents.lock().measured_bytes > 0);
     until("its files go", || used(path.path()) < 20 * MIB);
-    assert!(disk.least_free.load(Ordering::Relaxed) > 4 * MIB && !rig.engine.inner.flush_must_wait());
+    until("the end of a purge that finds no garbage", || !rig.engine.inner.flush_must_wait());
+    assert!(disk.least_free.load(Ordering::Relaxed) > 4 * MIB);
     assert_eq!((rig.engine.compaction_failure(), rows_of(rig.engine.view())), (None, honest));
 }
 
@@ -345,12 +347,12 @@ fn no_compaction_commits_after_a_commit_has_failed() {
     let mut rig = Rig::with_runs(path.path(), 4);
     let inner = &rig.engine.inner;
     let before = names(path.path());
-    let compacted = inner.change_files(Writer::Compaction, |lsm| {
+    let compacted = inner.change_files(Writer::Compaction, |tree| {
         let failed = inner.shared.gate.enter(Writer::Flush);
         inner.shared.gate.note_failure(Writer::Flush);
         inner.shared.gate.leave(Writer::Flush);
         failed?;
-        lsm.major_compact(MIB, u64::MAX)
+        tree.lsm.major_compact(MIB, u64::MAX)
     });
     assert_eq!((compacted.unwrap_err().kind(), names(path.path())), (io::ErrorKind::Interrupted, before));
     rig.write(0..1, None).unwrap();

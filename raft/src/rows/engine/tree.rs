@@ -1,20 +1,22 @@
-//! Opens the tree, changes its files, and reopens it after a change has failed.
+//! Opens the tree, changes its files, and reopens it after a purge or a failed change.
 //!
 //! The tree in memory advances only after a commit is durable, so it is always a state that the disk has had. After a
 //! failure, the disk is put back to that state.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, RwLockReadGuard};
 
 use lsm_tree::config::{BlockSizePolicy, PinningPolicy};
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, SequenceNumberCounter};
+use traitwire::sync::Mutex;
 
 use super::directory::{check_files, remove_leftovers};
 use super::filter::FilterFactory;
 use super::gate::Writer;
-use super::manifest::Manifest;
+use super::manifest::{ListedFile, Manifest};
 use super::view::call_engine;
 use super::{EngineInner, Shared};
 use crate::rows::damage::is_damage;
@@ -22,9 +24,11 @@ use crate::rows::damage::is_damage;
 /// The open tree, with the settings that it needs to be reopened.
 pub(super) struct Tree {
     pub(super) lsm: AnyTree,
-    cache: Arc<Cache>,
+    pub(super) cache: Arc<Cache>,
     /// The size of the blocks in new files.
-    block_bytes: u32,
+    pub(super) block_bytes: u32,
+    /// The files that a purge has copied, by their ids, each with its durable copy. Reopening replaces them.
+    pub(super) purged: Mutex<BTreeMap<u64, Option<ListedFile>>>,
     /// Whether our own write of the manifest has failed. It may then read well without being durable.
     has_unsynced_manifest: bool,
 }
@@ -51,12 +55,19 @@ impl Tree {
         // A compaction keeps the version of a row with the highest sequence number, so new runs must continue the
         // count.
         next_seqno.set(lsm.get_highest_persisted_seqno().unwrap_or(0) + 1);
-        Ok(Self { lsm, cache, block_bytes, has_unsynced_manifest: false })
+        Ok(Self { lsm, cache, block_bytes, purged: Mutex::default(), has_unsynced_manifest: false })
     }
 
-    /// Makes the directory durably hold the files of this tree and no others. Returns its manifest.
+    pub(super) fn has_purged_files(&self) -> bool {
+        !self.purged.lock().is_empty()
+    }
+
+    /// Makes the directory durably hold the files of this tree, or their copies, and no others. Returns its manifest.
     fn restore_directory(&mut self, directory: &Path) -> io::Result<Manifest> {
-        let manifest = call_engine(|| Ok(Manifest::of(&self.lsm)))?;
+        let mut manifest = call_engine(|| Ok(Manifest::of(&self.lsm)))?;
+        if self.has_purged_files() {
+            manifest.replace_files(&self.purged.lock());
+        }
         let is_current = match Manifest::read_current(directory) {
             Ok(current) => current.number == manifest.number,
             Err(error) if is_damage(&error) => false,
@@ -79,12 +90,11 @@ impl EngineInner {
     pub(super) fn change_files<T>(
         &self,
         writer: Writer,
-        work: impl FnOnce(&AnyTree) -> lsm_tree::Result<T>,
+        work: impl FnOnce(&Tree) -> lsm_tree::Result<T>,
     ) -> io::Result<T> {
-        self.reopen_if_needed()?;
-        let tree = self.tree.read();
+        let tree = self.tree_for_change()?;
         let version_before = call_engine(|| Ok(tree.lsm.current_version().id()))?;
-        let result = call_engine(|| work(&tree.lsm));
+        let result = call_engine(|| work(&tree));
         if result.is_err() {
             self.needs_reopening.store(true, Ordering::Relaxed);
             self.shared.gate.note_failure(writer);
@@ -98,7 +108,20 @@ impl EngineInner {
         renewed.and(result)
     }
 
-    /// Reopens the tree after a failed change, or if its keys need larger blocks. This waits for any running change.
+    /// The tree, once its files are those that it lists.
+    fn tree_for_change(&self) -> io::Result<RwLockReadGuard<'_, Tree>> {
+        loop {
+            self.reopen_if_needed()?;
+            let tree = self.tree.read();
+            // A purge may have ended meanwhile, and another thread may have failed halfway through its replacements.
+            if !tree.has_purged_files() {
+                return Ok(tree);
+            }
+        }
+    }
+
+    /// Reopens the tree after a purge or a failed change, or if its keys need larger blocks. This waits for any running
+    /// change.
     pub(super) fn reopen_if_needed(&self) -> io::Result<()> {
         let block_bytes = self.view().sizes().block_bytes();
         let is_needed = |tree: &Tree| self.needs_reopening.load(Ordering::Relaxed) || block_bytes > tree.block_bytes;

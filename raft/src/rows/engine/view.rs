@@ -25,7 +25,7 @@ use crate::services::raft::Index;
 pub(super) const INDEX_TABLE: TableId = TableId::MAX;
 
 /// Files that are sorted by their keys, and do not overlap.
-type Run = Arc<[File]>;
+pub(super) type Run = Arc<[File]>;
 
 /// The files of the tree at one moment. They stay on the disk as long as this exists.
 pub(super) struct EngineView {
@@ -76,17 +76,7 @@ impl EngineView {
     /// What is stored under a key, which for a large row is only its head. `None` if no run has the key, or if the
     /// newest one that does has a tombstone.
     pub(super) fn get_record(&self, table: TableId, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let key = engine_key(table, key);
-        let bloom_hash = Bloom::get_hash(&key);
-        for run in &self.runs {
-            let Some(file) = find_file(run, &key) else { continue };
-            // The newest run that has the key decides, even with a tombstone. `SeqNo::MAX` asks for the newest version
-            // in the file, and the hash lets its Bloom filter rule the key out.
-            if let Some(item) = call_engine(|| file.get(&key, SeqNo::MAX, bloom_hash))? {
-                return Ok(into_value(item));
-            }
-        }
-        Ok(None)
+        Ok(find_record(&self.runs, &engine_key(table, key))?.and_then(into_value))
     }
 
     /// The value of a row, from what is stored under its key.
@@ -138,6 +128,19 @@ fn is_chunk(record: &io::Result<Change>) -> bool {
     matches!(record, Ok((_key, Some(stored))) if chunks::is_chunk(stored))
 }
 
+/// The record or tombstone with a key of the tree, from the first of these runs that has one.
+pub(super) fn find_record(runs: &[Run], key: &[u8]) -> io::Result<Option<InternalValue>> {
+    let bloom_hash = Bloom::get_hash(key);
+    for run in runs {
+        let Some(file) = find_file(run, key) else { continue };
+        // `SeqNo::MAX` asks for the newest version in the file, and the hash lets its Bloom filter rule the key out.
+        if let Some(item) = call_engine(|| file.get(key, SeqNo::MAX, bloom_hash))? {
+            return Ok(Some(item));
+        }
+    }
+    Ok(None)
+}
+
 /// The only file of a run that may have a key. `None` if the key is outside the range of each.
 fn find_file<'a>(run: &'a [File], key: &[u8]) -> Option<&'a File> {
     // Slices are compared, because `Slice` itself compares a prefix first, which keys of one table share.
@@ -148,6 +151,11 @@ fn find_file<'a>(run: &'a [File], key: &[u8]) -> Option<&'a File> {
 /// The key of a row in the tree: the id of its table, and its own key. The id is big-endian, so tables sort by it.
 pub(super) fn engine_key(table: TableId, key: &[u8]) -> Slice {
     Bytes::fused(&table.to_be_bytes(), key).into()
+}
+
+/// The table that a key of the tree belongs to.
+pub(super) fn table_of(engine_key: &[u8]) -> TableId {
+    engine_key.first_chunk().map_or(INDEX_TABLE, |id| TableId::from_be_bytes(*id))
 }
 
 fn engine_keys(table: TableId, range: &KeyRange) -> Range<Slice> {

@@ -9,8 +9,12 @@ use crate::rows::meter;
 /// A scan that passes this many consecutive tombstones records a gap.
 const GAP_TOMBSTONES_MIN: u64 = 4;
 
-/// A search pauses after this many tombstones, which take a millisecond or two.
+/// So does one that reads this much below fewer tombstones.
+const GAP_BYTES_MIN: u64 = 64 << 10;
+
+/// A search pauses after this many tombstones, or this many bytes below them. Either takes a millisecond or two.
 const SEARCH_TOMBSTONES_MAX: u64 = 4_096;
+const SEARCH_BYTES_MAX: u64 = 4 << 20;
 
 /// Reads the rows of a key range from both ends.
 pub(crate) struct RawScan<'a> {
@@ -20,6 +24,8 @@ pub(crate) struct RawScan<'a> {
     /// Each end has its own merge of the layers, which it begins when it needs a change.
     forward: Option<LayerIter>,
     reverse: Option<LayerIter>,
+    /// False once only keys are wanted. Large rows then stay unread.
+    needs_values: bool,
 }
 
 /// The result of one search for the next row.
@@ -29,6 +35,8 @@ struct Search {
     passed: KeyRange,
     /// The number of tombstones that it has stepped over.
     tombstones: u64,
+    /// What it has read from files until the last of them.
+    hidden_bytes: u64,
     /// The samples among them.
     samples: Vec<Bytes>,
     /// Whether it has jumped over a gap.
@@ -39,7 +47,7 @@ struct Search {
 enum Stop {
     /// At a row, with this key and this value.
     Row(Bytes, Bytes),
-    /// After [`SEARCH_TOMBSTONES_MAX`] tombstones.
+    /// After [`SEARCH_TOMBSTONES_MAX`] tombstones, or [`SEARCH_BYTES_MAX`] below them.
     Pause,
     /// At the end of the range.
     End,
@@ -47,7 +55,7 @@ enum Stop {
 
 impl<'a> RawScan<'a> {
     pub(super) fn new(table: &'a RawTable, range: KeyRange) -> Self {
-        Self { table, remaining: range, forward: None, reverse: None }
+        Self { table, remaining: range, forward: None, reverse: None, needs_values: true }
     }
 
     /// The key and the value of the next row at one end. After the first `None`, both ends return `None`.
@@ -59,11 +67,11 @@ impl<'a> RawScan<'a> {
         loop {
             let search = self.search(&inner, direction);
             // After a jump, the known gap grows by any tombstones next to it, however few.
-            if search.has_jumped || search.tombstones >= GAP_TOMBSTONES_MIN {
+            if search.has_jumped || search.tombstones >= GAP_TOMBSTONES_MIN || search.hidden_bytes >= GAP_BYTES_MIN {
                 inner.gaps.add(search.passed, search.samples);
             }
             // The gap is recorded first, so that the retry of a query that times out here gets further.
-            meter::note_tombstones(search.tombstones);
+            meter::note_tombstones(search.tombstones, search.hidden_bytes);
             match search.stop {
                 Stop::Row(key, value) => {
                     meter::note_read(key.len() + value.len());
@@ -78,13 +86,23 @@ impl<'a> RawScan<'a> {
         }
     }
 
+    /// The key of the next row at one end, whose value stays unread.
+    pub(crate) fn next_key(self, direction: Direction) -> Option<Bytes> {
+        let (key, _) = self.for_keys().next(direction)?;
+        Some(key)
+    }
+
+    fn for_keys(self) -> Self {
+        Self { needs_values: false, ..Self::new(self.table, self.remaining) }
+    }
+
     /// Records the keys before the next row as a gap, however few tombstones they have, and returns them. It gives up
-    /// after [`SEARCH_TOMBSTONES_MAX`], because no caller waits for that row.
-    pub(super) fn probe(mut self, direction: Direction) -> KeyRange {
+    /// where a search pauses, because no caller waits for that row.
+    pub(super) fn probe(self, direction: Direction) -> KeyRange {
         let mut inner = self.table.0.lock();
-        let search = self.search(&inner, direction);
+        let search = self.for_keys().search(&inner, direction);
         inner.gaps.add(search.passed.clone(), search.samples);
-        meter::note_tombstones(search.tombstones);
+        meter::note_tombstones(search.tombstones, search.hidden_bytes);
         search.passed
     }
 
@@ -97,6 +115,8 @@ impl<'a> RawScan<'a> {
         };
         let mut passed = self.remaining.clone();
         let mut tombstones = 0;
+        let scanned_before = meter::scanned_bytes();
+        let mut hidden_bytes = 0;
         let mut samples = Vec::new();
         let mut has_jumped = false;
         let stop = loop {
@@ -111,10 +131,11 @@ impl<'a> RawScan<'a> {
             if self.remaining.is_empty() {
                 break Stop::End;
             }
-            if tombstones == SEARCH_TOMBSTONES_MAX {
+            if tombstones == SEARCH_TOMBSTONES_MAX || hidden_bytes >= SEARCH_BYTES_MAX {
                 break Stop::Pause;
             }
-            let changes = merged.get_or_insert_with(|| inner.merge_layers(&self.remaining, direction));
+            let changes =
+                merged.get_or_insert_with(|| inner.merge_layers(&self.remaining, direction, self.needs_values));
             let Some((key, value)) = inner.next_change(changes) else { break Stop::End };
             // The other end may have passed this key since the merge began.
             if !self.remaining.contains(&key) {
@@ -125,7 +146,9 @@ impl<'a> RawScan<'a> {
                 break Stop::Row(key, value);
             }
             tombstones += 1;
-            if is_sample(&key) {
+            let bytes_below = meter::scanned_bytes() - scanned_before - hidden_bytes;
+            hidden_bytes += bytes_below;
+            if is_sample(&key, bytes_below) {
                 samples.push(key);
             }
         };
@@ -136,6 +159,6 @@ impl<'a> RawScan<'a> {
             (Stop::Pause, Direction::Reverse) => passed.start = self.remaining.end.clone(),
             (Stop::End, _) => self.remaining.clear(),
         }
-        Search { stop, passed, tombstones, samples, has_jumped }
+        Search { stop, passed, tombstones, hidden_bytes, samples, has_jumped }
     }
 }

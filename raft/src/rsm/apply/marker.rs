@@ -55,7 +55,7 @@ pub(in crate::rsm) struct AppliedMarker {
     #[serde(rename = "program")]
     pub(in crate::rsm) binary: u64,
     /// The last applied entry.
-    pub(super) index: Index,
+    pub(in crate::rsm) index: Index,
     term: Term,
     /// The format of `replies`.
     #[serde(rename = "digests")]

@@ -101,7 +101,7 @@ impl InitialSnapshot {
 }
 
 /// How an attempt to apply the log after a snapshot has ended.
-enum Reapplied {
+pub(super) enum Reapplied {
     /// It has reached the last entry, or a command that panics.
     Done,
     /// A newer snapshot has replaced the entries.
@@ -291,7 +291,7 @@ impl Applier {
 
     /// Reads the entries after `applied` and up to `last` from the log, and applies them. If a command panics, this
     /// stops there and still returns `Done`.
-    async fn reapply(&mut self, mut applied: Index, last: Index) -> Result<Reapplied, FatalError> {
+    pub(super) async fn reapply(&mut self, mut applied: Index, last: Index) -> Result<Reapplied, FatalError> {
         while applied < last && !self.recovery.is_blocked() {
             // This may return only the first of the entries. `None` means that the log no longer has them, or that the
             // node has stopped.

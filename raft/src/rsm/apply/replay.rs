@@ -33,8 +33,10 @@ const CHECKED_ROW_BYTES: u64 = 64 << 20;
 
 /// Why a replay has ended early.
 enum ReplayError {
-    /// The snapshot or the log cannot be read, or changed rows cannot be spilled.
+    /// The snapshot or the log cannot be read.
     Disk(FatalError),
+    /// Changed rows cannot be spilled. The state is whole, and at an earlier entry.
+    Spill(io::Error),
     /// An entry cannot be applied.
     Halted(Halt),
     Changed(ChangedData),
@@ -70,6 +72,7 @@ pub(crate) fn replay(
             Ok(Box::new(state.snapshot()))
         }
         Err(ReplayError::Disk(error)) => Err(error),
+        Err(ReplayError::Spill(error)) => Err(failed_spill(opened, &error)),
         Err(ReplayError::Halted(halt)) => Err(halt.into()),
         Err(ReplayError::Changed(_)) => unreachable!("nothing was compared"),
     }
@@ -121,8 +124,7 @@ fn replay_to(
             return Err(ReplayError::Changed(changed));
         }
         if state.handles.tables.fills_memory() {
-            let is_checkpoint_waiting = false;
-            state.freeze_for_spill().run(is_checkpoint_waiting).map_err(|error| failed_spill(opened, &error))?;
+            state.freeze_for_spill().run().map_err(ReplayError::Spill)?;
         }
         if deadline.is_some_and(|end| Instant::now() >= end) {
             break;
@@ -131,13 +133,13 @@ fn replay_to(
     Ok(())
 }
 
-fn failed_spill(opened: &Opened, error: &io::Error) -> ReplayError {
+fn failed_spill(opened: &Opened, error: &io::Error) -> FatalError {
     let path = opened.storage.snapshots().disk().map(|disk| disk.path("")).unwrap_or_default();
     let message = format!(
         "the log changes more rows than fit into memory, and they could not be written to the disk ({error}). Nothing \
          is lost: make room on the disk, or give the node more memory"
     );
-    ReplayError::Disk(FatalError::Disk(StorageError::Io { path, error: io::Error::new(error.kind(), message) }.into()))
+    FatalError::Disk(StorageError::Io { path, error: io::Error::new(error.kind(), message) }.into())
 }
 
 fn read_snapshot(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
@@ -264,7 +266,8 @@ pub(in crate::rsm) fn verify_replay(
         Replay::OfNewBinary(node) => (None, Some(DataVerifier::new(node, marker))),
     };
     let changed_data = match replay_to(state, opened, marker.index, deadline, verifier) {
-        Ok(()) => None,
+        // The node starts from as far as it has come, and serves that. It tries the spill again, and reports it.
+        Ok(()) | Err(ReplayError::Spill(_)) => None,
         Err(ReplayError::Changed(changed)) => Some(changed),
         Err(ReplayError::Disk(error)) => return Err(Unfit::Fails(error)),
         Err(ReplayError::Halted(halt)) => return Err(unfit_for(halt)),

@@ -204,11 +204,6 @@ impl Snapshotter {
         self.saving.is_some()
     }
 
-    /// Whether a state is frozen, and waits for its check.
-    pub(super) fn has_unconfirmed(&self) -> bool {
-        self.unconfirmed.is_some()
-    }
-
     /// When the pause after a failed snapshot ends. `None` if there is none, or it is over.
     pub(super) fn pause_end(&self) -> Option<Instant> {
         self.retry.as_ref().map(|retry| retry.at).filter(|at| *at > Instant::now())
@@ -356,6 +351,10 @@ impl Snapshotter {
     /// Why a snapshot is due now. `None` if none is, or if one is under way.
     fn reason(&self, state: &AppliedState, log_limit: Option<usize>) -> Option<SnapshotReason> {
         let tables = &state.handles.tables;
+        // A snapshot would copy the rows that are read in the last one. They are spilled first, once that has room.
+        if tables.store.saved_bytes() > 0 {
+            return None;
+        }
         // Another node could not restore the newest snapshot. If that has timers which are gone by now, they may be the
         // cause, and a new snapshot would help.
         let is_refused = self.raft.contacts().has_refused_snapshot(self.newest.index);

@@ -9,7 +9,7 @@ use crate::rsm::snapshots::policy::RETRY_PAUSE_FIRST;
 use crate::shared::problems::MachineProblem;
 
 impl Applier {
-    /// Moves the changed rows out of memory, by the flush that is under way or else to a scratch tree. While the disk
+    /// Moves the changed rows out of memory, by the flush that is under way or else by a spill. While the disk
     /// fails, this keeps trying, and the node applies nothing. Returns false if the node stops meanwhile.
     ///
     /// # Errors
@@ -19,9 +19,8 @@ impl Applier {
         let mut failure_count = 0;
         while self.handles.tables.fills_memory() {
             let spill = self.state.lock().freeze_for_spill();
-            let is_checkpoint_waiting = self.snapshotter.has_unconfirmed();
             // The spill is dropped on that thread too, because freeing its rows takes time.
-            let spilled = self.raft.with_disk(move || spill.run(is_checkpoint_waiting)).await;
+            let spilled = self.raft.with_disk(move || spill.run()).await;
             let Err(error) = spilled.map_err(std::io::Error::other).flatten() else { break };
             if self.handles.tables.store.is_closed() {
                 return Ok(false);

@@ -17,6 +17,8 @@ pub(in crate::rsm) struct Start {
     pub(in crate::rsm) marker: Option<MarkerWriter>,
     /// What has gone wrong while the log was replayed. The node then opens, and exits with this.
     pub(in crate::rsm) failure: Option<FatalError>,
+    /// The last entry that the last run has applied, if that is known.
+    pub(in crate::rsm) applied_before: Index,
     pub(in crate::rsm) drop_rules: DropRules,
     pub(in crate::rsm) binary: Binary,
     /// What this node asks its leader to write into the log.
@@ -29,7 +31,8 @@ impl Start {
         let initial = if snapshot.is_some() { InitialSnapshot::Gone } else { InitialSnapshot::freeze(&state) };
         let limits = memory_limits(&Quota::Unlimited, None);
         let binary = Binary::new((state.machine.machine_type().name)());
-        Self { binary, state, initial, marker: None, failure: None, drop_rules: DropRules::default(), limits }
+        let drop_rules = DropRules::default();
+        Self { binary, state, initial, marker: None, failure: None, applied_before: 0, drop_rules, limits }
     }
 
     /// Accepts what this binary replies and stores for the entries up to an index, whatever was recorded.

@@ -8,8 +8,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::submit::Submission;
-use crate::rsm::space::budget::Admitted;
+use crate::rsm::space::budget::{Admitted, Share};
 use crate::rsm::space::policy::COMMAND_OVERHEAD_BYTES;
+use crate::rsm::state::footprints::Growth;
+use crate::rsm::state::limits::method_of;
 use crate::rsm::{DynRsm, TIMERS_MAX, deadline, deadline_within};
 use crate::services::rsm::ReplyErr;
 
@@ -27,15 +29,42 @@ const LARGE_CALL_BYTES: usize = 4 << 10;
 
 // The waits are boxed because they are rare, and every command's future would otherwise have room for them.
 impl DynRsm {
-    /// At a leader, waits until the disk can take the rows that this many commands may change. Fails with `Exhausted`
-    /// at the time limit of the call, and at once for a batch that could never fit, whose commands then come alone.
-    pub(super) async fn wait_for_changed_rows(&self, count: usize) -> Result<(), ReplyErr> {
-        let tables = &self.handles.tables;
-        if !tables.stalls_writes() && self.has_room_in_flight(count) || !self.raft.is_leader() {
-            return Ok(());
+    /// Waits until the quota and the disk can take these commands, and the rows that they may change. They count as in
+    /// flight until the result is dropped, and must be proposed without another wait.
+    ///
+    /// # Errors
+    /// `Exhausted`, if they do not fit in time.
+    pub(super) async fn admit(&self, commands: &[Submission<'_>]) -> Result<Option<Admitted<'_>>, ReplyErr> {
+        let mut give_up_at = None;
+        loop {
+            // The budget comes first, so that commands which it refuses hold up no others.
+            let admitted = self.admit_to_budget(commands).await?;
+            if self.may_change_rows(commands) {
+                return Ok(admitted);
+            }
+            // The commands before these may use up the budget, so it is asked again.
+            drop(admitted);
+            let give_up_at = *give_up_at.get_or_insert_with(|| deadline(0));
+            Box::pin(self.wait_for_changed_rows(commands.len(), give_up_at)).await?;
         }
+    }
+
+    /// Whether these commands need not wait for the changed rows of others.
+    fn may_change_rows(&self, commands: &[Submission<'_>]) -> bool {
+        let has_room = !self.handles.tables.stalls_writes() && self.has_room_in_flight(commands.len());
+        if has_room || !self.raft.is_leader() {
+            return true;
+        }
+        // Tombstones take next to no memory, and may be what ends the stall.
+        commands.iter().all(|submission| self.growth_of(submission).only_removes()) && self.are_marked(commands)
+    }
+
+    /// Waits until the disk can take the rows that this many commands may change. Fails with `Exhausted` at
+    /// `give_up_at`, and at once for a batch that could never fit, whose commands then come alone.
+    async fn wait_for_changed_rows(&self, count: usize, give_up_at: Instant) -> Result<(), ReplyErr> {
+        let tables = &self.handles.tables;
         let refusal = || ReplyErr::Exhausted("too many changed rows wait for the disk".into());
-        if count > tables.in_flight_max() {
+        if count > tables.in_flight_max() || Instant::now() >= give_up_at {
             return Err(refusal());
         }
         let wait = async {
@@ -43,13 +72,16 @@ impl DynRsm {
             let _first = self.stalled_commands.lock().await;
             loop {
                 tables.wait_out_stall().await;
-                if self.has_room_in_flight(count) || !self.raft.is_leader() {
+                // The rows that were in the way have taken disk, which the budget knows nothing of.
+                self.budget.request_measurement();
+                let can_never_fit = count > tables.in_flight_max();
+                if self.has_room_in_flight(count) || can_never_fit || !self.raft.is_leader() {
                     return;
                 }
                 sleep(IN_FLIGHT_POLL).await;
             }
         };
-        Box::pin(timeout_at(deadline(0), wait)).await.map_err(|_| refusal())
+        timeout_at(give_up_at, wait).await.map_err(|_| refusal())
     }
 
     /// Whether this many more commands may be in the log and not applied.
@@ -73,29 +105,37 @@ impl DynRsm {
     /// Takes the size of these commands from the budget, the bytes that the quota and the disks still allow. Waits up
     /// to `SPACE_WAIT_MAX` for room. The commands count as in flight until the result is dropped.
     ///
-    /// If they do not fit, they still pass, with `None`, in three cases: this node does not lead, they all free space,
-    /// or they are all retries whose replies are kept.
+    /// Commands that are marked as freeing space have a larger budget. If they do not fit, commands still pass, with
+    /// `None`, in three cases: this node does not lead, they are marked and their methods have not been adding data, or
+    /// they are all retries whose replies are kept.
     ///
     /// # Errors
     /// `Exhausted`, if they do not fit or too many timers are pending.
-    pub(super) async fn admit(&self, commands: &[Submission<'_>]) -> Result<Option<Admitted<'_>>, ReplyErr> {
+    async fn admit_to_budget(&self, commands: &[Submission<'_>]) -> Result<Option<Admitted<'_>>, ReplyErr> {
         let bytes =
             commands.iter().map(|submission| submission.command.get().len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
         // `is_full` says whether `TIMERS_MAX` timers are pending. Any command might set another.
         let has_room_for_timers = !self.effects().is_full();
         // The usual case: they fit.
-        if has_room_for_timers && let Some(admitted) = self.budget.try_admit(bytes) {
+        if has_room_for_timers && let Some(admitted) = self.budget.try_admit(bytes, Share::Usual) {
             return Ok(Some(admitted));
         }
-        if !self.raft.is_leader() || commands.iter().all(|submission| self.frees_space(submission.command.get())) {
+        if !self.raft.is_leader() {
             return Ok(None);
         }
+        let share = if self.are_marked(commands) { Share::Marked } else { Share::Usual };
+        if share == Share::Marked {
+            let admitted = self.budget.try_admit(bytes, share);
+            if admitted.is_some() || !commands.iter().any(|submission| self.growth_of(submission).has_grown()) {
+                return Ok(admitted);
+            }
+        }
 
-        let refusal = if has_room_for_timers {
+        let refusal = if has_room_for_timers || share == Share::Marked {
             let deadline = deadline_within(SPACE_WAIT_MAX);
             // The wait ends a little early, so that a refusal still reaches a caller whose deadline is near.
             let margin = REFUSAL_MARGIN.min((deadline - Instant::now()) / 2);
-            match Box::pin(self.budget.admit(bytes, deadline - margin)).await {
+            match Box::pin(self.budget.admit(bytes, share, deadline - margin)).await {
                 Ok(admitted) => return Ok(Some(admitted)),
                 Err(refusal) => refusal,
             }
@@ -107,6 +147,15 @@ impl DynRsm {
             return Ok(None);
         }
         Err(refusal)
+    }
+
+    fn are_marked(&self, commands: &[Submission<'_>]) -> bool {
+        commands.iter().all(|submission| self.frees_space(submission.command.get()))
+    }
+
+    /// What the method of a command has done so far.
+    fn growth_of(&self, submission: &Submission<'_>) -> Growth {
+        self.handles.footprints.growth_of(method_of(submission.command.get()))
     }
 
     /// Whether the state machine says of a command that it frees space. False while the state is being rebuilt.

@@ -74,5 +74,5 @@ fn meta_at(core: &Core, index: Index) -> Option<SnapshotMeta> {
         // The cluster is new, and has no entry yet.
         return Some(SnapshotMeta { last_index: 0, last_term: 0, membership: core.membership().clone().into() });
     }
-    core.snapshot_meta(index)
+    core.snapshot_meta(index).or_else(|| core.applied_meta(index))
 }

@@ -133,9 +133,6 @@ impl DynRsm {
 
     /// Submits commands as consecutive entries. If one of them is refused, none is submitted.
     async fn submit_together(&self, submissions: &[Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
-        // Three limits may delay or refuse the commands: the changed rows that wait for the disk, the bytes that are on
-        // their way to the leader's log, and the space budget.
-        self.wait_for_changed_rows(submissions.len()).await?;
         let bytes = submissions.iter().map(|submission| submission.command.get().len()).sum();
         let unwritten = self.reserve_log_space(bytes).await?;
         // The commands count against the space budget until this is dropped, at the end of the call.

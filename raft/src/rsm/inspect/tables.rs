@@ -13,11 +13,14 @@ use super::{PAGE_BYTES, bad_cursor, page_items};
 use crate::reflect::json::{Budget, Json, quoted, to_json};
 use crate::rows::key_parsers::{self, ParseKey};
 use crate::rows::serde_context::InspectedTable;
-use crate::rows::{Bytes, Direction, InspectedType, KeyRange, Show};
+use crate::rows::{Bytes, Direction, InspectedType, KeyRange, Show, meter};
 use crate::services::state::StateRowsArgs;
 
 /// An encoded text ends with two zeros. Without them, it is the prefix of all texts that begin like it.
 const TEXT_END_BYTES: usize = 2;
+
+/// A page also ends once it has read this much from files. Small rows may lie between large ones that were removed.
+const PAGE_SCANNED_BYTES_MAX: u64 = 4 << 20;
 
 /// A row as a table holds it.
 pub(super) struct StoredRow {
@@ -64,15 +67,14 @@ impl TableReader<'_> {
         let mut rows: Vec<StoredRow> = Vec::new();
         let mut bytes = 0;
         while let Some((key, value)) = scan.next(direction) {
-            // A row is read before the page is known to be full, so that the last page has no cursor.
-            if let Some(last) = rows.last()
-                && (rows.len() == limit || bytes >= PAGE_BYTES)
-            {
-                let cursor = URL_SAFE_NO_PAD.encode(&*last.key);
-                return Ok((rows, Some(cursor)));
-            }
             bytes += key.len() + value.len();
-            rows.push(StoredRow { key, value });
+            let is_full = rows.len() + 1 == limit || bytes >= PAGE_BYTES;
+            rows.push(StoredRow { key: key.clone(), value });
+            if is_full || meter::scanned_bytes() >= PAGE_SCANNED_BYTES_MAX {
+                // The last page has no cursor.
+                let cursor = scan.next_key(direction).map(|_| URL_SAFE_NO_PAD.encode(&*key));
+                return Ok((rows, cursor));
+            }
         }
         Ok((rows, None))
     }
@@ -169,7 +171,7 @@ impl TableReader<'_> {
 
     /// The JSON of the lowest key in a range.
     fn first_key(&self, range: KeyRange) -> Option<String> {
-        let (key, _) = self.table.rows.scan(range).next(Direction::Forward)?;
+        let key = self.table.rows.scan(range).next_key(Direction::Forward)?;
         key_json(&self.table.row_type, &key).ok()
     }
 

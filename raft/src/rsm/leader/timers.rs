@@ -11,6 +11,7 @@ use crate::bugs::effects::EffectBug;
 use crate::rsm::entry_id;
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::log::entry::{self, Stamp};
+use crate::rsm::state::footprints::TIMERS;
 use crate::services::raft::Term;
 
 /// How many timers are in the log and not yet applied. Other commands get their turn between two such batches.
@@ -45,6 +46,12 @@ impl LeaderTasks {
             let Ok(Some(due_ms)) = next_due.wait_for(Option::is_some).await.map(|due_ms| *due_ms) else { return };
             // Timers write too, so they wait like commands while too many changed rows of tables are not flushed.
             self.handles.tables.wait_out_stall().await;
+            if self.would_take_room_of_deleting() {
+                // The commands that make room must not wait for the timers.
+                self.ready_term.set(term);
+                sleep(SLEEP_MAX).await;
+                continue;
+            }
 
             // The next entry is written when the timer is due, or earlier just to record the log time: a new leader
             // continues from the time of the last entry (`recorded_ms`), so any time after that would delay the timer.
@@ -69,6 +76,11 @@ impl LeaderTasks {
         }
     }
 
+    /// Whether timers have been adding data, and the disk has only the room left that belongs to deleting.
+    fn would_take_room_of_deleting(&self) -> bool {
+        self.handles.footprints.growth_of(TIMERS).has_grown() && self.reporter.budget.allowance().is_only_for_deleting()
+    }
+
     /// Writes an entry for each due timer, up to `BATCH_MAX`, or else one that only records the time. Waits until they
     /// are applied. Returns false if they could not be written, or the node has stopped.
     async fn write_timers(&self, now_ms: u64) -> bool {
@@ -82,7 +94,7 @@ impl LeaderTasks {
             return false;
         }
         let effects = &self.handles.effects;
-        let count = effects.count_due(now_ms, BATCH_MAX).max(1);
+        let count = effects.count_due(now_ms, BATCH_MAX.min(self.handles.tables.in_flight_max())).max(1);
         // `wall` is the system time by which an entry corrects the calendar. Usually an entry has it only if the
         // calendar is off by more than a tolerance. But a timer must not run before its date, so with such timers every
         // entry has it. `by` is the caller, and a timer has none.

@@ -93,7 +93,7 @@ pub async fn rejoin_from_peers(
     IdentityFile::create(disk.clone(), new_identity)?;
     remove_data(&**disk)?;
     // This removes the files of tables, which needs no cache (0). If it fails, restoring the leader's snapshot does it.
-    let _ = Backend::new(Some(disk.clone()), 0).remove_bases();
+    let _ = Backend::new(Some(disk.clone()), 0).remove_bases(&[]);
     tracing::warn!(id = config.id, "removed the damaged data: the node fetches it, and votes again once it has it");
     Ok(urls)
 }

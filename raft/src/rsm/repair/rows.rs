@@ -30,13 +30,37 @@ async fn watch_contents(rsm: &DynRsm) {
     loop {
         sleep(pause).await;
         pause = next_pause(pause);
-        for mut verifier in list_files(rsm).await {
-            // Each step verifies one piece, and hands the verifier back unless the file has ended or is damaged.
-            while let Ok(Some(unfinished)) = rsm.raft.with_disk(move || verifier.step()).await {
-                verifier = unfinished;
-                sleep(MEGABYTE_PAUSE).await;
-            }
+        for verifier in list_files(rsm).await {
+            verify(rsm, verifier, MEGABYTE_PAUSE).await;
         }
+    }
+}
+
+/// Verifies a file, with a pause after each megabyte.
+async fn verify(rsm: &DynRsm, mut verifier: FileVerifier, pause: Duration) {
+    // Each step verifies one piece, and hands the verifier back unless the file has ended or is damaged.
+    while let Ok(Some(unfinished)) = rsm.raft.with_disk(move || verifier.step()).await {
+        verifier = unfinished;
+        sleep(pause).await;
+    }
+}
+
+/// Verifies all files at once, and forgets the damage if they are intact. One failed read proves no lost byte.
+async fn recheck(rsm: &DynRsm) {
+    let store = &rsm.handles.tables.store;
+    if !store.begin_recheck() {
+        return;
+    }
+    let verifiers = list_files(rsm).await;
+    if verifiers.is_empty() {
+        return;
+    }
+    for verifier in verifiers {
+        verify(rsm, verifier, Duration::ZERO).await;
+    }
+    store.end_recheck();
+    if store.damage().is_none() {
+        tracing::warn!("the files of the tables are intact, although a read has failed: check the disk");
     }
 }
 
@@ -77,6 +101,11 @@ async fn act_on_damage(rsm: &DynRsm) {
         path.display()
     );
     raft.problems().set_damage(raft.id(), MachineProblem::Rows, text);
+    recheck(rsm).await;
+    if store.damage().is_none() {
+        raft.problems().set(raft.id(), MachineProblem::Rows, None);
+        return;
+    }
 
     let applied = rsm.applied_index();
     sleep(SETTLE_TIME).await;

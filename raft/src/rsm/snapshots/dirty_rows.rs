@@ -24,9 +24,12 @@ const STALL_CHECKPOINTS: u64 = 3;
 /// With this many in memory, a node spills them before it applies the next entry. It cannot refuse what is committed.
 const SPILL_CHECKPOINTS: u64 = 4;
 
-/// The commands in flight are expected to change at most this part of that room. Their changes may be written three
-/// times before any of that is freed: to a scratch tree, a checkpoint and the base.
+/// The commands in flight are expected to change at most this part of that room.
 const IN_FLIGHT_DISK_PART: u64 = 8;
+
+/// Without room, the disk could not take a burst that rewrites every row. So only this many commands are in flight,
+/// however small the last ones were.
+const IN_FLIGHT_WITHOUT_ROOM_MAX: usize = 4;
 
 /// Each freeze adds a layer that reads must pass, so this many make a checkpoint due.
 const FREEZES_MAX: u64 = 8;
@@ -59,15 +62,16 @@ impl Resources {
         self.plain_bytes.max(CHECKPOINT_BYTES as u64).min(by_memory.max(CHECKPOINT_BYTES_MIN))
     }
 
-    /// How many commands may be in the log and not applied, if each changes this many bytes of rows.
+    /// How many commands or timers may be in the log and not applied, if each changes this many bytes of rows.
     ///
-    /// This is only an expectation, and no bound relies on it but that of the disk: a node whose disk cannot take the
-    /// changes of a burst stops applying entries until it has more space.
+    /// Rows that are rewritten fit into the space that is kept for compactions, so this is for small commands that add
+    /// many rows. It is only an expectation: a node whose disk cannot take a burst waits until it has more space.
     pub(super) fn in_flight_max(&self, change_bytes: u64) -> usize {
         let Some(room) = self.disk_room else { return usize::MAX };
         let bytes_max = CHECKPOINT_BYTES_MIN.max(room / IN_FLIGHT_DISK_PART);
-        let Some(count) = bytes_max.checked_div(change_bytes) else { return usize::MAX };
-        usize::try_from(count).unwrap_or(usize::MAX).max(1)
+        let count_max = if room == 0 { IN_FLIGHT_WITHOUT_ROOM_MAX } else { usize::MAX };
+        let Some(count) = bytes_max.checked_div(change_bytes) else { return count_max };
+        usize::try_from(count).unwrap_or(usize::MAX).clamp(1, count_max)
     }
 }
 
@@ -90,9 +94,9 @@ pub(super) struct DirtyRows {
     sums: Sums,
     /// The sums at the freeze of the last checkpoint that was begun.
     checkpointed: Sums,
-    /// The part of `sums.dirty` that the base has.
+    /// The part of `sums.dirty` that the base of a checkpoint has.
     flushed_dirty: u64,
-    /// The part of `sums.dirty` that has left the memory for a scratch tree, or before that.
+    /// The part of `sums.dirty` that has been spilled, or has left the memory before that.
     spilled_dirty: u64,
     /// The most that one command has changed lately. It halves with each checkpoint.
     largest_change: u64,
@@ -105,7 +109,7 @@ impl DirtyRows {
         self.largest_change = self.largest_change.max(dirty_bytes);
     }
 
-    /// How much memory the changed rows took that the base lacks, also if they were spilled since.
+    /// How much memory the changed rows took that the last flush lacks, also if they were spilled since.
     pub(super) fn changed_since_flush(&self) -> u64 {
         self.sums.dirty - self.flushed_dirty
     }
@@ -133,12 +137,12 @@ impl DirtyRows {
         self.largest_change /= 2;
     }
 
-    /// Notes that the changes up to these sums are in a scratch tree.
+    /// Notes that the changes up to these sums have been spilled.
     pub(super) fn note_spilled(&mut self, frozen: Sums) {
         self.spilled_dirty = frozen.dirty;
     }
 
-    /// Notes that the changes up to these sums are in the base.
+    /// Notes that the changes up to these sums are in the base of a checkpoint.
     pub(super) fn note_flushed(&mut self, frozen: Sums) {
         self.flushed_dirty = self.flushed_dirty.max(frozen.dirty);
     }
@@ -239,7 +243,7 @@ mod tests {
             let resources = Resources { memory: memory.map(mib), disk_room: room.map(mib), plain_bytes: mib(plain) };
             let bounds = (resources.checkpoint_bytes(), resources.dirty_bytes_max(), resources.in_flight_max(mib(1)));
             assert_eq!(bounds, (mib(checkpoint), mib(dirty_max), rows_in_flight), "{resources:?}");
-            assert_eq!(resources.in_flight_max(0), usize::MAX);
+            assert_eq!(resources.in_flight_max(0), if room == Some(0) { 4 } else { usize::MAX });
         }
     }
 }

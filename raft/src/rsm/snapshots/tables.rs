@@ -40,17 +40,19 @@ pub(in crate::rsm) struct Tables {
 struct Changes {
     dirty_rows: DirtyRows,
     resources: Resources,
-    /// The average size of a row, as of the last freeze or restore.
-    average_row_bytes: u64,
+    /// Whether rows are read in the file of a snapshot, and the disk has room to write them by now.
+    can_take_saved_rows: bool,
     /// A tiny bound on the memory of changed rows, which only a test of the simulator sets.
     tiny_dirty_bytes: Option<u64>,
     /// Since when commands have been waiting for changed rows to reach the disk, without any getting there.
     blocked_since: Option<Instant>,
 }
 
-/// The changed rows that are in memory, on their way to a scratch tree.
+/// The changed rows that are in memory, on their way to a base that no checkpoint names.
 pub(in crate::rsm) struct Spill {
     tables: Arc<Tables>,
+    /// The last entry whose changes it has.
+    index: Index,
     rows: FrozenRows,
     sums: Sums,
 }
@@ -69,7 +71,7 @@ impl Tables {
         let changes = Changes {
             dirty_rows: DirtyRows::default(),
             resources: Resources { memory: memory_limit(), ..Resources::default() },
-            average_row_bytes: 0,
+            can_take_saved_rows: false,
             tiny_dirty_bytes: tiny_dirty_bytes(),
             blocked_since: None,
         };
@@ -126,13 +128,11 @@ impl Tables {
         let checkpoint_bytes = changes.resources.checkpoint_bytes();
         let result = change(&mut changes, checkpoint_bytes);
 
-        let Changes { dirty_rows, resources, average_row_bytes, tiny_dirty_bytes, blocked_since } = &mut *changes;
+        let Changes { dirty_rows, resources, can_take_saved_rows, tiny_dirty_bytes, blocked_since } = &mut *changes;
         let dirty_bytes_max = tiny_dirty_bytes.unwrap_or(resources.dirty_bytes_max());
-        let fills_memory = dirty_rows.dirty_bytes() >= dirty_bytes_max;
+        let fills_memory = dirty_rows.dirty_bytes() >= dirty_bytes_max || *can_take_saved_rows;
         self.fills_memory.store(fills_memory, Ordering::Relaxed);
-        // Before the first command after a start, the size of the rows is all that is known.
-        let change_bytes = dirty_rows.largest_change().max(*average_row_bytes);
-        self.in_flight_max.store(resources.in_flight_max(change_bytes), Ordering::Relaxed);
+        self.in_flight_max.store(resources.in_flight_max(dirty_rows.largest_change()), Ordering::Relaxed);
         let stalls_writes = dirty_rows.stalls_writes(resources.checkpoint_bytes());
         let was_stalled = self.stalls_writes.swap(stalls_writes, Ordering::Relaxed);
         if was_stalled && !stalls_writes {
@@ -150,6 +150,7 @@ impl Tables {
     fn note_written(&self, note: impl FnOnce(&mut DirtyRows)) {
         self.update(|changes, _| {
             note(&mut changes.dirty_rows);
+            changes.can_take_saved_rows = false;
             changes.blocked_since = None;
         });
     }
@@ -164,9 +165,17 @@ impl Tables {
         self.update(|changes, _| changes.dirty_rows.note_command(meter.dirty_bytes, meter.freed_bytes));
     }
 
-    /// Notes how much room the disk has. Returns whether a checkpoint is due with that.
-    pub(in crate::rsm) fn note_disk_room(&self, room: Option<u64>) -> bool {
-        self.update(|changes, _| changes.resources.disk_room = room);
+    /// Notes how much of the disk is free, and how much of that is room. Returns whether a checkpoint is due with that.
+    pub(in crate::rsm) fn note_disk(&self, free_bytes: Option<u64>, room: Option<u64>) -> bool {
+        let saved_bytes = self.store.saved_bytes();
+        let are_stored = self.are_stored();
+        self.update(|changes, _| {
+            changes.resources.disk_room = room.filter(|_| are_stored);
+            let needed_bytes = saved_bytes + changes.dirty_rows.dirty_bytes();
+            // The files of the base are a little larger than their rows.
+            let fits = free_bytes.is_none_or(|free| free >= needed_bytes + needed_bytes / 8);
+            changes.can_take_saved_rows = saved_bytes > 0 && fits;
+        });
         self.checkpoint_due().is_some()
     }
 
@@ -185,9 +194,10 @@ impl Tables {
     }
 
     /// Notes a freeze whose only purpose is to spill the changed rows.
-    pub(in crate::rsm) fn note_freeze_for_spill(self: &Arc<Self>, rows: FrozenRows) -> Spill {
+    pub(in crate::rsm) fn note_freeze_for_spill(self: &Arc<Self>, index: Index, mut rows: FrozenRows) -> Spill {
         self.set_totals(rows.totals());
-        Spill { tables: self.clone(), rows, sums: self.changes.lock().dirty_rows.sums() }
+        rows.release_view();
+        Spill { tables: self.clone(), index, rows, sums: self.changes.lock().dirty_rows.sums() }
     }
 
     /// Notes that a snapshot has replaced all rows, so that no earlier change is in memory or needs a checkpoint.
@@ -202,8 +212,6 @@ impl Tables {
 
     fn set_totals(&self, totals: Option<Totals>) {
         *self.totals.lock() = totals;
-        let Totals { rows, bytes, .. } = totals.unwrap_or_default();
-        self.update(|changes, _| changes.average_row_bytes = bytes.checked_div(rows).unwrap_or(0));
     }
 
     pub(in crate::rsm) fn note_rows_not_in_base(&self) {
@@ -215,9 +223,15 @@ impl Tables {
         self.update(|changes, checkpoint_bytes| changes.dirty_rows.checkpoint_due(checkpoint_bytes))
     }
 
-    /// About the size of the changed rows that the base lacks, in memory and in scratch trees.
+    /// About the size of the changed rows that no checkpoint has, in memory or spilled.
     pub(in crate::rsm) fn unflushed_bytes(&self) -> u64 {
         self.changes.lock().dirty_rows.changed_since_flush()
+    }
+
+    /// About the size of the rows that have yet to be written: those in memory, and in the file of a snapshot.
+    pub(in crate::rsm) fn unwritten_bytes(&self) -> u64 {
+        let in_memory = self.changes.lock().dirty_rows.dirty_bytes();
+        in_memory + self.store.saved_bytes()
     }
 
     /// Whether a leader must delay commands, because the base is too far behind.
@@ -225,7 +239,7 @@ impl Tables {
         self.stalls_writes.load(Ordering::Relaxed)
     }
 
-    /// Whether the changed rows must leave the memory before the next entry is applied.
+    /// Whether the changed rows must be spilled before the next entry is applied.
     pub(in crate::rsm) fn fills_memory(&self) -> bool {
         self.fills_memory.load(Ordering::Relaxed)
     }
@@ -249,9 +263,9 @@ impl Tables {
 }
 
 impl Spill {
-    /// Writes the rows to a scratch tree. This blocks, and so does dropping it afterwards.
-    pub(in crate::rsm) fn run(&self, is_checkpoint_waiting: bool) -> io::Result<()> {
-        self.rows.spill(is_checkpoint_waiting)?;
+    /// Writes the rows. This blocks, and so does dropping it afterwards.
+    pub(in crate::rsm) fn run(&self) -> io::Result<()> {
+        self.rows.spill(self.index)?;
         self.tables.note_written(|dirty_rows| dirty_rows.note_spilled(self.sums));
         Ok(())
     }

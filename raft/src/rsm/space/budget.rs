@@ -22,6 +22,8 @@ pub(in crate::rsm) struct Allowance {
     pub(super) budget: u64,
     /// The part of the budget that may be admitted before the next measurement.
     pub(super) granted: u64,
+    /// The budget of commands that are marked as freeing space. `None` before the first measurement.
+    pub(super) marked_budget: Option<u64>,
     /// `None` before the first measurement.
     pub(super) obstacle: Option<Obstacle>,
     /// Whether a snapshot is about to raise the budget.
@@ -31,12 +33,37 @@ pub(in crate::rsm) struct Allowance {
 }
 
 impl Allowance {
+    /// Whether the disk has only the room left that belongs to deleting.
+    pub(in crate::rsm) fn is_only_for_deleting(&self) -> bool {
+        self.marked_budget == Some(0)
+    }
+
+    /// Why these bytes would not fit even with no command in flight. `None` if they would.
+    fn refusal(&self, bytes: u64, share: Share) -> Option<String> {
+        match share {
+            Share::Usual => self.obstacle.filter(|_| self.budget < bytes).map(Obstacle::message),
+            Share::Marked => self.marked_budget.filter(|budget| *budget < bytes).map(|_| ONLY_FOR_DELETING.to_owned()),
+        }
+    }
+
     /// The room on this node's disk, if commands are refused for a full disk.
     pub(in crate::rsm) fn room_if_disk_is_full(&self) -> Option<u64> {
         let lacks_disk = matches!(self.obstacle, Some(Obstacle::Disk { .. } | Obstacle::OtherDisks { .. }));
         if self.status.refuses_growth && lacks_disk { self.own_limits.room } else { None }
     }
 }
+
+/// Which budget a command takes from.
+#[derive(Clone, Copy, PartialEq)]
+pub(in crate::rsm) enum Share {
+    Usual,
+    /// The larger one of commands that are marked as freeing space.
+    Marked,
+}
+
+/// Why a marked command is refused.
+const ONLY_FOR_DELETING: &str = "the disk is full, and this method has been adding more than it frees. Only commands \
+    that delete run: delete data, or add space";
 
 /// Counts the bytes of commands since the node started, so that no command needs a lock.
 ///
@@ -45,8 +72,9 @@ pub(in crate::rsm) struct Budget {
     admitted: AtomicU64,
     /// The part of `admitted` that is applied, or has failed.
     ended: AtomicU64,
-    /// How far `admitted` may grow.
+    /// How far `admitted` may grow, and how far by marked commands.
     admitted_max: AtomicU64,
+    marked_max: AtomicU64,
     /// The largest command that has begun to wait since the last measurement.
     waiting_bytes: AtomicU64,
     measurement_wanted: Notify,
@@ -86,6 +114,7 @@ impl Budget {
             admitted: AtomicU64::new(0),
             ended: AtomicU64::new(0),
             admitted_max: AtomicU64::new(u64::MAX),
+            marked_max: AtomicU64::new(u64::MAX),
             waiting_bytes: AtomicU64::new(0),
             measurement_wanted: Notify::new(),
             allowance: Mutex::default(),
@@ -104,8 +133,11 @@ impl Budget {
     }
 
     /// Admits these bytes, if the last measurement has granted enough.
-    pub(in crate::rsm) fn try_admit(&self, bytes: u64) -> Option<Admitted<'_>> {
-        let admitted_max = self.admitted_max.load(Ordering::Relaxed);
+    pub(in crate::rsm) fn try_admit(&self, bytes: u64, share: Share) -> Option<Admitted<'_>> {
+        let admitted_max = match share {
+            Share::Usual => self.admitted_max.load(Ordering::Relaxed),
+            Share::Marked => self.marked_max.load(Ordering::Relaxed),
+        };
         let add = |admitted: u64| admitted.checked_add(bytes).filter(|sum| *sum <= admitted_max);
         self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Admitted { budget: self, bytes })
@@ -113,7 +145,12 @@ impl Budget {
 
     /// Admits these bytes, after asking the monitor for a new measurement. Waits as long as another measurement or a
     /// snapshot may make room for them. Fails with `Exhausted` once neither can, or at the deadline.
-    pub(in crate::rsm) async fn admit(&self, bytes: u64, deadline: Instant) -> Result<Admitted<'_>, ReplyErr> {
+    pub(in crate::rsm) async fn admit(
+        &self,
+        bytes: u64,
+        share: Share,
+        deadline: Instant,
+    ) -> Result<Admitted<'_>, ReplyErr> {
         // The first measurement may have begun before this call, and so may not know of this command.
         let mut is_first_measurement = true;
         loop {
@@ -122,18 +159,17 @@ impl Budget {
             self.waiting_bytes.fetch_max(bytes, Ordering::Relaxed);
             self.request_measurement();
             let is_late = timeout_at(deadline, published).await.is_err();
-            if let Some(admitted) = self.try_admit(bytes) {
+            if let Some(admitted) = self.try_admit(bytes, share) {
                 return Ok(admitted);
             }
 
             let allowance = self.allowance();
             let is_hopeless = !is_first_measurement && !allowance.is_snapshot_pending;
             // If the command would not fit even with none in flight, the error names the cause, such as the quota.
-            if let Some(obstacle) = allowance.obstacle
-                && allowance.budget < bytes
-                && (is_late || is_hopeless)
+            if (is_late || is_hopeless)
+                && let Some(cause) = allowance.refusal(bytes, share)
             {
-                return Err(ReplyErr::Exhausted(obstacle.message()));
+                return Err(ReplyErr::Exhausted(cause));
             }
             if is_late {
                 return Err(ReplyErr::Exhausted("the commands under way take the space that is left".into()));
@@ -162,6 +198,7 @@ impl Budget {
     /// on their way to the disk may take `unwritten_bytes_max` together.
     pub(super) fn enforce(&self, unwritten_bytes_max: u32) {
         self.admitted_max.store(0, Ordering::Relaxed);
+        self.marked_max.store(0, Ordering::Relaxed);
         self.unwritten.get_or_init(|| UnwrittenLimit {
             bytes_max: unwritten_bytes_max,
             permits: Arc::new(Semaphore::new(unwritten_bytes_max as usize)),
@@ -184,6 +221,7 @@ impl Budget {
     /// Ends a measurement. The commands that it may have missed count against what it grants.
     pub(super) fn publish(&self, MeasurementStart(ended): MeasurementStart, allowance: Allowance) {
         self.admitted_max.store(ended.saturating_add(allowance.granted), Ordering::Relaxed);
+        self.marked_max.store(ended.saturating_add(allowance.marked_budget.unwrap_or(0)), Ordering::Relaxed);
         *self.allowance.lock() = allowance;
         self.published.notify_waiters();
     }
@@ -200,17 +238,17 @@ mod tests {
             || Allowance { budget: 100, granted: 100, obstacle: Some(Obstacle::Quota(100)), ..Allowance::default() };
         let measure = || budget.publish(budget.begin_measurement(), allowance());
         measure();
-        let first = budget.try_admit(70).unwrap();
+        let first = budget.try_admit(70, Share::Usual).unwrap();
         measure();
-        assert!(budget.try_admit(31).is_none());
+        assert!(budget.try_admit(31, Share::Usual).is_none());
         let start = budget.begin_measurement();
         drop(first);
         budget.publish(start, allowance());
-        assert!(budget.try_admit(31).is_none(), "that measurement may have missed the first command");
+        assert!(budget.try_admit(31, Share::Usual).is_none(), "that measurement may have missed the first command");
         measure();
-        assert!(budget.try_admit(100).is_some());
+        assert!(budget.try_admit(100, Share::Usual).is_some());
         assert_eq!(
-            budget.admit(101, Instant::now()).await.err(),
+            budget.admit(101, Share::Usual, Instant::now()).await.err(),
             Some(ReplyErr::Exhausted(Obstacle::Quota(100).message()))
         );
     }

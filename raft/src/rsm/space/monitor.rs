@@ -10,13 +10,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::budget::Allowance;
 use super::policy::{
     Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits, SpaceMeasurement,
-    StateSize, commands_that_fit, disk_room, early_snapshot, grant, quorum_room,
+    StateSize, commands_that_fit, disk_room, early_snapshot, grant, marked_room, missing_bytes, quorum_room,
 };
 use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
 use crate::rsm::memory::resident_bytes;
-use crate::services::raft::{Index, NodeId};
+use crate::services::raft::{Index, NodeId, NodeReport};
 use crate::services::rsm::SpaceReply;
 use crate::shared::problems::MachineProblem;
 use crate::storage::Disk;
@@ -76,11 +76,15 @@ impl SpaceMonitor {
             let measurement = self.measure().await;
             let mut allowance = self.act_on(&measurement);
             self.protect_lone_voter(&mut allowance);
+            if !allowance.is_only_for_deleting() {
+                self.rsm.handles.footprints.forgive_growth();
+            }
+            self.report_missing_room(&allowance);
             self.rsm.budget.publish(start, allowance);
             self.report_failing_disk();
             self.report_lasting_stall();
             // A short disk lowers the checkpoint size, and no further entry may come to notice that.
-            if self.rsm.handles.tables.note_disk_room(measurement.own.room) {
+            if self.rsm.handles.tables.note_disk(measurement.usage.free_bytes, measurement.own.room) {
                 self.rsm.handles.snapshot_requests.reconsider();
             }
 
@@ -124,7 +128,8 @@ impl SpaceMonitor {
         };
         let segment_bytes = self.disk.segment_bytes();
         let room = usage.free_bytes.map(|free| disk_room(free, &size, segment_bytes));
-        let own = SpaceLimits { quota, room };
+        let marked_room = usage.free_bytes.map(|free| marked_room(free, &size, segment_bytes));
+        let own = SpaceLimits { quota, room, marked_room };
 
         let waiting_bytes = self.rsm.budget.take_waiting_bytes();
         if waiting_bytes > 0 {
@@ -214,9 +219,13 @@ impl SpaceMonitor {
             None => *highest,
         });
 
-        let voter_reports = membership.voters.iter().filter_map(|voter| reports.get(voter));
-        let rooms = voter_reports.map(|report| report.room_bytes.unwrap_or(u64::MAX)).collect();
-        SpaceLimits { quota: quotas.min(), room: quorum_room(rooms, membership.voters.len()) }
+        let of_quorum = |room_of: fn(&NodeReport) -> Option<u64>| {
+            let voter_reports = membership.voters.iter().filter_map(|voter| reports.get(voter));
+            let rooms = voter_reports.map(|report| room_of(report).unwrap_or(u64::MAX)).collect();
+            quorum_room(rooms, membership.voters.len())
+        };
+        let room = of_quorum(|report| report.room_bytes);
+        SpaceLimits { quota: quotas.min(), room, marked_room: of_quorum(|report| report.marked_room_bytes) }
     }
 
     /// Asks the policy, requests a snapshot if that helps, and reports a node that is full. Returns what commands may
@@ -241,12 +250,16 @@ impl SpaceMonitor {
         status.quota_bytes = grant.quota;
         status.disk_free_bytes = usage.free_bytes;
         status.disk_room_bytes = own.room.map(commands_that_fit);
+        if own.room == Some(0) {
+            status.disk_missing_bytes = Some(missing_bytes(measurement, self.rsm.handles.tables.unwritten_bytes()));
+        }
         status.refuses_growth = is_full || raft.status().disk == DiskSpace::Full;
         status.tables = self.rsm.handles.tables.space();
         Allowance {
             status,
             own_limits: own,
             budget: grant.budget,
+            marked_budget: Some(grant.marked_budget),
             granted: grant.granted,
             obstacle: Some(grant.obstacle),
             is_snapshot_pending,
@@ -273,6 +286,26 @@ impl SpaceMonitor {
             self.rsm.handles.snapshot_requests.request(grant.snapshot_reason(), applied);
         }
         early.is_pending
+    }
+
+    /// Names the revision of this node and the room that it needs, if its disk is so full that deleting may not help.
+    fn report_missing_room(&self, allowance: &Allowance) {
+        let raft = &self.rsm.raft;
+        let has_failed = [MachineProblem::Disk, MachineProblem::Spill, MachineProblem::Snapshot]
+            .into_iter()
+            .any(|problem| raft.problems().has(problem));
+        let is_held_up = has_failed
+            || allowance.own_limits.marked_room == Some(0)
+            || self.rsm.handles.tables.store.saved_bytes() > 0;
+        let text = allowance.status.disk_missing_bytes.filter(|_| is_held_up).map(|bytes| {
+            format!(
+                "this node is at revision {}, and needs {} MiB more on its disk. With that it goes on by itself, and \
+                 until then it serves stale queries and `backup --stale`",
+                self.rsm.applied_index(),
+                bytes.div_ceil(1 << 20)
+            )
+        });
+        raft.problems().set(raft.id(), MachineProblem::MissingRoom, text);
     }
 
     /// Reports a disk whose writes keep failing, or that this is over. The node then hands over, and is not ready.

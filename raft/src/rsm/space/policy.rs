@@ -1,7 +1,8 @@
 //! From a measurement to a budget: the size of the state, the room on the disks, and when a snapshot would help.
 //!
 //! Invariant: growth is refused while the disk still has space for one more snapshot and one more segment. So commands
-//! that free space, and the snapshot after them, find room.
+//! that free space, and the snapshot after them, find room. Those that are marked so and add data all the same leave
+//! the snapshot its space, and half of the rest.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types, clippy::wildcard_enum_match_arm)]
 
 use std::time::Duration;
@@ -68,6 +69,8 @@ pub(super) struct StateSize {
     pub(super) replies: u64,
     /// What the next snapshot and the next compaction may need of the disk.
     pub(super) on_disk: u64,
+    /// The part of that which is for the compaction.
+    pub(super) compaction_reserve: u64,
 }
 
 impl StateSize {
@@ -83,7 +86,7 @@ impl StateSize {
         let least = plain + rows;
         let total = SizeRange { least, most: least + unmeasured };
         let next_snapshot = plain + unmeasured + replies + events + keys;
-        Self { plain, total, replies, on_disk: with_margin(next_snapshot) + compaction_reserve }
+        Self { plain, total, replies, on_disk: with_margin(next_snapshot) + compaction_reserve, compaction_reserve }
     }
 }
 
@@ -102,6 +105,21 @@ pub(super) fn disk_room(free_bytes: u64, size: &StateSize, segment_bytes: u64) -
     free_bytes.saturating_sub(needed_disk(size, segment_bytes))
 }
 
+/// What is left of the free disk for commands that are marked as freeing space, and add data. The remainder belongs to
+/// deleting alone: one more snapshot, and half of what else is kept free.
+pub(super) fn marked_room(free_bytes: u64, size: &StateSize, segment_bytes: u64) -> u64 {
+    let shared_bytes = size.compaction_reserve + with_margin(segment_bytes);
+    free_bytes.saturating_sub(needed_disk(size, segment_bytes) - shared_bytes / 2)
+}
+
+/// How much more free disk a node needs until it takes any command again. It may have yet to write `unwritten_bytes` of
+/// rows and those that its log adds, and to allocate its next segment and its reserve.
+pub(super) fn missing_bytes(measurement: &SpaceMeasurement, unwritten_bytes: u64) -> u64 {
+    let SpaceMeasurement { size, usage, segment_bytes, .. } = *measurement;
+    let pending_bytes = unwritten_bytes + usage.old_log_bytes + 2 * segment_bytes;
+    (needed_disk(&size, segment_bytes) + pending_bytes).saturating_sub(usage.free_bytes.unwrap_or(u64::MAX))
+}
+
 /// The bytes of commands that fit into this room. A command takes space twice: in the log, and then in a snapshot.
 pub(super) fn commands_that_fit(room: u64) -> u64 {
     room / 2
@@ -112,6 +130,8 @@ pub(super) fn commands_that_fit(room: u64) -> u64 {
 pub(in crate::rsm) struct SpaceLimits {
     pub(in crate::rsm) quota: Option<u64>,
     pub(in crate::rsm) room: Option<u64>,
+    /// See [`marked_room`].
+    pub(in crate::rsm) marked_room: Option<u64>,
 }
 
 /// The room that enough of the other voters have to form a quorum with the leader. `rooms` are those of the voters that
@@ -172,6 +192,8 @@ pub(super) struct Grant {
     pub(super) quota: Option<u64>,
     /// How many bytes of commands fit, as if none were in flight.
     pub(super) budget: u64,
+    /// The same for commands that are marked as freeing space, which no quota limits.
+    pub(super) marked_budget: u64,
     /// The part of the budget that may be admitted before the next measurement.
     pub(super) granted: u64,
     pub(super) obstacle: Obstacle,
@@ -233,6 +255,7 @@ pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
     Grant {
         quota,
         budget,
+        marked_budget: commands_that_fit(lowest(own.marked_room, others.marked_room).unwrap_or(u64::MAX)),
         granted,
         obstacle,
         refuses_demand,

@@ -1,11 +1,13 @@
-//! How much memory the commands of each method are expected to leave behind, and how many may therefore be in flight.
+//! What the commands of each method leave behind: in memory, which says how many may be in flight, and on the disk.
 //!
-//! This goes by the sizes in this binary, so it only ever delays commands before the log.
+//! This goes by the sizes in this binary, so it only ever delays or refuses commands before the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use traitwire::sync::Mutex;
+
+use crate::rows::meter::Meter;
 
 /// With this many methods, all further ones count as one. Only commands without fixed names get there.
 const METHODS_MAX: usize = 256;
@@ -17,7 +19,53 @@ pub(in crate::rsm) const ROOM_PARTS: u32 = 4_096;
 /// Until a method has run once, this many of its commands fill the room.
 const UNKNOWN_IN_FLIGHT_MAX: u32 = 4;
 
-/// What one command leaves behind, in bytes.
+/// A method counts as growing once it has added this much more than it has freed. One that replaces a row or a timer
+/// may differ by a few bytes each time.
+const GROWTH_BYTES_MIN: i64 = 64 << 10;
+
+/// All timers count as one method with this name.
+pub(in crate::rsm) const TIMERS: &str = "(timers)";
+
+/// What commands have done to the rows and the timers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::rsm) struct Growth {
+    /// What they have added, less what they have freed.
+    pub(in crate::rsm) net_bytes: i64,
+    has_written_row: bool,
+    has_freed_rows: bool,
+}
+
+impl From<&Meter> for Growth {
+    fn from(meter: &Meter) -> Self {
+        Self {
+            net_bytes: meter.added_bytes.cast_signed() - meter.freed_bytes.cast_signed(),
+            has_written_row: meter.has_written_row,
+            has_freed_rows: meter.freed_bytes > 0,
+        }
+    }
+}
+
+impl Growth {
+    /// Whether they have added more than they have freed, since the disk last had room for that.
+    pub(in crate::rsm) fn has_grown(self) -> bool {
+        self.net_bytes >= GROWTH_BYTES_MIN
+    }
+
+    /// Whether they have removed rows, and never written one.
+    pub(in crate::rsm) fn only_removes(self) -> bool {
+        self.has_freed_rows && !self.has_written_row
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            net_bytes: self.net_bytes.saturating_add(other.net_bytes),
+            has_written_row: self.has_written_row || other.has_written_row,
+            has_freed_rows: self.has_freed_rows || other.has_freed_rows,
+        }
+    }
+}
+
+/// What one command leaves behind in memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::rsm) struct Footprint {
     /// Only a session or an idempotency key keeps the reply.
@@ -36,31 +84,58 @@ impl Footprint {
     }
 }
 
-/// The expected footprint of each method. The applier notes them, and the leader's callers read them.
+/// What is known of each method. The applier notes it, and the leader's callers read it.
 #[derive(Clone, Default)]
-pub(in crate::rsm) struct Footprints(Arc<Mutex<BTreeMap<Box<str>, Footprint>>>);
+pub(in crate::rsm) struct Footprints(Arc<Mutex<BTreeMap<Box<str>, Method>>>);
+
+#[derive(Clone, Copy, Default)]
+struct Method {
+    expected: Footprint,
+    growth: Growth,
+}
+
+impl Method {
+    fn note(&mut self, footprint: Footprint, growth: Growth) {
+        self.expected = self.expected.after(footprint);
+        self.growth = self.growth.plus(growth);
+    }
+}
 
 impl Footprints {
-    pub(in crate::rsm) fn note(&self, method: &str, footprint: Footprint) {
+    pub(in crate::rsm) fn note(&self, method: &str, footprint: Footprint, growth: Growth) {
         let mut by_method = self.0.lock();
-        if let Some(expected) = by_method.get_mut(method) {
-            *expected = expected.after(footprint);
+        if let Some(known) = by_method.get_mut(method) {
+            known.note(footprint, growth);
             return;
         }
         let name = name_for_new(&by_method, method);
-        let expected = by_method.entry(name.into()).or_default();
-        *expected = expected.after(footprint);
+        by_method.entry(name.into()).or_default().note(footprint, growth);
     }
 
-    /// `None` if the method has not run in this process.
+    /// What the next command of a method is expected to leave. `None` if the method has not run in this process.
     pub(in crate::rsm) fn of(&self, method: &str) -> Option<Footprint> {
+        self.find(method).map(|known| known.expected)
+    }
+
+    pub(in crate::rsm) fn growth_of(&self, method: &str) -> Growth {
+        self.find(method).unwrap_or_default().growth
+    }
+
+    /// Begins to count the growth of each method anew, because the disk has room for it.
+    pub(in crate::rsm) fn forgive_growth(&self) {
+        for known in self.0.lock().values_mut() {
+            known.growth.net_bytes = 0;
+        }
+    }
+
+    fn find(&self, method: &str) -> Option<Method> {
         let by_method = self.0.lock();
         by_method.get(method).or_else(|| by_method.get(name_for_new(&by_method, method))).copied()
     }
 }
 
 /// The name under which a method counts that has no footprint of its own so far.
-fn name_for_new<'a>(by_method: &BTreeMap<Box<str>, Footprint>, method: &'a str) -> &'a str {
+fn name_for_new<'a>(by_method: &BTreeMap<Box<str>, Method>, method: &'a str) -> &'a str {
     if by_method.len() < METHODS_MAX && method.len() <= NAME_BYTES_MAX { method } else { "" }
 }
 
@@ -100,16 +175,29 @@ mod tests {
         let footprints = Footprints::default();
         assert_eq!(footprints.of("take"), None);
         for (last, expected) in [(10, 10), (1_000, 1_000), (10, 500), (10, 250), (900, 900)] {
-            footprints.note("take", reply(last));
+            footprints.note("take", reply(last), Growth::default());
             assert_eq!(footprints.of("take"), Some(reply(expected)));
         }
+    }
+
+    #[test]
+    fn a_method_has_grown_by_the_sum_of_its_commands_since_there_was_room() {
+        let footprints = Footprints::default();
+        let note = |net_bytes| footprints.note("finish", reply(0), Growth { net_bytes, ..Growth::default() });
+        assert!(!footprints.growth_of("finish").has_grown());
+        for (net_bytes, has_grown) in [(-100_000, false), (100_000, false), (65_535, false), (1, true), (0, true)] {
+            note(net_bytes);
+            assert_eq!(footprints.growth_of("finish").has_grown(), has_grown, "{net_bytes}");
+        }
+        footprints.forgive_growth();
+        assert!(!footprints.growth_of("finish").has_grown());
     }
 
     #[test]
     fn callers_who_choose_the_names_fill_no_memory() {
         let footprints = Footprints::default();
         for name in 0..1_000 {
-            footprints.note(&name.to_string(), reply(7));
+            footprints.note(&name.to_string(), reply(7), Growth::default());
         }
         assert_eq!(footprints.0.lock().len(), METHODS_MAX + 1);
         assert_eq!(footprints.of("new"), Some(reply(7)));

@@ -153,11 +153,20 @@ impl AppliedState {
         }
     }
 
-    /// Notes what a command has left behind: a reply of this length, and timers that had the sizes `before`.
-    pub(super) fn note_footprint(&mut self, command: &str, reply_bytes: usize, before: TimerSizes) {
+    /// Notes what a method has just left behind: its rows, a reply of this length, and timers that had the sizes
+    /// `before`. Returns their sizes now.
+    pub(super) fn note_left_behind(&mut self, method: &str, reply_bytes: usize, before: TimerSizes) -> TimerSizes {
         let after = self.timer_sizes();
         let timer_bytes = after.own.saturating_sub(before.own);
-        self.handles.footprints.note(method_of(command), Footprint { reply_bytes: reply_bytes as u64, timer_bytes });
+        let mut growth = std::mem::take(&mut self.row_growth);
+        growth.net_bytes += after.own.cast_signed() - before.own.cast_signed();
+        self.handles.footprints.note(method, Footprint { reply_bytes: reply_bytes as u64, timer_bytes }, growth);
+        after
+    }
+
+    /// The same for a command, which may be refused from now on for its timers.
+    pub(super) fn note_footprint(&mut self, command: &str, reply_bytes: usize, before: TimerSizes) {
+        let after = self.note_left_behind(method_of(command), reply_bytes, before);
         if let Some(limits) = &mut self.limits {
             let limit = limits.timer_bytes();
             limits.refused_methods.note(command, before.counted, after.counted, limit);

@@ -8,6 +8,7 @@ use tracing::subscriber::NoSubscriber;
 use traitwire::log::Excerpt;
 
 use super::AppliedState;
+use super::footprints::{Growth, TIMERS};
 use super::halt::Halt;
 use super::sessions::SessionCheck;
 use crate::bugs::RsmBug;
@@ -176,6 +177,7 @@ impl AppliedState {
         let now_ms = cx.time_ms();
         // The timer for which the entry was written may have been cancelled, and the next one may not be due.
         let due_by_ms = if EffectBug::TimerRunsEarly.is_seeded() { u64::MAX } else { now_ms };
+        let timers = self.timer_sizes();
         let Some(timer) = self.handles.effects.take_due(due_by_ms) else { return Ok(()) };
         // The key enters the digest, so that a node that runs another timer here differs.
         self.digest_own_step(index, &timer.key());
@@ -192,6 +194,7 @@ impl AppliedState {
         // This timer no longer holds the time back, even if it is aborted.
         self.runner.set_command_time(self.versions.rsm(), cx);
         let is_aborted = self.run(cx, Step::Timer(&timer), timer.call())?.starts_with(NOT_RUN);
+        self.note_left_behind(TIMERS, 0, timers);
         if is_aborted && !self.lookahead.is_replayed(index) {
             tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
         }
@@ -237,6 +240,7 @@ impl AppliedState {
         let method = |cx: &ApplyContext| self.machine.apply_raw(cx, command);
         let Ran { result, meter } = self.runner.run(rules, step, cx, &mut self.digests.since_check, method);
         self.account_for_rows(index, &meter)?;
+        self.row_growth = Growth::from(&meter);
         let reply = match result {
             Ok(Ok(reply)) => reply,
             Ok(Err(invalid)) => return Err(Halt::Unknown { index, reason: invalid.0 }),

@@ -61,7 +61,7 @@ impl AppliedState {
     /// that too, and drops the result.
     pub(in crate::rsm) fn freeze_for_spill(&self) -> Spill {
         let (_plain_state, frozen_rows) = self.freeze_machine();
-        self.handles.tables.note_freeze_for_spill(frozen_rows)
+        self.handles.tables.note_freeze_for_spill(self.position.index, frozen_rows)
     }
 
     /// About the size of [`AppliedState::snapshot`], if that is known.

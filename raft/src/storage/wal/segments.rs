@@ -30,6 +30,10 @@ static ZEROS: [u8; 32 << 10] = [0; _];
 /// state has this many between two snapshots. Each start of the node reads them like all others.
 pub(super) const IDLE_SPARES: usize = 8;
 
+/// Commands leave this much of each whole MiB of a segment unused, at its end. With 8 MiB, that takes the votes and
+/// blank entries of some hundred elections, so a node can start and lead without a next segment.
+const ELECTION_BYTES_PER_MIB: usize = 8 << 10;
+
 /// The name of a segment's file.
 pub(super) fn file_name(number: u64) -> String {
     format!("wal-{number:016}.log")
@@ -169,6 +173,11 @@ pub(super) struct SegmentAllocator {
 }
 
 impl SegmentAllocator {
+    /// The end of each segment that commands leave to elections.
+    pub(super) fn election_bytes(&self) -> usize {
+        (self.segment_bytes >> 20) as usize * ELECTION_BYTES_PER_MIB
+    }
+
     /// How many bytes earlier than others a node takes each step. All nodes write the same entries, and would otherwise
     /// pause at the same moment, which delays the quorum. With 8 MiB segments a step is 1 MiB, and nodes 1 to 5 are
     /// each a fifth of that ahead of the one before.

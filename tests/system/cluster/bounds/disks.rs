@@ -28,8 +28,8 @@ enum Fault {
     UnreadableSnapshots,
     Tables,
     SmallFiles,
-    /// No file gets its final name, and no directory is created. So rows reach neither a snapshot, nor `tables-*`, nor
-    /// `scratch-*`, while the log still grows.
+    /// No file gets its final name, and no directory is created. So rows reach neither a snapshot nor `tables-*`,
+    /// while the log still grows.
     AllButLog,
     SlowSnapshots,
     SlowSyncs,

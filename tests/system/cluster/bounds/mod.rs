@@ -3,6 +3,8 @@
 mod bursts;
 mod callers;
 mod disks;
+mod full_disks;
 mod late_readers;
 mod model;
 mod services;
+mod workloads;

@@ -80,3 +80,20 @@ fn reserved_segments_of_the_file_system_are_read_back() {
         run = Run::new(found);
     }
 }
+
+#[test]
+fn a_log_that_commands_have_filled_still_takes_elections() {
+    let disk = FaultyDisk::default();
+    let mut run = Run::new(open(disk.clone()));
+    disk.plan(Plan { full_at: Some(disk.counts().operations), ..Plan::default() });
+    while put(&mut run, &command(1_000)).is_ok() {}
+    drop(run);
+
+    for term in 2..40 {
+        let mut run = Run::new(open(disk.clone()));
+        let blank =
+            Op::Append { first: run.model().last_index() + 1, entries: vec![Entry { term, payload: Payload::Blank }] };
+        run.append(&[Op::Vote { term, voted_for: Some(1) }, blank]).unwrap();
+        run.sync().unwrap();
+    }
+}

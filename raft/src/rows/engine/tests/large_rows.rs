@@ -33,9 +33,9 @@ fn large_rows_read_as_they_were_written_and_leave_no_chunks_behind() {
     rig.write(0..KEYS, None).unwrap();
     rig.engine.close();
     let engine = open(path.path(), rig.index..=rig.index).unwrap();
-    let compact = |lsm: &AnyTree| {
+    let compact = |tree: &tree::Tree| {
         engine.inner.shared.gate.enter(Writer::Compaction)?;
-        lsm.major_compact(MIB, u64::MAX)
+        tree.lsm.major_compact(MIB, u64::MAX)
     };
     engine.inner.change_files(Writer::Compaction, compact).unwrap();
     assert!(engine.view().file_bytes() < 10_000, "{} bytes are left", engine.view().file_bytes());

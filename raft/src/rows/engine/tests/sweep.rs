@@ -27,9 +27,9 @@ fn sweep_child(path: &Path) -> ! {
         has_failed = rig.write(key..key + 2, Some(10)).inspect_err(|error| assert!(!is_damage(error))).is_err();
         if round == 1 {
             let inner = &rig.engine.inner;
-            let _ = inner.change_files(Writer::Compaction, |lsm| {
+            let _ = inner.change_files(Writer::Compaction, |tree| {
                 inner.shared.gate.enter(Writer::Compaction)?;
-                lsm.major_compact(MIB, u64::MAX)
+                tree.lsm.major_compact(MIB, u64::MAX)
             });
         }
         rig.check();

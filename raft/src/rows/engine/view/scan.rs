@@ -7,19 +7,44 @@ use std::ops::{Bound, Range};
 use lsm_tree::{InternalValue, Slice, Table as File};
 
 use super::{Run, call_engine, into_value};
+use crate::rows::engine::chunks;
 use crate::rows::header::TableId;
 use crate::rows::key_range::Direction;
 use crate::rows::merge::{Change, LayerIter};
+use crate::rows::meter;
 
 type Item = lsm_tree::Result<InternalValue>;
 
-/// Reads a range through the cache, one block at a time.
-pub(super) fn read_range(run: Run, keys: Range<Slice>, direction: Direction) -> LayerIter {
-    let ascending = overlapping_files(&run, &keys).flat_map(move |position| {
+/// Reads a range through the cache, one block at a time. It yields no chunks, and seeks past those of a row when it
+/// meets the first. So passing a large row reads one chunk of it.
+pub(super) fn read_range(run: Run, mut keys: Range<Slice>, direction: Direction) -> LayerIter {
+    let mut items = read_items(run.clone(), keys.clone(), direction);
+    into_changes(std::iter::from_fn(move || {
+        loop {
+            let item = match items.next()? {
+                Ok(item) => item,
+                Err(error) => return Some(Err(error)),
+            };
+            meter::note_scanned(item.key.user_key.len() + item.value.len());
+            if !chunks::is_chunk(&item.value) {
+                return Some(Ok(item));
+            }
+            let of_row = chunks::keys_of_row(&item.key.user_key);
+            match direction {
+                Direction::Forward => keys.start = of_row.end.into(),
+                Direction::Reverse => keys.end = of_row.start.into(),
+            }
+            items = read_items(run.clone(), keys.clone(), direction);
+        }
+    }))
+}
+
+fn read_items(run: Run, keys: Range<Slice>, direction: Direction) -> impl Iterator<Item = Item> + Send {
+    let positions = if keys.is_empty() { 0..0 } else { overlapping_files(&run, &keys) };
+    direction.iterate(positions.flat_map(move |position| {
         let file = &run[position];
         file.range(bounds_within(file, &keys))
-    });
-    into_changes(direction.iterate(ascending))
+    }))
 }
 
 /// Reads a long range forward, several blocks at a time. It bypasses the cache where it can, because nobody will ask

@@ -5,7 +5,7 @@ use super::*;
 const SEGMENT: u64 = 8_000;
 
 fn limits(quota: Option<u64>, room: Option<u64>) -> SpaceLimits {
-    SpaceLimits { quota, room }
+    SpaceLimits { quota, room, marked_room: None }
 }
 
 /// A lone node whose state has exactly 10,000 bytes, and that has no limits.
@@ -37,7 +37,8 @@ fn the_size_of_a_state_is_a_range_unless_it_is_estimated() {
         (saved, OtherSizes { keys: 40, ..none }, 100, 160, 250),
     ] {
         let (size, replies) = (StateSize::new(plain, others), others.replies);
-        assert_eq!(size, StateSize { plain: 100, total: SizeRange { least, most }, replies, on_disk });
+        let (total, compaction_reserve) = (SizeRange { least, most }, others.compaction_reserve);
+        assert_eq!(size, StateSize { plain: 100, total, replies, on_disk, compaction_reserve });
     }
 }
 
@@ -45,6 +46,29 @@ fn the_size_of_a_state_is_a_range_unless_it_is_estimated() {
 fn the_room_leaves_space_for_a_snapshot_and_a_segment() {
     for (free, room) in [(30_000, 7_500), (22_500, 0), (1, 0)] {
         assert_eq!(disk_room(free, &unlimited().size, SEGMENT), room);
+    }
+}
+
+#[test]
+fn marked_commands_leave_a_snapshot_and_half_of_the_rest_to_deleting() {
+    // A snapshot needs 12,500 bytes, a segment 10,000, and a compaction 30,000.
+    let others = OtherSizes { compaction_reserve: 30_000, ..OtherSizes::default() };
+    let size = StateSize::new(PlainSize::Estimated(10_000), others);
+    for (free, room, marked) in [(60_000, 7_500, 27_500), (52_500, 0, 20_000), (32_501, 0, 1), (32_500, 0, 0)] {
+        assert_eq!((disk_room(free, &size, SEGMENT), marked_room(free, &size, SEGMENT)), (room, marked), "{free}");
+    }
+    for (own, others, budget) in [(Some(900), None, 450), (Some(900), Some(0), 0), (None, None, u64::MAX / 2)] {
+        let [own, others] = [own, others].map(|marked_room| SpaceLimits { marked_room, ..limits(Some(1), Some(0)) });
+        assert_eq!(grant(&SpaceMeasurement { own, others, ..unlimited() }).marked_budget, budget);
+    }
+}
+
+#[test]
+fn a_full_node_misses_the_room_for_all_that_it_has_yet_to_write() {
+    for (free, old_log_bytes, unwritten, missing) in [(0, 0, 0, 38_500), (500, 8_000, 4_000, 50_000), (38_500, 0, 0, 0)]
+    {
+        let usage = Usage { free_bytes: Some(free), old_log_bytes, ..Usage::default() };
+        assert_eq!(missing_bytes(&SpaceMeasurement { usage, ..unlimited() }, unwritten), missing);
     }
 }
 

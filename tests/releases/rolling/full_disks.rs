@@ -1,0 +1,49 @@
+//! Today's release starts on the full disks that 011d50b8 gets stuck on.
+
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use crate::common::burst::Call;
+use crate::common::full_disk::{
+    LARGE_JOBS, MIB, QUEUE_DISK_BYTES, TINY_JOBS, cluster_on_disks, restore_stale_backup, stale_query,
+    take_large_jobs_after_a_restart, unless_refused, work_off,
+};
+use crate::common::machines::{Machines, Program, binary};
+
+fn old_jobs() -> PathBuf {
+    let is_0_1_4 = |old: &PathBuf| old.to_string_lossy().contains("011d50b8");
+    super::binaries("TRAITWIRE_RELEASE_JOBS", "jobs").into_iter().find(is_0_1_4).unwrap()
+}
+
+/// Replaces the release, and returns the number of open jobs by a stale query.
+async fn upgrade_and_read(machines: &mut Machines) -> u64 {
+    machines.kill_all().await;
+    machines.program = Program::Store(binary("jobs"));
+    machines.start_all(&[]).await;
+    let open = stale_query(machines, 1, "jobs.open").await;
+    restore_stale_backup(&binary("jobs"), machines).await;
+    open.as_u64().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the programs of the releases, and user namespaces"]
+async fn a_disk_that_a_burst_has_filled_serves_reads_and_a_backup() {
+    let mut machines = cluster_on_disks(1, old_jobs(), QUEUE_DISK_BYTES).await;
+    take_large_jobs_after_a_restart(&mut machines).await;
+    machines.problem(1, &["No space left"]).await;
+    assert_eq!(upgrade_and_read(&mut machines).await, LARGE_JOBS + TINY_JOBS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the programs of the releases, and user namespaces"]
+async fn a_disk_that_results_have_filled_serves_reads_and_a_backup() {
+    let mut machines = cluster_on_disks(1, old_jobs(), 160 * MIB).await;
+    for _ in 0..1_000 {
+        Call::new(&machines, 1, "jobs.add", json!({ "task": "t" })).insist().await;
+    }
+    let (finished, _) = work_off(&machines, 1_000, 200_000).await;
+    let delete = Call::new(&machines, 1, "jobs.delivered", json!({ "number": 1 }));
+    assert_eq!(unless_refused(&delete).await, None, "the old release is not stuck");
+    assert!((1_000 - finished..1_000).contains(&upgrade_and_read(&mut machines).await));
+}
