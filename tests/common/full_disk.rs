@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::burst::{BURST_PATIENCE, Call, Outcome, burst, catch_up, job_number};
+use super::burst::{BURST_PATIENCE, Call, Outcome, burst, job_number, restart_all};
 use super::http_client;
 use super::machines::{Machines, Program};
 use super::process::new_command;
@@ -119,12 +119,14 @@ pub(crate) async fn take_large_jobs_after_a_restart(machines: &mut Machines) -> 
     for _ in 0..TINY_JOBS / 50 {
         join_all((0..50).map(|_| tiny.insist())).await;
     }
+    // With a checkpoint of all jobs, the last start replays no large command, and so expects none.
+    let applied = machines.status_of(1).await.applied_index;
+    machines.kill_all().await;
+    machines.start_all(&["--snapshot-log-bytes=1", "--snapshot-ratio=0"]).await;
     for id in machines.ids() {
-        machines.process(id).signal("TERM").await;
-        machines.exited(id).await;
-        machines.start_together(&[id], |_| Vec::new()).await;
+        machines.status_when(id, "saved", |status| status.snapshot_index >= applied).await;
     }
-    catch_up(machines).await;
+    restart_all(machines).await;
     burst((0..LARGE_JOBS).map(|_| take_job(machines)).collect()).await
 }
 
