@@ -311,6 +311,10 @@ impl Driver {
                     // behind.
                     self.core.limit_kept_log(obsolete, kept_log_bytes);
                     self.step(Input::SnapshotSaved(snapshot));
+                    // The snapshot that this node has restored counts as being read, and would keep its disk space.
+                    if !self.core.sends_snapshot() {
+                        self.peers.release_snapshots();
+                    }
                 }
                 Inbound::SnapshotGivenUp => self.step(Input::SnapshotGivenUp),
                 Inbound::Transfer { to, handed_over } => {

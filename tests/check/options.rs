@@ -62,6 +62,29 @@ fn a_method_that_cannot_be_called_fails_with_a_remedy() {
     }
 }
 
+#[traitwire::service]
+trait Lamp: Send + Sync {
+    async fn on(&self) -> RpcResult<()>;
+    async fn off(&self) -> RpcResult<()>;
+}
+
+#[traitwire::service]
+impl Lamp for Strict {
+    async fn on(&self) -> RpcResult<()> {
+        Ok(())
+    }
+
+    async fn off(&self) -> RpcResult<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_method_that_chance_has_left_out_is_called_in_the_end() {
+    let summary = check_server(|| LampServer::new(Strict)).seed(1).calls(1).await;
+    assert!(summary.successes("on") > 0 && summary.successes("off") > 0, "{summary}");
+}
+
 #[tokio::test]
 async fn prepared_values_are_reused_and_a_method_may_wait_forever() {
     let prepared = forms().prepare(async |client| {

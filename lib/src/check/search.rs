@@ -22,6 +22,9 @@ use super::summary::CheckSummary;
 const SHORT_FAILURE_CALLS: usize = 4;
 const FAILURES_MAX: usize = 5;
 
+/// A method that chance has left out gets this many calls, since the arguments of one may be refused.
+const MISSED_METHOD_CALLS: usize = 8;
+
 /// Why a check fails.
 pub(super) enum Stop {
     Failure(Run),
@@ -63,7 +66,11 @@ impl<'a> Search<'a> {
     /// Makes the least of `calls`, and more while a command has never succeeded.
     pub(super) async fn run(&mut self, calls: RangeInclusive<usize>, replays: usize) -> Result<CheckSummary, Stop> {
         self.expect_no_violation(self.prepared.clone()).await?;
+        let makes_calls = *calls.end() > 0;
         self.explore(calls, replays).await?;
+        if makes_calls {
+            self.call_missed_methods().await?;
+        }
         if let Some(message) = self.summary.unreached() {
             return Err(Stop::Unreachable(message));
         }
@@ -144,6 +151,19 @@ impl<'a> Search<'a> {
             Some(shortest) => Err(Stop::Failure(shortest)),
             None => Ok(()),
         }
+    }
+
+    /// Calls each method that the search has never chosen. That is no fault of the service.
+    async fn call_missed_methods(&mut self) -> Result<(), Stop> {
+        let contract = self.runner.contract;
+        for method in &contract.called {
+            if self.summary.was_called(method.name) {
+                continue;
+            }
+            let run = self.call_only(method, MISSED_METHOD_CALLS).await?;
+            self.expect_no_violation(run).await?;
+        }
+        Ok(())
     }
 
     async fn generate_run(&mut self, plan: &Plan) -> Result<Run, Stop> {

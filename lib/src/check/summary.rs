@@ -108,6 +108,10 @@ impl CheckSummary {
         self.methods.values().any(|tally| tally.is_command && tally.successes == 0 && !tally.has_waited_enough)
     }
 
+    pub(super) fn was_called(&self, method: &str) -> bool {
+        self.methods.get(method).is_some_and(|tally| tally.calls > 0)
+    }
+
     pub(super) fn has_waited_enough(&self, method: &str) -> bool {
         self.methods.get(method).is_some_and(|tally| tally.has_waited_enough)
     }

@@ -33,8 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a peer may take to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A late probe goes on for this long. It may be opening a connection, for which no caller has the time.
-const LATE_PROBE_TIMEOUT: Duration = Duration::from_secs(9);
+/// A late probe ends after this long. It may be opening a connection, for which no caller has the time.
+const LATE_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often the time is recorded in the log while no commands arrive. A new leader continues from that time.
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10);
@@ -252,7 +252,7 @@ impl Monitor {
                 None => {}
             }
             if state.contact.is_probe_due(now)
-                && let Some(probe) = self.others.probe(*peer)
+                && let Some(probe) = self.others.probe_within(*peer, LATE_PROBE_TIMEOUT)
             {
                 // In a task, so that a peer that hangs does not delay the others.
                 tokio::spawn(run_probe(self.rsm.clone(), *peer, probe));
@@ -306,7 +306,7 @@ async fn run_probe(rsm: Arc<DynRsm>, peer: NodeId, probe: impl Future<Output = R
     }
     contacts.note(peer, Err::<&(), _>(&RpcError::deadline_exceeded("no answer in time")));
     // Its connection then stays open for other calls. The next probe shows whether the peer is fast enough on it.
-    let _ = timeout(LATE_PROBE_TIMEOUT, probe).await;
+    let _ = probe.await;
 }
 
 /// Reports a problem if a peer has rejected this node as expelled, or as a node of another cluster. An answer from that

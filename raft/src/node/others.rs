@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use traitwire::sync::{Mutex, RwLock};
-use traitwire::{HttpClientSource, RpcClient, RpcError, RpcResult};
+use traitwire::{CallOptions, HttpClientSource, RpcClient, RpcError, RpcResult};
 use traitwire_raft_client::replicated::cluster_header;
 
 use crate::SenderRejection;
@@ -142,6 +143,16 @@ impl Others {
     /// Asks a node for its status, and fails if another node answers. `None` if the node is unknown.
     pub(super) fn probe(&self, node: NodeId) -> Option<impl Future<Output = RpcResult<()>> + use<>> {
         Some(probe(self.unbound(node)?, node, self.cluster_id()))
+    }
+
+    /// The same with this time limit in place of the method's own, which may be too short to open a connection.
+    pub(super) fn probe_within(
+        &self,
+        node: NodeId,
+        time_max: Duration,
+    ) -> Option<impl Future<Output = RpcResult<()>> + use<>> {
+        let stub = self.unbound(node)?.with(CallOptions::new().timeout(time_max));
+        Some(probe(stub, node, self.cluster_id()))
     }
 
     /// Asks the node at `url`, which need not be a known one, for its status. Fails if another one than `node` answers.

@@ -45,6 +45,14 @@ impl Usage {
     }
 }
 
+/// Gives the space of the reserve back to the disk.
+pub(crate) fn spend_reserve(disk: &dyn Disk) {
+    // The log may just have taken it.
+    if disk.remove(RESERVE_NAME).is_ok() {
+        tracing::warn!("gives up its reserve, so that a snapshot can free the space of deleted data");
+    }
+}
+
 /// Sets aside a file of zeros, which becomes the next segment of the log if others fill the disk. A failure is only
 /// logged.
 pub(crate) fn make_reserve(disk: &dyn Disk) {

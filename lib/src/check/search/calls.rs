@@ -64,6 +64,19 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// A run with plausible calls of one method.
+    pub(super) async fn call_only(&mut self, method: &'static MethodDescriptor, calls: usize) -> Result<Run, Stop> {
+        let mut draft = self.begin(&[], 0).await;
+        for _ in 0..calls {
+            if draft.run.violation.is_some() || self.summary.has_waited_enough(method.name) {
+                break;
+            }
+            let request = self.generate_call(&mut draft, method, true)?;
+            self.explore_step(&mut draft, Action::Call(request)).await;
+        }
+        Ok(draft.run)
+    }
+
     async fn explore_step(&mut self, draft: &mut Draft, action: Action) {
         let Some(step) = self.runner.step(&mut draft.run, action).await else { return };
         remember(&mut draft.generator, step);

@@ -56,7 +56,7 @@ impl DynRsm {
             return true;
         }
         // Tombstones take next to no memory, and may be what ends the stall.
-        commands.iter().all(|submission| self.growth_of(submission).only_removes()) && self.are_marked(commands)
+        self.are_marked(commands) && !commands.iter().any(|submission| self.growth_of(submission).has_written_row)
     }
 
     /// Waits until the disk can take the rows that this many commands may change. Fails with `Exhausted` at

@@ -11,6 +11,7 @@ use super::budget::Allowance;
 use super::policy::{
     Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits, SpaceMeasurement,
     StateSize, commands_that_fit, disk_room, early_snapshot, grant, marked_room, missing_bytes, quorum_room,
+    should_spend_reserve,
 };
 use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
@@ -20,7 +21,7 @@ use crate::services::raft::{Index, NodeId, NodeReport};
 use crate::services::rsm::SpaceReply;
 use crate::shared::problems::MachineProblem;
 use crate::storage::Disk;
-use crate::storage::usage::{Usage, make_reserve};
+use crate::storage::usage::{Usage, make_reserve, spend_reserve};
 use crate::storage::wal::Signals;
 
 /// The time between two measurements while no command waits.
@@ -88,20 +89,32 @@ impl SpaceMonitor {
                 self.rsm.handles.snapshot_requests.reconsider();
             }
 
-            // `room` is the free disk that is left after one more snapshot and one more segment, if that is known.
-            let room = measurement.own.room.unwrap_or(u64::MAX);
-            // The reserve is a file of one segment, which the log takes if others fill the disk. Creating it must not
-            // itself use up the room.
-            if measurement.usage.lacks_reserve && room >= 2 * measurement.segment_bytes {
-                let disk = self.disk.clone();
-                // This fails only while the runtime shuts down.
-                let _ = self.rsm.raft.with_disk(move || make_reserve(&*disk)).await;
-            }
+            self.tend_reserve(&measurement).await;
 
             sleep(INTERVAL_MIN).await;
+            let room = measurement.own.room.unwrap_or(u64::MAX);
             let interval = if room < AMPLE_ROOM_BYTES { LOW_DISK_INTERVAL } else { INTERVAL };
             let _ = timeout(interval, self.rsm.budget.measurement_wanted()).await;
         }
+    }
+
+    /// Creates or spends the reserve, a file of one segment. If others fill the disk, it lets the node delete data.
+    async fn tend_reserve(&self, measurement: &SpaceMeasurement) {
+        let tables = &self.rsm.handles.tables;
+        let removed_row_bytes = || tables.store.file_bytes().saturating_sub(tables.row_bytes());
+        let has_failed = self.rsm.raft.problems().has(MachineProblem::Snapshot);
+        // Creating it must not itself use up the room.
+        let has_room = measurement.own.room.is_none_or(|room| room >= 2 * measurement.segment_bytes);
+        let change: fn(&dyn Disk) = if measurement.usage.lacks_reserve && has_room {
+            make_reserve
+        } else if has_failed && should_spend_reserve(measurement, removed_row_bytes()) {
+            spend_reserve
+        } else {
+            return;
+        };
+        let disk = self.disk.clone();
+        // This fails only while the runtime shuts down.
+        let _ = self.rsm.raft.with_disk(move || change(&*disk)).await;
     }
 
     /// Gathers the inputs of the policy: the size of the state, the use of the disk, the limits of this node and of the
@@ -299,8 +312,8 @@ impl SpaceMonitor {
             || self.rsm.handles.tables.store.saved_bytes() > 0;
         let text = allowance.status.disk_missing_bytes.filter(|_| is_held_up).map(|bytes| {
             format!(
-                "this node is at revision {}, and needs {} MiB more on its disk. With that it goes on by itself, and \
-                 until then it serves stale queries and `backup --stale`",
+                "this node is at revision {}, and needs {} MiB more on its disk. With that it goes on by itself. Stale \
+                 queries and `backup --stale` work without it",
                 self.rsm.applied_index(),
                 bytes.div_ceil(1 << 20)
             )

@@ -120,6 +120,17 @@ pub(super) fn missing_bytes(measurement: &SpaceMeasurement, unwritten_bytes: u64
     (needed_disk(&size, segment_bytes) + pending_bytes).saturating_sub(usage.free_bytes.unwrap_or(u64::MAX))
 }
 
+/// Whether a node whose snapshots fail should give them the space of its reserve: one then fits, and frees at least as
+/// much again. `removed_row_bytes` is what the files of its tables hold beyond their rows.
+pub(super) fn should_spend_reserve(measurement: &SpaceMeasurement, removed_row_bytes: u64) -> bool {
+    let SpaceMeasurement { size, usage, segment_bytes, own, .. } = *measurement;
+    let is_full = own.room == Some(0);
+    let snapshot_bytes = size.on_disk - size.compaction_reserve;
+    let fits = snapshot_bytes <= usage.free_bytes.unwrap_or(0) + segment_bytes;
+    let freed_bytes = (usage.snapshot_bytes + usage.old_log_bytes + removed_row_bytes).saturating_sub(snapshot_bytes);
+    is_full && !usage.lacks_reserve && fits && freed_bytes >= segment_bytes
+}
+
 /// The bytes of commands that fit into this room. A command takes space twice: in the log, and then in a snapshot.
 pub(super) fn commands_that_fit(room: u64) -> u64 {
     room / 2

@@ -31,8 +31,8 @@ pub(in crate::rsm) const TIMERS: &str = "(timers)";
 pub(in crate::rsm) struct Growth {
     /// What they have added, less what they have freed.
     pub(in crate::rsm) net_bytes: i64,
-    has_written_row: bool,
-    has_freed_rows: bool,
+    /// Whether one of them has written a row, and not only removed some.
+    pub(in crate::rsm) has_written_row: bool,
 }
 
 impl From<&Meter> for Growth {
@@ -40,7 +40,6 @@ impl From<&Meter> for Growth {
         Self {
             net_bytes: meter.added_bytes.cast_signed() - meter.freed_bytes.cast_signed(),
             has_written_row: meter.has_written_row,
-            has_freed_rows: meter.freed_bytes > 0,
         }
     }
 }
@@ -51,16 +50,10 @@ impl Growth {
         self.net_bytes >= GROWTH_BYTES_MIN
     }
 
-    /// Whether they have removed rows, and never written one.
-    pub(in crate::rsm) fn only_removes(self) -> bool {
-        self.has_freed_rows && !self.has_written_row
-    }
-
     fn plus(self, other: Self) -> Self {
         Self {
             net_bytes: self.net_bytes.saturating_add(other.net_bytes),
             has_written_row: self.has_written_row || other.has_written_row,
-            has_freed_rows: self.has_freed_rows || other.has_freed_rows,
         }
     }
 }

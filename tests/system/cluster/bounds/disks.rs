@@ -58,10 +58,14 @@ impl Fault {
                 numbered(&|number| format!("snapshot-{number}.tmp"))
             }
             Self::Tables | Self::HangingTables => {
-                let mut names =
-                    std::fs::read_dir(data).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
-                let tables = names.find(|name| name.starts_with("tables-")).expect("the node has tables");
-                [vec![data.join(&tables)], numbered(&|number| format!("{tables}/tables/{number}"))].concat()
+                let names = std::fs::read_dir(data).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
+                // After a spill there are two bases for a while.
+                let mut paths = Vec::new();
+                for tables in names.filter(|name| name.starts_with("tables-")) {
+                    paths.push(data.join(&tables));
+                    paths.extend(numbered(&|number| format!("{tables}/tables/{number}")));
+                }
+                paths
             }
             Self::SmallFiles => ["answers.json", "identity.tmp", "reserve.tmp"].map(|name| data.join(name)).into(),
             Self::AllButLog | Self::SlowSyncs => Vec::new(),
@@ -79,7 +83,13 @@ impl Fault {
             Self::HangingTables | Self::HangingLog => (SYNCS, "delay_enter=1000s"),
         };
         let mut command = new_command("strace");
-        command.args(["-f", "-s0", &format!("-etrace={calls}"), &format!("-einject={calls}:{effect}")]);
+        if self == Self::Tables {
+            // A spill would otherwise escape to a fork, whose paths are not known beforehand.
+            command.args([&format!("-etrace={calls},linkat"), "-einject=linkat:error=ENOSPC"]);
+        } else {
+            command.arg(format!("-etrace={calls}"));
+        }
+        command.args(["-f", "-s0", &format!("-einject={calls}:{effect}")]);
         for path in self.paths(&machines.data(id)) {
             command.arg("-P").arg(path);
         }

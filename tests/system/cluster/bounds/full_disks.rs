@@ -123,3 +123,36 @@ async fn results_that_fill_the_disk_can_be_deleted() {
     refused.expect("`take` adds too little to be refused").insist().await;
     add.insist().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn deleting_gets_a_node_out_after_another_process_has_taken_the_last_byte() {
+    let machines = cluster_on_disks(1, binary("model"), 200 * MIB).await;
+    for id in 0..40 {
+        rewrite(&machines, id).insist().await;
+    }
+    OtherFile::create(&machines, 1, 0).take_last_byte();
+    missing_room(&machines, 1).await;
+    for row in 0..40 {
+        Call::new(&machines, 1, "model.remove", json!({ "first_row": row, "rows": 1 })).insist().await;
+    }
+    rewrite(&machines, 40).insist().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn a_restored_snapshot_gives_its_space_to_the_next_but_one() {
+    let mut machines = cluster_on_disks(1, binary("model"), 128 * MIB).await;
+    let work = Work { timers: 40, timer_bytes: 1_000_000, timer_delay_ms: 86_400_000, ..Work::default() };
+    Call::new(&machines, 1, "model.work", json!({ "id": 0, "work": work })).insist().await;
+    // The disk holds two such snapshots, and not three.
+    for id in 1..=3 {
+        if id < 3 {
+            machines.kill(1).await;
+            machines.start_all(&["--snapshot-log-bytes=1", "--snapshot-ratio=0"]).await;
+        }
+        Call::new(&machines, 1, "model.remove", json!({ "first_row": 0, "rows": 0 })).insist().await;
+        let applied = machines.status_of(1).await.applied_index;
+        machines.status_when(1, "saved", |status| status.snapshot_index >= applied).await;
+    }
+}

@@ -73,6 +73,25 @@ fn a_full_node_misses_the_room_for_all_that_it_has_yet_to_write() {
 }
 
 #[test]
+fn the_reserve_goes_to_a_snapshot_that_fits_into_it_and_frees_more() {
+    for (case, room, plain, saved, removed_rows, is_spent) in [
+        ("rows were deleted", 0, 100, 100, 9_000, true),
+        ("the plain state has shrunk", 0, 100, 9_000, 0, true),
+        ("too little was deleted", 0, 100, 100, 7_000, false),
+        ("the snapshot would not fit", 0, 7_000, 90_000, 0, false),
+        ("it fails for another reason", 1, 100, 100, 9_000, false),
+    ] {
+        let measurement = SpaceMeasurement {
+            size: StateSize::new(PlainSize::Estimated(plain), OtherSizes::default()),
+            usage: Usage { free_bytes: Some(0), snapshot_bytes: saved, ..Usage::default() },
+            own: limits(None, Some(room)),
+            ..unlimited()
+        };
+        assert_eq!(should_spend_reserve(&measurement, removed_rows), is_spent, "{case}");
+    }
+}
+
+#[test]
 fn a_quorum_needs_room_but_not_every_voter() {
     for (rooms, voters, expected) in [
         (vec![], 1, None),
