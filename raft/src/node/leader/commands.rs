@@ -186,6 +186,8 @@ impl DynLeaderClient {
             && own.ticket.has_older()
         {
             let has_turn = timeout_at(until, own.ticket.wait_for_older()).await.is_ok();
+            // Without a leader, this wait comes again, and must not end at once for the same turn.
+            pending.refresh_own_request_id();
             // A copy that the deadline cuts short would turn the refusal into an unknown outcome.
             return has_turn && Instant::now() + REFUSAL_TIME < until;
         }
