@@ -18,15 +18,6 @@ use crate::bugs::bounds::BoundBug;
 use crate::services::raft::Index;
 use crate::storage::directory::may_have_several_snapshots;
 
-/// The bases that tables no longer read.
-#[derive(Default)]
-pub(super) struct FormerBases {
-    /// The number of the base that the newest snapshot names. That one may also still be read.
-    saved: Option<u32>,
-    /// They stay open, because a follower may need the rows of a checkpoint.
-    bases: Vec<Arc<OpenBase>>,
-}
-
 /// All of this needs the guard of [`RowStore::begin_writing`].
 impl RowStore {
     /// Writes changes that no checkpoint has to the base, or to a fork of it if a checkpoint names that.

@@ -8,7 +8,6 @@ use traitwire::sync::Mutex;
 
 use super::backend::{Backend, OpenBase};
 use super::base::{BaseView, TableChanges};
-use super::forks::FormerBases;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::layers::{FrozenLayers, Loaded, load_rows};
@@ -59,6 +58,15 @@ impl LowerLayers {
     pub(super) fn view(&self) -> Option<Arc<dyn BaseView>> {
         self.base.as_ref().map(|opened| opened.base.view())
     }
+}
+
+/// The bases that tables no longer read.
+#[derive(Default)]
+pub(super) struct FormerBases {
+    /// The number of the base that the newest snapshot names. That one may also still be read.
+    pub(super) saved: Option<u32>,
+    /// They stay open, because a follower may need the rows of a checkpoint.
+    pub(super) bases: Vec<Arc<OpenBase>>,
 }
 
 impl RowStore {
