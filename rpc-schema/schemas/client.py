@@ -1613,8 +1613,6 @@ class NodeReport(TypedDict):
     """The size of the largest state that it can hold."""
     room_bytes: NotRequired[int | None]
     """How many bytes its disk can take, beside the space that it keeps for a snapshot."""
-    marked_room_bytes: NotRequired[int | None]
-    """How many it can take by commands that are marked as freeing space. Absent while `room_bytes` is above 0."""
     limits: NotRequired[MemoryLimits | None]
     """How much memory it has for what commands leave behind."""
     has_disk_fault: NotRequired[bool]
@@ -1629,6 +1627,8 @@ class NodeReport(TypedDict):
     """A checksum of the variants that the arguments of its commands can have."""
     wants_state_check: NotRequired[bool]
     """Whether it waits for a consistency check that compares the states."""
+    marked_room_bytes: NotRequired[int | None]
+    """How many bytes its disk can take by commands that free space. Absent while `room_bytes` is above 0."""
 
 
 class NumberedCommand(TypedDict):

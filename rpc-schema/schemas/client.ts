@@ -1593,8 +1593,6 @@ export interface NodeReport {
   quota_bytes?: WideInteger | null;
   /** How many bytes its disk can take, beside the space that it keeps for a snapshot. */
   room_bytes?: WideInteger | null;
-  /** How many it can take by commands that are marked as freeing space. Absent while `room_bytes` is above 0. */
-  marked_room_bytes?: WideInteger | null;
   /** How much memory it has for what commands leave behind. */
   limits?: MemoryLimits | null;
   /** Whether its disk keeps failing, or its rows are damaged. Such a node is not chosen as the next leader. */
@@ -1609,6 +1607,8 @@ export interface NodeReport {
   variants?: number | null;
   /** Whether it waits for a consistency check that compares the states. */
   wants_state_check?: boolean;
+  /** How many bytes its disk can take by commands that free space. Absent while `room_bytes` is above 0. */
+  marked_room_bytes?: WideInteger | null;
 }
 
 /** The role of a node in its term. */

@@ -12,8 +12,8 @@ use super::header::{SavedGap, SavedKey};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::meter::BYTES_PER_STEP;
 
-/// One key of small rows in this many is a sample. So 3,000 consecutive tombstones, which take about a millisecond to pass, lack a
-/// sample once in 100,000 times.
+/// One key of small rows in this many is a sample. So 3,000 consecutive tombstones, which take about a millisecond to
+/// pass, lack a sample once in 100,000 times.
 const KEYS_PER_SAMPLE: u64 = 256;
 
 /// Bounds the memory of one table's gaps, to about 5,000 with short keys. They are only a cache, so forgetting one

@@ -10,7 +10,7 @@
 //! one is filled. It is either a new file of zeros or the oldest segment, if that is obsolete: recycled under its new
 //! number without being zeroed.
 //!
-//! Commands leave the end of each segment to votes and blank entries, so a log without a next segment still takes those.
+//! Commands leave the end of each segment to votes and blank entries, so a log without a next one still takes those.
 //!
 //! After a large frame, the space of a new file is reserved instead of zeroed. Its syncs still find space, but do write
 //! metadata.

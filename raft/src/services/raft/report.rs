@@ -27,9 +27,6 @@ pub struct NodeReport {
     /// How many bytes its disk can take, beside the space that it keeps for a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room_bytes: Option<u64>,
-    /// How many it can take by commands that are marked as freeing space. Absent while `room_bytes` is above 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub marked_room_bytes: Option<u64>,
     /// How much memory it has for what commands leave behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<MemoryLimits>,
@@ -51,6 +48,9 @@ pub struct NodeReport {
     /// Whether it waits for a consistency check that compares the states.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wants_state_check: bool,
+    /// How many bytes its disk can take by commands that free space. Absent while `room_bytes` is above 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub marked_room_bytes: Option<u64>,
 }
 
 /// How much memory the nodes give to what commands leave behind. The leader writes the lowest limits of all members
