@@ -19,7 +19,7 @@ const REMOVALS_PER_BATCH: u32 = 32;
 const HIDDEN_BYTES_PER_BATCH: u64 = 1 << 20;
 
 /// A batch drops its remaining probes once it has read this much.
-const BATCH_SCANNED_BYTES_MAX: u64 = 8 << 20;
+const BATCH_SCANNED_BYTES_MAX: u64 = 16 << 20;
 
 /// The probes that the latest removals have asked for. Losing them, as a restart does, only leaves gaps shorter.
 #[derive(Default)]
