@@ -170,7 +170,7 @@ impl Tables {
         let saved_bytes = self.store.saved_bytes();
         let are_stored = self.are_stored();
         self.update(|changes, _| {
-            changes.resources.disk_room = room.filter(|_| are_stored);
+            changes.resources.disk_room = if are_stored { room } else { None };
             let needed_bytes = saved_bytes + changes.dirty_rows.dirty_bytes();
             // The files of the base are a little larger than their rows.
             let fits = free_bytes.is_none_or(|free| free >= needed_bytes + needed_bytes / 8);

@@ -41,8 +41,9 @@ impl Allowance {
     /// Why these bytes would not fit even with no command in flight. `None` if they would.
     fn refusal(&self, bytes: u64, share: Share) -> Option<String> {
         match share {
-            Share::Usual => self.obstacle.filter(|_| self.budget < bytes).map(Obstacle::message),
-            Share::Marked => self.marked_budget.filter(|budget| *budget < bytes).map(|_| ONLY_FOR_DELETING.to_owned()),
+            Share::Usual if self.budget < bytes => self.obstacle.map(Obstacle::message),
+            Share::Marked if self.marked_budget? < bytes => Some(ONLY_FOR_DELETING.to_owned()),
+            Share::Usual | Share::Marked => None,
         }
     }
 

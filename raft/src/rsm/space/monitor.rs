@@ -310,7 +310,8 @@ impl SpaceMonitor {
         let is_held_up = has_failed
             || allowance.own_limits.marked_room == Some(0)
             || self.rsm.handles.tables.store.saved_bytes() > 0;
-        let text = allowance.status.disk_missing_bytes.filter(|_| is_held_up).map(|bytes| {
+        let needed_bytes = if is_held_up { allowance.status.disk_missing_bytes } else { None };
+        let text = needed_bytes.map(|bytes| {
             format!(
                 "this node is at revision {}, and needs {} MiB more on its disk. With that it goes on by itself. Stale \
                  queries and `backup --stale` work without it",

@@ -114,7 +114,7 @@ impl Footprints {
         self.find(method).unwrap_or_default().growth
     }
 
-    /// Begins to count the growth of each method anew, because the disk has room for it.
+    /// Resets the growth of each method to zero. Call this when the disk has room for marked commands.
     pub(in crate::rsm) fn forgive_growth(&self) {
         for known in self.0.lock().values_mut() {
             known.growth.net_bytes = 0;

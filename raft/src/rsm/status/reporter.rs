@@ -39,7 +39,7 @@ impl Reporter {
             limits: Some(self.limits),
             quota_bytes: space.quota,
             room_bytes: space.room,
-            marked_room_bytes: space.marked_room.filter(|_| space.room == Some(0)),
+            marked_room_bytes: if space.room == Some(0) { space.marked_room } else { None },
             has_disk_fault: self.problems.has_disk_fault(),
             binary: Some(self.status.binary),
             binary_since: Some(self.binary_since),
