@@ -58,7 +58,7 @@ pub(super) struct Bounds {
 /// Why a request has no reply.
 enum RequestError {
     Failed(RpcError),
-    /// A newer snapshot has replaced the one that should have been sent, or should replace it.
+    /// The snapshot that should have been sent was replaced by a newer one, should be, or is withheld.
     SnapshotGone,
     /// This node cannot read the snapshot.
     Unreadable(StorageError),
@@ -192,6 +192,13 @@ fn log_snapshot_sent(to: NodeId, outcome: &Result<Reply, RequestError>) {
     }
 }
 
+fn log_withheld(to: NodeId) {
+    static WITHHELD: LogThrottle = LogThrottle::new(Duration::from_secs(60));
+    if let Some(suppressed) = WITHHELD.permit() {
+        tracing::warn!(peer = to, suppressed, "the data of this node differs: node {to} must wait for another leader");
+    }
+}
+
 /// The message that tells the driver how a request has ended. `since` is when it was sent, if it measures a round trip.
 fn inbound(peer: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since: Option<Instant>) -> Inbound {
     match outcome {
@@ -214,6 +221,10 @@ async fn fill_snapshot_piece(
     piece_bytes: usize,
 ) -> Result<Request, RequestError> {
     let Request::Snapshot(args) = request else { return Ok(request) };
+    if snapshots.is_withheld(&args.snapshot) {
+        log_withheld(to);
+        return Err(RequestError::SnapshotGone);
+    }
     let snapshot = args.snapshot.clone();
     let offset = args.offset;
     let sender = snapshots.sender.clone();

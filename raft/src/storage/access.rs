@@ -4,10 +4,11 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use tokio::task::JoinError;
+use traitwire::sync::Mutex;
 
 use super::paced::Paced;
 use super::{Check, Snapshots, Storage, StorageError};
-use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
+use crate::services::raft::{Index, NodeId, SnapshotBytes, SnapshotMeta};
 
 /// How a node saves its own state.
 #[derive(Clone, Copy)]
@@ -37,12 +38,28 @@ pub(crate) trait SnapshotSender: Send + Sync {
 pub(crate) struct SnapshotAccess {
     pub(crate) snapshots: Arc<dyn Snapshots>,
     pub(crate) sender: Arc<OnceLock<Box<dyn SnapshotSender>>>,
+    /// The snapshots from this index on hold wrong data, and are sent to no other node.
+    withheld_from: Arc<Mutex<Option<Index>>>,
     is_immediate: bool,
 }
 
 impl SnapshotAccess {
     pub(crate) fn new(storage: &dyn Storage) -> Self {
-        Self { snapshots: storage.snapshots(), sender: Arc::default(), is_immediate: storage.is_immediate() }
+        Self {
+            snapshots: storage.snapshots(),
+            sender: Arc::default(),
+            withheld_from: Arc::default(),
+            is_immediate: storage.is_immediate(),
+        }
+    }
+
+    /// Keeps the snapshots from this index on from other nodes. `None` releases all.
+    pub(crate) fn withhold_from(&self, index: Option<Index>) {
+        *self.withheld_from.lock() = index;
+    }
+
+    pub(crate) fn is_withheld(&self, snapshot: &SnapshotMeta) -> bool {
+        self.withheld_from.lock().is_some_and(|first| snapshot.last_index >= first)
     }
 
     /// Saves a state as the snapshot `meta`, and returns `meta` once it is on the disk. With a `check`, the snapshot is

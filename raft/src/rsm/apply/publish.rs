@@ -41,8 +41,10 @@ impl Applier {
         summary.checks.seniors.clone_from(&state.digests.seniors);
     }
 
-    /// Reports the problems that only a decision or a restore changes, or that they are over.
+    /// Reports the problems that only a decision or a restore changes, or that they are over. Wrong data stays on this
+    /// node meanwhile.
     pub(super) fn report_problems(&self, state: &AppliedState) {
+        self.raft.snapshot_access().withhold_from(state.digests.differences.outvoted_from());
         let problems = self.raft.problems();
         let difference = state.digests.problem(self.snapshotter.newest_index());
         problems.set(self.raft.id(), MachineProblem::ConsistencyCheck, difference);

@@ -79,6 +79,12 @@ impl Differences {
         self.first().is_some_and(|(_, difference)| !difference.is_disputed)
     }
 
+    /// The index from which this node's snapshots hold data that a quorum has outvoted. A node that installed one would
+    /// have that data too, and two of three would then outvote the right one.
+    pub(in crate::rsm) fn outvoted_from(&self) -> Option<Index> {
+        if self.is_outvoted() { Some(self.began_at.unwrap_or(0)) } else { None }
+    }
+
     /// Whether the node is not ready, so that a rollout stops. A dispute or an older difference must not do that, or
     /// a split cluster could not be rolled.
     pub(in crate::rsm) fn fails_readiness(&self) -> bool {
@@ -149,6 +155,18 @@ mod tests {
             assert_eq!(differences.fails_readiness(), fails_readiness, "{case}");
             assert_eq!(differences.is_after(15), is_after_snapshot_at_15, "{case}");
         }
+    }
+
+    #[test]
+    fn only_snapshots_with_outvoted_data_are_withheld() {
+        let mut differences = Differences::default();
+        assert_eq!(differences.outvoted_from(), None);
+        differences.set(Data::Rows, found(20, true));
+        assert_eq!(differences.outvoted_from(), None, "in a dispute, no data is known to be wrong");
+        differences.set(Data::Rows, found(30, false));
+        assert_eq!(differences.outvoted_from(), Some(20));
+        differences.mark_as_older();
+        assert_eq!(differences.outvoted_from(), Some(0));
     }
 
     #[test]

@@ -182,7 +182,7 @@ impl LeaderTasks {
         checks.state_check_asked_at = checks.state_check_asked_at.max(asked_at);
     }
 
-    /// A leader sends its state to nodes that are behind, so one whose state differs from the right one must not lead.
+    /// A node whose state differs from the right one has no snapshot for nodes that are behind, so it must not lead.
     /// Nor must one whose new binary gives other replies.
     async fn hand_over_if_state_differs(&self) {
         let checks = self.status.summary().checks.clone();

@@ -116,8 +116,7 @@ impl LeaderTasks {
 
     /// Another voter that sends a fitting report within `time`.
     ///
-    /// One with a newer binary comes last. So during a rollout, callers get the results of the previous release for as
-    /// long as a node runs it, and no call enters the log that such a node cannot read.
+    /// It waits for one of the first [`Choice`] while such a voter may still answer.
     async fn find_voter(&self, fits: impl Fn(&NodeReport) -> bool, time: Duration) -> Option<NodeId> {
         let mut voters = self.raft.membership().borrow().membership.voters.clone();
         voters.retain(|voter| *voter != self.raft.id());
@@ -130,17 +129,38 @@ impl LeaderTasks {
             while !voters.iter().all(|voter| poll.has_failed(*voter)) {
                 poll.next().await;
                 let reports = poll.reports().clone();
-                let is_newer = |voter: &NodeId| reports.get(voter).is_some_and(|report| has_newer_binary(report, &own));
+                let choice = |voter: NodeId| reports.get(&voter).map_or(Choice::First, |report| rank(report, &own));
                 let fitting = voters.iter().filter(|voter| reports.get(voter).is_some_and(&fits));
-                best = fitting.min_by_key(|voter| is_newer(voter)).copied();
-                let may_find_older = voters.iter().any(|voter| !is_newer(voter) && !poll.has_failed(*voter));
-                if best.is_some_and(|voter| !is_newer(&voter) || !may_find_older) {
+                best = fitting.copied().min_by_key(|voter| choice(*voter));
+                let Some(found) = best else { continue };
+                if !voters.iter().any(|voter| choice(*voter) < choice(found) && !poll.has_failed(*voter)) {
                     return;
                 }
             }
         };
         let _ = timeout(time, search).await;
         best
+    }
+}
+
+/// The order in which voters are asked to take over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Choice {
+    First,
+    /// During a rollout, callers get the results of the previous release for as long as a node runs it, and no call
+    /// enters the log that such a node cannot read.
+    NewerBinary,
+    /// Its replies may be wrong, and it may have no snapshot for a node that is behind.
+    InDoubt,
+}
+
+fn rank(report: &NodeReport, own: &NodeReport) -> Choice {
+    if report.is_in_doubt {
+        Choice::InDoubt
+    } else if has_newer_binary(report, own) {
+        Choice::NewerBinary
+    } else {
+        Choice::First
     }
 }
 

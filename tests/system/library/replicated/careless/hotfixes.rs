@@ -258,8 +258,8 @@ async fn a_new_binary_is_not_ready_before_its_data_is_compared() {
     cluster.stop_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_older_difference_does_not_stop_a_rollout() {
+/// The first node has a wrong balance in its snapshot, and has stopped.
+async fn with_an_older_difference() -> Cluster {
     let mut cluster = Cluster::start::<Right>(saving_eagerly).await;
     let till = TillStub::cluster(cluster.nodes.urls.clone());
     soon(till.visit()).await.unwrap();
@@ -278,10 +278,36 @@ async fn an_older_difference_does_not_stop_a_rollout() {
     soon(till.visit()).await.unwrap();
     until(PATIENCE, "a snapshot", async || (node.node().status().snapshot_index >= found_at).then_some(())).await;
     cluster.nodes.stop(0).await;
-    drop(node);
+    cluster
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_difference_does_not_stop_a_rollout() {
+    let mut cluster = with_an_older_difference().await;
     cluster.roll::<Rebuilt>().await;
     cluster.problem(0, "start this node with an empty directory").await;
     assert_eq!(strict_status(&cluster).await, Some(exit::FAILED));
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_data_does_not_spread_to_a_node_that_is_behind() {
+    let mut cluster = with_an_older_difference().await;
+    cluster.replace::<Right>(0).await;
+    cluster.becomes_ready(0).await;
+    cluster.stop(2).await;
+    let till = TillStub::cluster(cluster.nodes.urls.clone());
+    soon(till.visit()).await.unwrap();
+    let missed = cluster.status(cluster.leader().await).applied_index;
+    until(PATIENCE, "a snapshot", async || (cluster.status(0).snapshot_index >= missed).then_some(())).await;
+    cluster.stop(1).await;
+
+    // Only the first node can be elected, and it has only its snapshot for the third.
+    cluster.replace::<Right>(2).await;
+    until(PATIENCE, "its election", async || cluster.status(2).leader.filter(|leader| *leader == 1)).await;
+    cluster.replace::<Right>(1).await;
+    cluster.becomes_ready(2).await;
+    assert_eq!(balance_at(&cluster, 2, Book::Row).await, 97);
+    cluster.problem(0, "start this node with an empty directory").await;
     cluster.stop_all().await;
 }
