@@ -83,6 +83,7 @@ pub(super) struct AppliedState {
     pub(super) runner: Runner,
     /// What the last command or timer has done to rows, until that is noted for its method.
     row_growth: Growth,
+    changed_row_bytes: u64,
     pub(super) handles: StateHandles,
     pub(super) restored: RestoredSnapshot,
     pub(super) lookahead: Lookahead,
@@ -208,6 +209,7 @@ impl AppliedState {
             restored: RestoredSnapshot::default(),
             lookahead: Lookahead { skipped, ..Lookahead::default() },
             row_growth: Growth::default(),
+            changed_row_bytes: 0,
             cluster: None,
         }
     }

@@ -58,7 +58,7 @@ impl DynRsm {
         }
         // This waits for the commits of others, and so as long as it would for its own.
         let wait = Box::pin(timeout_at(commit_deadline(0), self.wait_for_room(commands, limits)));
-        let too_late = |_| ReplyErr::Exhausted("too many commands with large replies or timers wait".into());
+        let too_late = |_| ReplyErr::Exhausted("too many commands with large replies, rows or timers wait".into());
         let mut admitted = wait.await.map_err(too_late)?;
         admitted.count = self.count_within_limits(&commands[..admitted.count])?;
         Ok(admitted)

@@ -16,6 +16,10 @@ const NAME_BYTES_MAX: usize = 128;
 /// The room for commands in flight is handed out in this many parts. A command that needs less than one is not counted.
 pub(in crate::rsm) const ROOM_PARTS: u32 = 4_096;
 
+/// The commands in flight are expected to change at most this much of rows. Every later command waits behind them in
+/// the log. It is above the memory for changed rows, so that most of a burst is spilled, and written only once.
+const ROWS_IN_FLIGHT_BYTES_MAX: u64 = 96 << 20;
+
 /// Until a method has run once, this many of its commands fill the room.
 const UNKNOWN_IN_FLIGHT_MAX: u32 = 4;
 
@@ -64,6 +68,8 @@ pub(in crate::rsm) struct Footprint {
     /// Only a session or an idempotency key keeps the reply.
     pub(in crate::rsm) reply_bytes: u64,
     pub(in crate::rsm) timer_bytes: u64,
+    /// Its changed rows, which stay until a flush or a spill.
+    pub(in crate::rsm) row_bytes: u64,
 }
 
 impl Footprint {
@@ -73,6 +79,7 @@ impl Footprint {
         Self {
             reply_bytes: last.reply_bytes.max(self.reply_bytes / 2),
             timer_bytes: last.timer_bytes.max(self.timer_bytes / 2),
+            row_bytes: last.row_bytes.max(self.row_bytes / 2),
         }
     }
 }
@@ -132,10 +139,15 @@ fn name_for_new<'a>(by_method: &BTreeMap<Box<str>, Method>, method: &'a str) -> 
     if by_method.len() < METHODS_MAX && method.len() <= NAME_BYTES_MAX { method } else { "" }
 }
 
-/// How many of the [`ROOM_PARTS`] a command takes while it is in flight, if all together may leave `room_bytes`.
+/// How many of the [`ROOM_PARTS`] a command takes while it is in flight, if all together may leave `room_bytes` of
+/// replies and timers. Rows have a room of their own, and the one that the command fills more counts.
 pub(in crate::rsm) fn parts_for(expected: Option<Footprint>, keeps_reply: bool, room_bytes: u64) -> u32 {
-    let Some(Footprint { reply_bytes, timer_bytes }) = expected else { return ROOM_PARTS / UNKNOWN_IN_FLIGHT_MAX };
-    let bytes = if keeps_reply { timer_bytes + reply_bytes } else { timer_bytes };
+    let Some(expected) = expected else { return ROOM_PARTS / UNKNOWN_IN_FLIGHT_MAX };
+    let kept_bytes = if keeps_reply { expected.timer_bytes + expected.reply_bytes } else { expected.timer_bytes };
+    parts_of(kept_bytes, room_bytes).max(parts_of(expected.row_bytes, ROWS_IN_FLIGHT_BYTES_MAX))
+}
+
+fn parts_of(bytes: u64, room_bytes: u64) -> u32 {
     let parts = bytes.saturating_mul(ROOM_PARTS.into()) / room_bytes.max(1);
     u32::try_from(parts).unwrap_or(u32::MAX).min(ROOM_PARTS)
 }
@@ -145,12 +157,13 @@ mod tests {
     use super::*;
 
     fn reply(reply_bytes: u64) -> Footprint {
-        Footprint { reply_bytes, timer_bytes: 0 }
+        Footprint { reply_bytes, ..Footprint::default() }
     }
 
     #[test]
     fn a_command_takes_the_part_of_the_room_that_it_is_expected_to_fill() {
-        let with_timer = Footprint { reply_bytes: 1 << 19, timer_bytes: 1 << 10 };
+        let with_timer = Footprint { reply_bytes: 1 << 19, timer_bytes: 1 << 10, row_bytes: 0 };
+        let with_rows = Footprint { row_bytes: ROWS_IN_FLIGHT_BYTES_MAX / 4, ..with_timer };
         for (case, expected, keeps_reply, parts) in [
             ("a method that has not run", None, false, 1_024),
             ("a small reply", Some(reply(255)), true, 0),
@@ -158,6 +171,8 @@ mod tests {
             ("one beyond the room", Some(reply(u64::MAX / 2)), true, ROOM_PARTS),
             ("a reply that nothing keeps", Some(with_timer), false, 4),
             ("a reply and a timer", Some(with_timer), true, 2_052),
+            ("rows that count more than the timer", Some(with_rows), false, 1_024),
+            ("rows that count less than the reply", Some(with_rows), true, 2_052),
         ] {
             assert_eq!(parts_for(expected, keeps_reply, 1 << 20), parts, "{case}");
         }

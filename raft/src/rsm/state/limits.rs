@@ -158,9 +158,11 @@ impl AppliedState {
     pub(super) fn note_left_behind(&mut self, method: &str, reply_bytes: usize, before: TimerSizes) -> TimerSizes {
         let after = self.timer_sizes();
         let timer_bytes = after.own.saturating_sub(before.own);
+        let row_bytes = std::mem::take(&mut self.changed_row_bytes);
         let mut growth = std::mem::take(&mut self.row_growth);
         growth.net_bytes += after.own.cast_signed() - before.own.cast_signed();
-        self.handles.footprints.note(method, Footprint { reply_bytes: reply_bytes as u64, timer_bytes }, growth);
+        let footprint = Footprint { reply_bytes: reply_bytes as u64, timer_bytes, row_bytes };
+        self.handles.footprints.note(method, footprint, growth);
         after
     }
 

@@ -241,6 +241,7 @@ impl AppliedState {
         let Ran { result, meter } = self.runner.run(rules, step, cx, &mut self.digests.since_check, method);
         self.account_for_rows(index, &meter)?;
         self.row_growth = Growth::from(&meter);
+        self.changed_row_bytes = meter.dirty_bytes;
         let reply = match result {
             Ok(Ok(reply)) => reply,
             Ok(Err(invalid)) => return Err(Halt::Unknown { index, reason: invalid.0 }),
