@@ -78,6 +78,10 @@ pub(in crate::server) fn is_lines(headers: &HeaderMap) -> bool {
 
 /// Whether a header lists gzip, and not with a weight of 0.
 pub(in crate::server) fn lists_gzip(headers: &HeaderMap, name: &HeaderName) -> bool {
+    // This only saves parsing the usual value of a client that does not decompress.
+    if headers.get_all(name).iter().all(|value| value == "identity") {
+        return false;
+    }
     list_items(headers, name).any(|item| {
         let (coding, weight) = item.split_once(';').unwrap_or((item, ""));
         let is_refused = weight.trim().strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0_f32));

@@ -33,13 +33,17 @@ const FORMAT: u32 = 1;
 /// The most that is read of the file. Its three digests with all their fields take less.
 const FILE_BYTES_MAX: usize = 2 << 20;
 
+/// The marker of a small service fits into this.
+const USUAL_FILE_BYTES: usize = 4 << 10;
+
 /// Under load, the file is written once in this time, so that it costs a command next to nothing.
 const INTERVAL: Duration = Duration::from_millis(20);
 
 /// After a quiet time, this many writes need not wait. So the marker of a few commands in a row is exact at once.
 const BURST: u32 = 64;
 
-#[derive(Serialize, Deserialize)]
+/// The line of the file, as it is read.
+#[derive(Deserialize)]
 struct Envelope {
     format: u32,
     crc32: u32,
@@ -140,10 +144,10 @@ impl AppliedMarker {
 
     /// Overwrites the start of the file with this marker, or creates the file. Does not sync it.
     fn write(&self, disk: &dyn Disk) -> io::Result<()> {
-        let marker = serde_json::value::to_raw_value(self)?;
-        let crc32 = crc32fast::hash(marker.get().as_bytes());
-        let mut line = serde_json::to_vec(&Envelope { format: FORMAT, crc32, marker })?;
-        line.push(b'\n');
+        let mut marker = Vec::with_capacity(USUAL_FILE_BYTES);
+        serde_json::to_writer(&mut marker, self)?;
+        let head = format!(r#"{{"format":{FORMAT},"crc32":{},"answered":"#, crc32fast::hash(&marker));
+        let line = [head.as_bytes(), &marker, b"}\n"].concat();
         let file = disk.open(APPLIED_MARKER_NAME).or_else(|_| disk.create(APPLIED_MARKER_NAME))?;
         file.write_at(&line, 0)
     }
@@ -171,7 +175,7 @@ pub(in crate::rsm) struct MarkerWriter {
     next_write_at: Instant,
     /// Whether a write was put off until then.
     is_postponed: bool,
-    latest: watch::Sender<Option<AppliedMarker>>,
+    latest: watch::Sender<Option<Arc<AppliedMarker>>>,
     task: JoinHandle<()>,
 }
 
@@ -255,7 +259,7 @@ impl MarkerWriter {
         };
         self.written_index = state.position.index;
         self.written_hash_index = hash_index;
-        self.latest.send_replace(Some(AppliedMarker {
+        self.latest.send_replace(Some(Arc::new(AppliedMarker {
             incarnation: self.incarnation,
             binary: self.binary.id,
             index: state.position.index,
@@ -273,7 +277,7 @@ impl MarkerWriter {
                 dropped_fields: self.dropped_fields.clone(),
                 binary_since: self.binary.since,
             }),
-        }));
+        })));
         true
     }
 
@@ -302,7 +306,7 @@ fn start_of_burst(now: Instant) -> Instant {
 }
 
 /// Writes the latest marker whenever it changes. Those that come during a write replace each other.
-async fn write_each(disk: Arc<dyn Disk>, mut to_write: watch::Receiver<Option<AppliedMarker>>) {
+async fn write_each(disk: Arc<dyn Disk>, mut to_write: watch::Receiver<Option<Arc<AppliedMarker>>>) {
     while to_write.changed().await.is_ok() {
         let Some(marker) = to_write.borrow_and_update().clone() else { continue };
         // A simulated disk never blocks, and needs no thread. The outer result is that of the thread, and the inner one

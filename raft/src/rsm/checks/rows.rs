@@ -26,14 +26,14 @@ pub(in crate::rsm) struct RowSums {
 impl RowSums {
     /// Begins the check at this index, and returns what the node reports for it.
     pub(in crate::rsm) fn begin_check(&mut self, check: Index) -> Sums {
-        self.before_check = added(&self.before_check, &std::mem::take(&mut self.since_check));
+        self.before_check = added(std::mem::take(&mut self.since_check), &self.before_check);
         self.check = check;
-        added(&self.differences, &self.before_check)
+        added(self.before_check.clone(), &self.differences)
     }
 
     /// All changes that no quorum has matched.
-    pub(in crate::rsm) fn total(&self) -> Sums {
-        added(&added(&self.differences, &self.before_check), &self.since_check)
+    pub(in crate::rsm) fn total(self) -> Sums {
+        added(added(self.since_check, &self.before_check), &self.differences)
     }
 
     /// Notes that this node has not changed the tables that only `agreed` has; see [`with_unwritten_tables`].
@@ -46,7 +46,7 @@ impl RowSums {
         if check != self.check {
             return;
         }
-        let own = added(&self.differences, &std::mem::take(&mut self.before_check));
+        let own = added(std::mem::take(&mut self.before_check), &self.differences);
         let mut differences = Sums::new();
         for (path, own_sum) in own {
             let difference = match agreed.get(&path) {
@@ -95,8 +95,7 @@ pub(in crate::rsm) fn with_unwritten_tables(mut own: Sums, other: &Sums, has_tab
     own
 }
 
-fn added(one: &Sums, other: &Sums) -> Sums {
-    let mut sums = one.clone();
+fn added(mut sums: Sums, other: &Sums) -> Sums {
     for (path, sum) in other {
         let total = sums.entry(path.clone()).or_default();
         *total = total.wrapping_add(*sum);

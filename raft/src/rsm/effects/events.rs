@@ -1,7 +1,6 @@
 //! The latest events of each stream, as the items that subscribers receive.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use bytes::Bytes;
 use traitwire::RpcResult;
@@ -108,8 +107,9 @@ pub(crate) fn item_json(revision: Index, events: &[String]) -> String {
     const FRAME_BYTES_MAX: usize = r#"{"revision":18446744073709551615,"events":[]}"#.len();
     let event_bytes: usize = events.iter().map(|event| event.len() + ",".len()).sum();
     let mut item = String::with_capacity(FRAME_BYTES_MAX + event_bytes);
-    // Writing to a string cannot fail.
-    let _ = write!(item, r#"{{"revision":{revision},"events":["#);
+    item.push_str(r#"{"revision":"#);
+    item.push_str(itoa::Buffer::new().format(revision));
+    item.push_str(r#","events":["#);
     for (position, event) in events.iter().enumerate() {
         if position > 0 {
             item.push(',');

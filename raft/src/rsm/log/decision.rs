@@ -13,8 +13,8 @@ use crate::services::raft::{Command, Entry, Index, MemoryLimits, NodeId, Payload
 
 /// How the text of a decision begins. Each has the lowest format that knows its kind, so that an older release can read
 /// as many as possible. Commands have the formats 4 and 5 too, but no `term`.
-const PREFIXES: [&str; 4] =
-    [r#"{"format":2,"#, r#"{"format":4,"term":"#, r#"{"format":5,"term":"#, r#"{"format":6,"term":"#];
+const PREFIX: &str = r#"{"format":"#;
+const AFTER_PREFIX: [&str; 4] = ["2,", r#"4,"term":"#, r#"5,"term":"#, r#"6,"term":"#];
 
 /// A release that knows only format 1 skips an entry that it cannot read, but exits at a command that it cannot read.
 /// It must not continue past a raised version, so such an entry ends like this. No type accepts the number.
@@ -162,7 +162,8 @@ impl Decision {
 
     /// Whether an entry begins like a decision. This is asked of every entry, so it parses nothing.
     pub(in crate::rsm) fn is_in(command: &Command) -> bool {
-        PREFIXES.iter().any(|prefix| command.json().starts_with(prefix))
+        let Some(rest) = command.json().strip_prefix(PREFIX) else { return false };
+        AFTER_PREFIX.iter().any(|start| rest.starts_with(start))
     }
 
     /// Reads an entry that is in the log with this term. Returns the decision and its log time, or `None` if it was

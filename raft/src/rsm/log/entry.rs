@@ -141,9 +141,10 @@ impl Stamp<'_> {
             _ => r#"{"format":3,"#,
         };
         text.write_str(opening)?;
-        write!(text, r#""id":{id},"at":{at},"#)?;
+        write_number(r#""id":"#, id, text);
+        write_number(r#""at":"#, at, text);
         if let Some(wall) = wall {
-            write!(text, r#""wall":{wall},"#)?;
+            write_number(r#""wall":"#, wall, text);
         }
         if let Some(by) = by {
             let quoted = serde_json::to_string(by).map_err(|_| fmt::Error)?;
@@ -151,6 +152,13 @@ impl Stamp<'_> {
         }
         text.write_str(r#""action":"#)
     }
+}
+
+/// Writes `prefix`, a number and a comma, at a fraction of the cost of `write!`.
+fn write_number(prefix: &str, number: u64, text: &mut String) {
+    text.push_str(prefix);
+    text.push_str(itoa::Buffer::new().format(number));
+    text.push(',');
 }
 
 /// An entry that runs the first timer, if that is due.
@@ -260,10 +268,16 @@ impl<'a> RunEntry<'a> {
 #[inline]
 fn number_after(prefix: &str, text: &mut &str) -> Option<u64> {
     let rest = text.strip_prefix(prefix)?;
-    let digit_count = rest.bytes().position(|byte| !byte.is_ascii_digit())?;
-    let (digits, rest) = rest.split_at_checked(digit_count)?;
-    let number = digits.parse().ok()?;
-    *text = rest;
+    let mut number: u64 = 0;
+    let mut digit_count = 0;
+    for digit in rest.bytes().take_while(u8::is_ascii_digit) {
+        number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
+        digit_count += 1;
+    }
+    if digit_count == 0 {
+        return None;
+    }
+    *text = &rest[digit_count..];
     Some(number)
 }
 

@@ -126,7 +126,7 @@ impl Digest {
             let path = path.strip_suffix(PLACEHOLDER_FIELD)?.trim_end_matches('/');
             Some((path.to_owned(), field.unit_name))
         };
-        self.paths().into_iter().zip(&self.fields).filter_map(table).collect()
+        self.paths("").into_iter().zip(&self.fields).filter_map(table).collect()
     }
 
     /// Adds the two fields by which nodes compare tables until `rsm` has version 5: the sum of the hashes of the keys
@@ -248,7 +248,12 @@ impl Digest {
     /// Adds the sum of each field to `sums`, under its path, such as `seats.book/left`. `sums` may already hold those
     /// of earlier entries.
     pub(crate) fn add_sums_to(&self, sums: &mut Sums) {
-        for (id, (field, path)) in self.fields.iter().zip(self.paths()).enumerate() {
+        self.add_sums_below("", sums);
+    }
+
+    /// The same with a prefix before each path.
+    pub(crate) fn add_sums_below(&self, prefix: &str, sums: &mut Sums) {
+        for (id, (field, path)) in self.fields.iter().zip(self.paths(prefix)).enumerate() {
             // A table has no sum, because another node may still have a map there, whose sum is that of its keys.
             if id == ROOT || id == UNCOMPARED || self.is_table(field) {
                 continue;
@@ -259,13 +264,13 @@ impl Digest {
     }
 
     /// The path of each field, by its id.
-    fn paths(&self) -> Vec<String> {
+    fn paths(&self, prefix: &str) -> Vec<String> {
         let mut paths = vec![String::new(); self.fields.len()];
         // Parents come before their children, so each field has its path when its turn comes.
         for (id, field) in self.fields.iter().enumerate() {
             for &child in &field.children {
                 let name = &self.fields[child].name;
-                paths[child] = if id == ROOT { name.to_string() } else { format!("{}/{name}", paths[id]) };
+                paths[child] = if id == ROOT { [prefix, name].concat() } else { [&paths[id], "/", name].concat() };
             }
         }
         paths

@@ -117,11 +117,7 @@ impl WrittenRows {
     /// that for a type of rows.
     pub(crate) fn add_sums_to(&self, sums: &mut Sums, name: impl Fn(&str) -> String) {
         for (row_type, digest) in &self.digests {
-            let table = name(row_type);
-            for (path, sum) in digest.sums() {
-                let total = sums.entry(format!("{table}{path}")).or_default();
-                *total = total.wrapping_add(sum);
-            }
+            digest.add_sums_below(&name(row_type), sums);
         }
     }
 

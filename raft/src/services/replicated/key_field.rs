@@ -1,5 +1,8 @@
 //! An idempotency key among the arguments of a call, where MCP tools and some other APIs have it.
 
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
 use schemars::SchemaGenerator;
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,7 +21,8 @@ struct WithKey<'a> {
 
 /// Whether the arguments may have a key. This spares nearly all calls the parsing.
 pub(super) fn is_mentioned(arguments: &str) -> bool {
-    arguments.contains(STEM) && arguments.trim_ascii_start().starts_with('{')
+    static FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(STEM));
+    FINDER.find(arguments.as_bytes()).is_some() && arguments.trim_ascii_start().starts_with('{')
 }
 
 /// The key in an object of arguments. Null and the empty string stand for none, and a number for its digits.
