@@ -49,9 +49,15 @@ impl Differences {
         if self.is_empty() {
             self.began_at = found.as_ref().map(|difference| difference.check);
         }
-        match data {
-            Data::State => self.state = found,
-            Data::Rows => self.rows = found,
+        let known = match data {
+            Data::State => &mut self.state,
+            Data::Rows => &mut self.rows,
+        };
+        // A quorum's result turns into a dispute as soon as one of its nodes is down. That makes no data right.
+        let is_dispute = found.as_ref().is_some_and(|difference| difference.is_disputed);
+        let was_outvoted = known.as_ref().is_some_and(|difference| !difference.is_disputed);
+        if !(is_dispute && was_outvoted) {
+            *known = found;
         }
         if self.is_empty() {
             self.began_at = None;
@@ -146,6 +152,7 @@ mod tests {
             ("agreement", Data::Rows, None, false, false),
             ("a dispute", Data::Rows, found(20, true), false, true),
             ("a quorum ends it", Data::Rows, found(30, false), true, true),
+            ("a node of that quorum is down", Data::Rows, found(35, true), true, true),
             ("the state is disputed too", Data::State, found(40, true), true, true),
             ("the rows are rewritten", Data::Rows, None, false, true),
             ("all is equal again", Data::State, None, false, false),
