@@ -84,6 +84,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "No backup of {{ $labels.job }} has been saved for 25 hours"
+      # It spares a cluster that has had no archive for a week.
+      - alert: TraitwireArchiveLags
+        expr: >-
+          time() - max without (instance, pod) (max_over_time(traitwire_server_last_archive_time_seconds[7d]) > 0)
+          > 300 < 7 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive of {{ $labels.job }} may lack the calls of the last {{ $value | humanizeDuration }}"
       - alert: TraitwireDamage
         expr: increase(traitwire_server_damage_found_total[1h]) > 0
         labels: { severity: warning }

@@ -148,3 +148,16 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: shop, instance: a }
             exp_annotations: { summary: "Node a does not answer" }
+  # One node hears from the archiver, and forgets that when it restarts.
+  - interval: 1m
+    input_series:
+      - { series: 'traitwire_server_last_archive_time_seconds{job="shop", instance="a"}', values: "0+60x4 0x20" }
+      - { series: 'traitwire_server_last_archive_time_seconds{job="shop", instance="b"}', values: "0x25" }
+      - { series: 'traitwire_server_last_archive_time_seconds{job="without", instance="c"}', values: "0x25" }
+    alert_rule_test:
+      - { eval_time: 8m, alertname: TraitwireArchiveLags }
+      - eval_time: 10m
+        alertname: TraitwireArchiveLags
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop }
+            exp_annotations: { summary: "The archive of shop may lack the calls of the last 6m 0s" }

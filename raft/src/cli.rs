@@ -9,6 +9,7 @@
 #![deny(clippy::disallowed_macros)]
 
 mod application;
+mod archive;
 #[doc(hidden)]
 pub mod arguments;
 #[doc(hidden)]
@@ -25,9 +26,14 @@ pub mod extras;
 mod files;
 mod generate;
 mod help;
+mod log;
 mod logging;
 mod member;
+mod method;
+mod node_order;
 mod program;
+mod progress;
+mod replay;
 mod request;
 mod restore;
 mod serve;
@@ -47,7 +53,7 @@ pub use traitwire::cli::failure::Failure;
 use traitwire::cli::{SchemaCommand, failure, fetch, http, output};
 
 pub use self::application::setting;
-use self::application::{STATE, Service, application};
+use self::application::{Service, YIELDING_COMMANDS, application};
 pub use self::arguments::Endpoints;
 pub use self::program::Program;
 
@@ -65,6 +71,10 @@ enum Command {
     Schema(SchemaCommand),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Log(log::Log),
+    Replay(replay::Replay),
+    #[command(subcommand)]
+    Method(method::Method),
     #[command(subcommand)]
     Cert(cert::Cert),
     #[command(subcommand)]
@@ -92,11 +102,12 @@ impl Chosen {
     /// Reads the command that the user has chosen: a built-in one, or one of the application, which `read_own` parses.
     /// For `serve` and `cluster`, this also stores the values of the application's settings.
     fn read(matches: &ArgMatches, read_own: Option<ReadOwnCommand>) -> Result<Self, clap::Error> {
-        if let Some(matches) = matches.subcommand_matches(application().state_command()) {
-            return Ok(Self::BuiltIn(Box::new(Command::State(state::State::from_arg_matches(matches)?))));
+        if let Some(command) = Command::read_yielding(matches)? {
+            return Ok(Self::BuiltIn(Box::new(command)));
         }
-        // A command with the name `state` is the application's by now.
-        let is_built_in = matches.subcommand_name().is_some_and(|name| name != STATE && Command::has_subcommand(name));
+        // A command with the name of one of those is the application's by now.
+        let name = matches.subcommand_name().unwrap_or_default();
+        let is_built_in = Command::has_subcommand(name) && YIELDING_COMMANDS.iter().all(|(usual, _)| *usual != name);
         if !is_built_in && let Some(read_own) = read_own {
             return read_own(matches).map(Self::Own);
         }
@@ -168,6 +179,23 @@ fn start_logging(chosen: &Chosen) {
 }
 
 impl Command {
+    /// Reads one of the [`YIELDING_COMMANDS`], under the name that it has in this binary. `None` for any other command.
+    fn read_yielding(matches: &ArgMatches) -> Result<Option<Self>, clap::Error> {
+        let named = |usual: &str| matches.subcommand_matches(application().name_of(usual));
+        let command = if let Some(matches) = named("state") {
+            Self::State(FromArgMatches::from_arg_matches(matches)?)
+        } else if let Some(matches) = named("log") {
+            Self::Log(FromArgMatches::from_arg_matches(matches)?)
+        } else if let Some(matches) = named("replay") {
+            Self::Replay(FromArgMatches::from_arg_matches(matches)?)
+        } else if let Some(matches) = named("method") {
+            Self::Method(FromArgMatches::from_arg_matches(matches)?)
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(command))
+    }
+
     /// Runs a built-in command, and returns its exit code.
     async fn run(self, service: Box<dyn Service>) -> Result<ExitCode, Failure> {
         let code = match self {
@@ -178,9 +206,12 @@ impl Command {
             Self::State(command) => Box::pin(command.run(&*service)).await,
             Self::Call(command) => command.run().await,
             Self::Schema(command) => return Ok(command.run(&application().services[..], application().version)),
-            // A signal drops the command, which removes its unfinished file.
-            Self::Backup(command) => signals::or_signal(command.run()).await,
-            Self::Restore(command) => command.run(&*service),
+            Self::Backup(command) => Box::pin(command.run()).await,
+            // A signal drops the command, which removes its temporary files.
+            Self::Restore(command) => signals::or_signal(command.run(&*service)).await,
+            Self::Replay(command) => signals::or_signal(command.run(&*service)).await,
+            Self::Log(command) => Box::pin(command.run(&*service)).await,
+            Self::Method(command) => command.run().await,
             Self::Cert(command) => command.run(),
             Self::Token(command) => command.run(),
             Self::Debug(command) => command.run(&*service).await,

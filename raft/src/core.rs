@@ -327,15 +327,17 @@ impl Core {
     /// The state machine has been saved, so the log can be compacted (Raft, 7). Each node does this by
     /// itself, without the leader.
     fn on_snapshot_saved(&mut self, snapshot: SnapshotMeta) {
+        let reader = self.node.reader_behind(snapshot.last_index);
         let State::Leader(leadership) = &self.state else {
-            self.node.compact(snapshot, None, None);
+            self.node.compact(snapshot, None, reader);
             return;
         };
         // A leader keeps entries that other nodes still need.
         // They need those after `sent`, the last index of a snapshot in transfer, and after `behind`, the last entry of
         // the slowest node that can still catch up from the log.
         let sent = leadership.oldest_sent_snapshot();
-        let behind = leadership.furthest_behind(&self.node, snapshot.last_index);
+        let member = leadership.furthest_behind(&self.node, snapshot.last_index);
+        let behind = [member, reader].into_iter().flatten().min();
         self.node.compact(snapshot, sent, behind);
     }
 

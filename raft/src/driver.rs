@@ -306,10 +306,11 @@ impl Driver {
                     self.reads.insert(token, answers);
                     self.step(Input::Read(token));
                 }
-                Inbound::SnapshotSaved { snapshot, obsolete, kept_log_bytes } => {
+                Inbound::SnapshotSaved { snapshot, obsolete, kept_log_bytes, slowest_reader } => {
                     // Tells the compaction which entries must go, and how many bytes may stay for nodes that are
                     // behind.
                     self.core.limit_kept_log(obsolete, kept_log_bytes);
+                    self.core.keep_log_after(slowest_reader);
                     self.step(Input::SnapshotSaved(snapshot));
                     // The snapshot that this node has restored counts as being read, and would keep its disk space.
                     if !self.core.sends_snapshot() {

@@ -22,6 +22,7 @@ use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftSer
 use crate::shared::batched_oneshot::Answer;
 use crate::shared::contacts::Contacts;
 use crate::shared::loading::Loading;
+use crate::shared::log_readers::LogReaders;
 use crate::shared::membership::KnownMembership;
 use crate::shared::metrics::RaftMetrics;
 use crate::shared::problems::Problems;
@@ -56,6 +57,7 @@ pub struct RaftHandle {
     pub(crate) entries: EntryAccess,
     pub(crate) snapshot_check: Arc<OwnedCheck>,
     pub(crate) loading: Loading,
+    pub(crate) log_readers: LogReaders,
     reporter: Arc<Reporter>,
     transport: Arc<dyn PeerTransport>,
     id: NodeId,
@@ -161,6 +163,7 @@ impl RaftHandle {
             entries,
             snapshot_check,
             loading,
+            log_readers: LogReaders::default(),
             reporter,
             transport,
             id,

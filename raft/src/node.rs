@@ -20,6 +20,7 @@ mod backups;
 mod departure;
 mod freshness;
 mod leader;
+mod log_stream;
 mod members;
 mod metrics;
 mod monitor;

@@ -79,6 +79,7 @@ use self::waiters::Waiters;
 use crate::bugs::RsmBug;
 use crate::bugs::bounds::tiny_limits;
 use crate::core::{ClientRefusal, RaftRole};
+use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, VersionsReply};
 use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
@@ -117,6 +118,10 @@ pub(crate) use space::shares::{backups_max, server_limits};
 pub(crate) use state::dyn_machine::CheckedSnapshot;
 pub(crate) use state::dyn_machine::{DynMachine, MachineType, Use};
 pub(crate) use state::parts::Parts;
+#[cfg(any(feature = "cli", feature = "bugs"))]
+pub(crate) use state::playback;
+#[cfg(feature = "cli")]
+pub(crate) use state::rerun;
 pub(crate) use state::run::silence_tracing;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
@@ -371,6 +376,18 @@ impl DynRsm {
     /// The index up to which this node has applied the log.
     pub(crate) fn applied_index(&self) -> Index {
         self.status.applied.get()
+    }
+
+    /// The revision from which the log is the whole history, as far as this process knows.
+    pub(crate) fn history_from(&self) -> Index {
+        let requested = self.handles.snapshot_requests.lock().history_from();
+        // An entry that is yet to be applied may be skipped or accepted. No backup can have it.
+        requested.max(self.status.summary().state.last_skipped).min(self.applied_index())
+    }
+
+    /// The calendar in the newest snapshot.
+    pub(crate) fn saved_calendar(&self) -> Option<LogCalendar> {
+        self.status.summary().snapshots.saved_calendar
     }
 
     /// The log time that a command would get now, from the clock that leaders write into entries. `None` unless this

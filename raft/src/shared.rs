@@ -3,6 +3,7 @@
 pub(crate) mod batched_oneshot;
 pub(crate) mod contacts;
 pub(crate) mod loading;
+pub(crate) mod log_readers;
 pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod pipe;

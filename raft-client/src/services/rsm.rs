@@ -118,6 +118,35 @@ pub trait Rsm: Send + Sync {
         drop(args);
         Err(RpcError::unimplemented("this node cannot drop idempotency keys"))
     }
+
+    /// Has the cluster refuse a command as not executed, or accept it again. Only for admins.
+    #[rpc(timeout = "2s")]
+    async fn pause(&self, args: PauseArgs) -> RpcResult<()> {
+        drop(args);
+        Err(RpcError::unimplemented("this node cannot pause a command"))
+    }
+}
+
+/// Which command to pause or to resume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PauseArgs {
+    /// The name of the command on the wire.
+    pub method: String,
+    /// What its callers are told, in at most 256 bytes. Null resumes the command.
+    pub reason: Option<String>,
+}
+
+impl PauseArgs {
+    /// Pauses a command, and tells its callers this reason.
+    pub fn pause(method: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self { method: method.into(), reason: Some(reason.into()) }
+    }
+
+    /// Resumes a command.
+    pub fn resume(method: impl Into<String>) -> Self {
+        Self { method: method.into(), reason: None }
+    }
 }
 
 /// An open session.

@@ -11,10 +11,14 @@ use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, RpcError, RpcResult};
 
 use crate::program_name::program_name;
+use crate::services::backup::BACKUP_SERVICE;
 use crate::services::raft::NodeId;
 
 /// The methods that only nodes may call, besides those of `raft`.
 const FOR_NODES: [&str; 2] = ["rsm.forward", "rsm.probe"];
+
+/// The role of a viewer in the URI of its certificate.
+const VIEWER: &str = "viewer";
 
 /// The owner of a certificate of a cluster. A URI in the certificate names it, as SPIFFE does.
 ///
@@ -31,7 +35,8 @@ pub enum Caller {
     Node(NodeId),
     /// An operator, who may call everything but `raft`.
     Admin(String),
-    /// A client, which may neither change the members nor take a backup.
+    /// A client, which may neither change the members nor take a backup. A *viewer* counts as one too: it may take
+    /// backups and read everything, and change nothing.
     Client(String),
 }
 
@@ -52,7 +57,7 @@ impl Caller {
         let caller = match role {
             "node" => Self::Node(name.parse().ok()?),
             "admin" => Self::Admin(name.to_owned()),
-            "client" => Self::Client(name.to_owned()),
+            "client" | VIEWER => Self::Client(name.to_owned()),
             _ => return None,
         };
         Some((cluster, caller))
@@ -108,12 +113,50 @@ fn is_for_nodes(method: &str) -> bool {
 /// Whether only admins and nodes may call a method.
 fn is_for_admins(method: &str) -> bool {
     match method {
-        "rsm.retry_timers" | "rsm.reset_date" | "rsm.drop_keys" => true,
+        "rsm.retry_timers" | "rsm.reset_date" | "rsm.drop_keys" | "rsm.pause" => true,
         // Its reply names other callers.
         "rsm.key_holders" => true,
         // Clients find the nodes by the list of members.
         "member.list" | "member.watch" => false,
         _ => method.starts_with("member.") || method.starts_with("backup."),
+    }
+}
+
+/// An extension of a call whose token is that of a viewer.
+#[derive(Clone, Copy)]
+pub(crate) struct Viewer;
+
+impl Viewer {
+    /// The URI in the certificate of a viewer.
+    #[cfg(feature = "cli")]
+    pub(crate) fn uri(cluster: &str, name: &str) -> String {
+        format!("spiffe://{cluster}/{VIEWER}/{name}")
+    }
+
+    /// Whether the caller is a viewer. As for its name, a layer that has recognized it overrides its certificate.
+    fn has_sent(call: &Call, cluster: &str) -> bool {
+        if call.extensions.get::<Caller>().is_some() {
+            return call.extensions.get::<Self>().is_some();
+        }
+        let names_viewer = |uri: &String| {
+            let role = uri.strip_prefix("spiffe://").and_then(|rest| rest.strip_prefix(cluster)?.strip_prefix('/'));
+            role.is_some_and(|role| role.starts_with(VIEWER))
+        };
+        call.extensions
+            .get::<ClientCertificate>()
+            .is_some_and(|certificate| certificate.uris().iter().any(names_viewer))
+    }
+
+    /// Refuses every method that is not known to change nothing. So a new one is closed to viewers until it says that.
+    pub(crate) fn check(call: &Call) -> RpcResult<()> {
+        let method = call.descriptor.map_or(&*call.method, |method| method.name);
+        // Those of backups keep a frozen state or a time in the node's memory.
+        let only_looks = call.is_read_only() || BACKUP_SERVICE.method(method).is_some();
+        if only_looks && !is_for_nodes(method) {
+            return Ok(());
+        }
+        let message = format!("a viewer may only look, and not call `{}`", Excerpt(method));
+        Err(RpcError::new(Code::PermissionDenied, message).not_executed())
     }
 }
 
@@ -171,6 +214,9 @@ impl RequireCaller {
             );
             return Err(RpcError::new(Code::Unauthenticated, message));
         };
+        if Viewer::has_sent(call, &self.cluster) {
+            return Viewer::check(call);
+        }
         // The path of a request may name a method by an alias.
         let method = call.descriptor.map_or(&*call.method, |method| method.name);
         if caller.may_call(method) {
@@ -256,7 +302,7 @@ mod tests {
                 assert_eq!(refusal(Some(uri), method), expected, "{uri} calls {method}");
             }
         }
-        for method in ["rsm.retry_timers", "rsm.reset_date", "rsm.drop_keys", "rsm.key_holders"] {
+        for method in ["rsm.retry_timers", "rsm.reset_date", "rsm.drop_keys", "rsm.key_holders", "rsm.pause"] {
             let refusals = ["spiffe://c/admin/ada", "spiffe://c/client/ada"].map(|uri| refusal(Some(uri), method));
             assert_eq!(refusals, [None, Some(Code::PermissionDenied)]);
         }

@@ -72,16 +72,8 @@ pub(crate) fn restore_dyn(
     machine_type: &MachineType,
 ) -> Result<Restored, BackupError> {
     let failed = |error| StorageError::Io { path: directory.to_owned(), error };
-    let is_new = match fs::read_dir(directory) {
-        Ok(entries) => {
-            if let Some(entry) = foreign_entry(directory, entries).map_err(failed)? {
-                return Err(BackupError::NotEmpty { path: directory.to_owned(), entry });
-            }
-            false
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => true,
-        Err(error) => return Err(failed(error).into()),
-    };
+    check_directory(directory)?;
+    let is_new = !directory.exists();
     let disk = platform::disk(directory).map_err(failed)?;
     let restored = restore_into(&disk, backup, node, machine_type);
     // The files in a directory that is in use belong to another process.
@@ -95,6 +87,16 @@ pub(crate) fn restore_dyn(
         }
     }
     restored
+}
+
+/// Checks that a restore would destroy nothing in a directory, which need not exist.
+pub(crate) fn check_directory(directory: &Path) -> Result<(), BackupError> {
+    match fs::read_dir(directory).and_then(|entries| foreign_entry(directory, entries)) {
+        Ok(Some(entry)) => Err(BackupError::NotEmpty { path: directory.to_owned(), entry }),
+        Ok(None) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(StorageError::Io { path: directory.to_owned(), error }.into()),
+    }
 }
 
 /// The name of an entry that a restore must not remove. `None` if the directory contains nothing except the files of an

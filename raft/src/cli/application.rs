@@ -10,13 +10,15 @@ use clap::{Arg, ArgMatches, Command};
 use traitwire::ServiceDescriptor;
 
 use super::extras::{Extras, Started};
-use crate::backup::{BackupError, NewNode, Reader, Recovered, Restored};
+use crate::backup::{BackupError, Recovered};
 use crate::program_name::{self, program_name};
 use crate::rsm::{DynMachine, NodeConfig, OpenError};
 use crate::services::rsm::VersionInfo;
 
-/// The usual name of the command that shows the state.
-pub(super) const STATE: &str = "state";
+/// The built-in commands that are younger than some applications. Each has a second name, which it takes if the
+/// application has a command with the first.
+pub(super) const YIELDING_COMMANDS: [(&str, &str); 4] =
+    [("state", "node-state"), ("log", "node-log"), ("replay", "node-replay"), ("method", "node-method")];
 
 static APPLICATION: OnceLock<Application> = OnceLock::new();
 
@@ -46,8 +48,6 @@ pub(super) trait Service {
 
     /// Starts a node, or without a configuration a server that keeps its state in memory.
     fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, OpenError>;
-
-    fn restore(&self, data: &Path, from: &mut Reader<&mut dyn Read>, to: &NewNode) -> Result<Restored, BackupError>;
 
     /// A state machine in its initial state.
     fn new_machine(&self) -> Box<dyn DynMachine>;
@@ -125,10 +125,13 @@ impl Application {
         if self.settings.iter().any(|(setting, _)| *setting == name) { format!("node-{name}") } else { name.to_owned() }
     }
 
-    /// The name of the built-in command `state`, which gives way to a command of the application with that name.
-    pub(super) fn state_command(&self) -> &'static str {
+    /// The name that a built-in command has in this binary; see [`YIELDING_COMMANDS`].
+    pub(super) fn name_of<'a>(&self, command: &'a str) -> &'a str {
+        let Some((_, second_name)) = YIELDING_COMMANDS.iter().find(|(name, _)| *name == command) else {
+            return command;
+        };
         let own_commands = (self.add_commands)(Command::new(program_name()));
-        if own_commands.find_subcommand(STATE).is_some() { "node-state" } else { STATE }
+        if own_commands.find_subcommand(command).is_some() { second_name } else { command }
     }
 
     /// Stores the values of the settings for [`setting`], if the command is one that has them.
@@ -160,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_command_of_the_application_keeps_the_name_state() {
-        let name_beside = |add_commands| Application { add_commands, ..Application::default() }.state_command();
+        let name_beside = |add_commands| Application { add_commands, ..Application::default() }.name_of("state");
         assert_eq!(name_beside(|program| program.subcommand(Command::new("report"))), "state");
         assert_eq!(name_beside(|program| program.subcommand(Command::new("state"))), "node-state");
         assert_eq!(name_beside(|program| program.subcommand(Command::new("report").alias("state"))), "node-state");

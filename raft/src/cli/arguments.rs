@@ -15,6 +15,7 @@ use super::application::application;
 use super::extras::Foreign;
 use super::failure::Failure;
 use super::http::HttpClient;
+use super::node_order::{Wanted, best_first};
 use crate::client::ClusterTransport;
 use crate::client::routing::closing;
 use crate::services::raft::ClusterId;
@@ -82,13 +83,28 @@ impl Endpoints {
         }
     }
 
-    /// Asks the nodes for their cluster, and fails if they name several. Returns the same endpoints, bound to that
+    /// Returns the same endpoints with the best node first, and those that do not answer last. They are bound to their
     /// cluster, so that nodes of others refuse the calls. A single URL is not asked, and stays unbound.
     ///
-    /// Also fails for a *foreign* URL: one whose scheme belongs to another kind of server than a node.
-    pub(super) async fn in_one_cluster(&self) -> Result<Self, Failure> {
+    /// # Errors
+    /// If the nodes name several clusters. Also for a *foreign* URL, whose scheme is that of another kind of server.
+    pub(super) async fn find(&self, wanted: Wanted) -> Result<Self, Failure> {
         self.refuse_foreign()?;
         if self.urls().count() == 1 {
+            return Ok(self.clone());
+        }
+        let bound = self.in_one_cluster().await?;
+        let urls = best_first(bound.clients(None).collect(), wanted).await;
+        Ok(Self { lists: vec![List(urls)], ..bound })
+    }
+
+    /// The endpoints for other members of a cluster, with the same certificates and token.
+    pub(super) fn for_members(&self, urls: Vec<String>, cluster_id: ClusterId) -> Self {
+        Self { lists: vec![List(urls)], cluster_id: Some(cluster_id), ..self.clone() }
+    }
+
+    async fn in_one_cluster(&self) -> Result<Self, Failure> {
+        if self.cluster_id.is_some() {
             return Ok(self.clone());
         }
         let http = self.http.clone();

@@ -15,6 +15,7 @@ use traitwire_schema::{check, nearest_method, text};
 use super::arguments::{Endpoints, attempts, seconds};
 use super::failure::Failure;
 use super::fetch::{NoDocument, fetch};
+use super::node_order::Wanted;
 use super::output::{note, print_line};
 
 /// How long the server may take to send each of its documents, unless a third of the whole time is longer.
@@ -174,7 +175,7 @@ impl Call {
         deadline: Option<Instant>,
         may_change: &Cell<bool>,
     ) -> Result<Reply, Failure> {
-        let endpoints = self.endpoints.in_one_cluster().await?;
+        let endpoints = self.endpoints.find(Wanted::Any).await?;
         let began = Instant::now();
         loop {
             let mut reasons = Vec::new();

@@ -22,6 +22,7 @@ use super::failure::Failure;
 use super::files::{cannot_write, replace};
 use super::output::print_line;
 use crate::Caller;
+use crate::access::caller::Viewer;
 use crate::program_name::program_name;
 
 /// A certificate is valid from a little earlier, because clocks differ.
@@ -104,6 +105,9 @@ pub(super) struct Client {
     /// Let the client change the members and take backups.
     #[arg(long)]
     admin: bool,
+    /// Let the client look at everything and change nothing: queries, `status`, `state`, `log` and backups.
+    #[arg(long, conflicts_with = "admin")]
+    viewer: bool,
     #[command(flatten)]
     common: Common,
     /// How long the certificate is valid.
@@ -185,7 +189,11 @@ impl Cert {
                 let files = create_for_nodes(&common.dir, &common.cluster()?, &ids, &hosts, days)?;
                 common.print_created(&files)?;
             }
-            Self::Client(Client { name, admin, common, days }) => {
+            Self::Client(Client { name, viewer: true, common, days, .. }) => {
+                let files = create_for_viewer(&common.dir, &common.cluster()?, &name, days)?;
+                common.print_created(&files)?;
+            }
+            Self::Client(Client { name, admin, viewer: false, common, days }) => {
                 let caller = if admin { Caller::Admin(name) } else { Caller::Client(name) };
                 let files = create(&common.dir, &common.cluster()?, &caller, &[], days)?;
                 common.print_created(&files)?;
@@ -259,6 +267,12 @@ pub(super) fn create(
     let params = params(caller.to_string(), days);
     let files = Files::for_caller(directory, caller);
     issue(directory, params, vec![caller.uri(cluster)], hosts, files)
+}
+
+/// Creates the certificate of a viewer. Replaces an earlier one.
+pub(super) fn create_for_viewer(directory: &Path, cluster: &str, name: &str, days: u32) -> Result<Files, Failure> {
+    let params = params(format!("viewer `{name}`"), days);
+    issue(directory, params, vec![Viewer::uri(cluster, name)], &[], Files::new(directory, name))
 }
 
 /// Creates one certificate for all these nodes. Replaces an earlier one.

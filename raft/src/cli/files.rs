@@ -24,6 +24,20 @@ pub(super) fn replace(path: &Path, mode: u32, text: &str) -> Result<(), Failure>
     written().map_err(|error| cannot_write(path, &error))
 }
 
+/// How the name of a file of an archive begins until it is complete.
+pub(super) const UNFINISHED: &str = ".traitwire-backup-";
+/// The same for one that its writer locks, as earlier releases do not.
+pub(super) const LOCKED_WHILE_UNFINISHED: &str = ".traitwire-backup-locked-";
+
+/// Creates a temporary file for a backup or for entries. It is locked while this process lives, so that others can tell
+/// it from one that a killed process has left.
+pub(super) fn unfinished_file(directory: &Path) -> io::Result<NamedTempFile> {
+    let file = tempfile::Builder::new().prefix(LOCKED_WHILE_UNFINISHED).tempfile_in(directory)?;
+    // On a file system without locks, the others cannot take one either, and go by its age.
+    let _ = file.as_file().lock();
+    Ok(file)
+}
+
 /// What happens if a file with the name of a new one exists.
 #[derive(Clone, Copy)]
 pub(super) enum IfExists {

@@ -3,7 +3,7 @@
 use clap::builder::StyledStr;
 use clap::{Arg, Command, Subcommand};
 
-use super::application::{STATE, application, variable_prefix};
+use super::application::{application, variable_prefix};
 use crate::program_name::{DEFAULT_NAME, program_name};
 
 const ABOUT_VARIABLES: &str = "Every option has an environment variable, which the help of its command names: \
@@ -17,9 +17,9 @@ const ABOUT_VARIABLES: &str = "Every option has an environment variable, which t
 pub(super) fn command() -> Command {
     let application = application();
     let built_in = with_name(super::Command::augment_subcommands(Command::new(program_name())));
-    let built_in = built_in.mut_subcommands(|command| match command.get_name() {
-        STATE => command.name(application.state_command()),
-        _ => command,
+    let built_in = built_in.mut_subcommands(|command| {
+        let name = application.name_of(command.get_name()).to_owned();
+        command.name(name)
     });
     // The application's own options join the commands that start nodes.
     let built_in = application.add_settings(built_in);

@@ -12,6 +12,7 @@ use self::calls::{Calls, REFUSED, failure};
 use self::wait::{Awaited, Wait};
 use super::arguments::{Endpoints, seconds, server_url};
 use super::failure::Failure;
+use super::node_order::Wanted;
 use super::output::print_line;
 use super::signals::Signals;
 use crate::program_name::program_name;
@@ -264,7 +265,7 @@ impl Options {
 
     /// Prepares the calls to the nodes of `--endpoints`. Fails if those belong to several clusters.
     async fn calls(&self) -> Result<Calls, Failure> {
-        Ok(Calls::new(&self.endpoints.in_one_cluster().await?, self.timeout))
+        Ok(Calls::new(&self.endpoints.find(Wanted::Any).await?, self.timeout))
     }
 }
 

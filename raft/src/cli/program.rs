@@ -13,7 +13,7 @@ use traitwire_schema::doc_comment::first_paragraph;
 use super::application::{Application, Service};
 use super::extras::{Extras, Started};
 use super::{Failure, ReadOwnCommand};
-use crate::backup::{self, BackupError, NewNode, Reader, Recovered, Restored};
+use crate::backup::{self, BackupError, Recovered};
 use crate::replicated::{DynLocalServer, DynReplica, Leading, LocalServer, Machine, Replica, Replicated, Task};
 use crate::rsm::{DynMachine, MachineType, NodeConfig, OpenError, program_versions};
 use crate::services::rsm::VersionInfo;
@@ -22,8 +22,8 @@ use crate::services::rsm::VersionInfo;
 const PAGE_POLICY: &str = "default-src 'self' 'unsafe-inline' data:; base-uri 'none'; frame-ancestors 'none'";
 
 /// A program that runs the nodes of a replicated service, and has all commands for their operators: `serve`, `cluster`,
-/// `status`, `member`, `state`, `call`, `schema`, `backup`, `restore`, `cert`, `token`, `debug`, `generate` and
-/// `version`.
+/// `status`, `member`, `state`, `call`, `schema`, `backup`, `restore`, `log`, `replay`, `method`, `cert`, `token`,
+/// `debug`, `generate` and `version`.
 ///
 /// [`Replica::main`] is such a program without additions, and [`Replica::program`] begins one with them.
 ///
@@ -166,7 +166,7 @@ impl<R: Replicated> Program<R> {
     /// Each of their options can also be set by an environment variable, like those of the built-in commands. Flatten
     /// [`Endpoints`](super::Endpoints) into a command to give it the options for connecting to a cluster.
     ///
-    /// If one of them is called `state`, the built-in command of that name becomes `node-state`.
+    /// If one of them is called `state`, `log`, `replay` or `method`, the built-in command gets the prefix `node-`.
     pub fn commands<C, F>(mut self, run: impl FnOnce(C) -> F + 'static) -> Self
     where
         C: clap::Subcommand + 'static,
@@ -225,10 +225,6 @@ impl<R: Replicated> Service for Parts<R> {
         let open = |config: &NodeConfig| Ok(Replica::<R>::open(config, first())?.as_dyn().clone());
         let local = || LocalServer::<R>::local(first()).as_dyn().clone();
         additions.start(config, &open, &local)
-    }
-
-    fn restore(&self, data: &Path, from: &mut Reader<&mut dyn Read>, to: &NewNode) -> Result<Restored, BackupError> {
-        restore(data, from, to, MachineType::for_machine::<Machine<R>>())
     }
 
     fn new_machine(&self) -> Box<dyn DynMachine> {
@@ -290,14 +286,4 @@ impl Additions {
         }
         Ok(started)
     }
-}
-
-/// Not generic, so that the code for this reader is compiled here and not in each application.
-fn restore(
-    data: &Path,
-    from: &mut Reader<&mut dyn Read>,
-    to: &NewNode,
-    machine_type: &MachineType,
-) -> Result<Restored, BackupError> {
-    backup::restore_dyn(data, from, to, machine_type)
 }

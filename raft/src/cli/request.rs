@@ -4,6 +4,7 @@ use traitwire::{Code, RpcClient, RpcError, RpcResult};
 
 use super::arguments::{Endpoints, attempts};
 use super::failure::Failure;
+use super::node_order::Wanted;
 
 /// The nodes that a command may ask, in the order in which it tries them.
 pub(super) struct Nodes(Vec<(String, RpcClient)>);
@@ -23,7 +24,11 @@ impl From<NodeError> for Failure {
 impl Nodes {
     /// Fails if the endpoints are not the nodes of one cluster.
     pub(super) async fn new(endpoints: &Endpoints) -> Result<Self, Failure> {
-        let clients: Vec<_> = endpoints.in_one_cluster().await?.clients(None).collect();
+        Self::preferring(endpoints, Wanted::Any).await
+    }
+
+    pub(super) async fn preferring(endpoints: &Endpoints, wanted: Wanted) -> Result<Self, Failure> {
+        let clients: Vec<_> = endpoints.find(wanted).await?.clients(None).collect();
         if clients.is_empty() {
             return Err(Failure::usage("--endpoints names no node"));
         }

@@ -1,38 +1,28 @@
-//! `state`: shows what a running cluster stores. `state export` has a file of its own.
+//! `state`: shows what a cluster or a backup stores. `state export` has a file of its own.
 
 mod export;
+mod source;
 mod summary;
-
-use std::time::Duration;
 
 use serde::Serialize;
 use traitwire::log::Excerpt;
-use traitwire::{CallOptions, Code, RpcResult};
-use traitwire_raft_client::replicated::Consistency;
 
+use self::source::{NOT_FOUND, Reader, Source};
 use super::application::{Service, application};
-use super::arguments::Endpoints;
 use super::failure::Failure;
 use super::output::{note, print_line};
-use super::request::{NodeError, Nodes};
-use crate::node::state_service::NOT_CURRENT;
+use super::signals::or_signal;
 use crate::program_name::program_name;
 use crate::reflect::json::quoted;
 use crate::rsm::inspect::PAGE_ITEMS_MAX;
-use crate::services::state::{
-    StateEventsArgs, StateGetArgs, StateKeyArgs, StateReader as _, StateReaderStub, StateRow, StateRowsArgs,
-    StateTimersArgs,
-};
-
-/// The exit code for a row, a timer or a key that does not exist.
-const NOT_FOUND: u8 = 3;
-
-/// How long a node may take for one page.
-const CALL_TIME: Duration = Duration::from_secs(30);
+use crate::services::state::{StateEventsArgs, StateGetArgs, StateKeyArgs, StateRow, StateRowsArgs, StateTimersArgs};
 
 /// Show and export the state of a cluster: its tables and fields, timers, events and idempotency keys.
 ///
-/// These commands change nothing, and need the permission to take a backup. A field is named by its service and its
+/// These commands change nothing, and need the permission to take a backup. With --backup they read a backup, or any
+/// moment of an archive, in place of a cluster.
+///
+/// A field is named by its service and its
 /// path, such as `jobs.open`, or only by its path if that is unique. A key is JSON, and a text needs no quotes.
 ///
 /// Exit codes: 0 done; 1 the call failed, or a row cannot be read; 2 wrong usage, such as an unknown table; 3 the row,
@@ -148,32 +138,39 @@ pub(super) struct Limit {
     limit: u64,
 }
 
-/// Where a command reads.
-#[derive(clap::Args)]
-#[command(about = None, long_about = None)]
-pub(super) struct Source {
-    /// Read the state of the first node that answers, which may be behind. This works without a leader.
-    #[arg(long)]
-    stale: bool,
-    #[command(flatten)]
-    endpoints: Endpoints,
-}
-
 impl State {
     pub(super) async fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+        let source = match &self {
+            Self::Export(_) => None,
+            Self::List(List { source, .. })
+            | Self::Tables { source, .. }
+            | Self::Get { source, .. }
+            | Self::Timers { source, .. }
+            | Self::Events { source, .. }
+            | Self::Key { source, .. } => Some(source),
+        };
+        // A signal drops the command, which removes the rows of a backup.
+        if source.is_some_and(Source::is_backup) {
+            or_signal(self.print(service)).await
+        } else {
+            self.print(service).await
+        }
+    }
+
+    async fn print(self, service: &dyn Service) -> Result<u8, Failure> {
         match self {
             Self::Tables { json, source } => {
-                let reply = source.connect().await?.call(async |node| node.tables().await).await?;
+                let reply = source.connect(service).await?.call(async |node| node.tables().await).await?;
                 if json { print_json(&reply) } else { print_line(summary::text(&reply)) }?;
             }
-            Self::Get { table, key, source } => print_value(&mut source.connect().await?, table, key).await?,
-            Self::List(list) => list.print().await?,
+            Self::Get { table, key, source } => print_value(&mut source.connect(service).await?, table, key).await?,
+            Self::List(list) => list.print(service).await?,
             Self::Timers { key, failed, limit, source } => {
                 let args = StateTimersArgs { key, failed, cursor: None, limit: None };
-                print_timers(&mut source.connect().await?, args, &limit).await?;
+                print_timers(&mut source.connect(service).await?, args, &limit).await?;
             }
             Self::Events { limit, source } => {
-                let mut reader = source.connect().await?;
+                let mut reader = source.connect(service).await?;
                 let read_page = async |cursor: Option<String>, limit| {
                     let args = StateEventsArgs { cursor, limit: Some(limit) };
                     let page = reader.call(async |node| node.events(args.clone()).await).await?;
@@ -182,9 +179,9 @@ impl State {
                 limit.print_pages(read_page, print_json).await?;
             }
             Self::Key { key, caller, source } => {
-                print_uses(&mut source.connect().await?, StateKeyArgs { key, caller }).await?;
+                print_uses(&mut source.connect(service).await?, StateKeyArgs { key, caller }).await?;
             }
-            Self::Export(export) => return export.run(service.new_machine()).await,
+            Self::Export(export) => return export.run(service).await,
         }
         Ok(0)
     }
@@ -203,17 +200,17 @@ async fn print_value(reader: &mut Reader, table: String, key: Option<String>) ->
         Some(StateRow { cut: Some(_), .. }) => Err(Failure::new(format!(
             "this value is too large for the node to send between its commands: `{} {} export --table {table}` has it",
             program_name(),
-            application().state_command()
+            application().name_of("state")
         ))),
         Some(StateRow { value, .. }) => print_line(value),
     }
 }
 
 impl List {
-    async fn print(self) -> Result<(), Failure> {
+    async fn print(self, service: &dyn Service) -> Result<(), Failure> {
         let Self { table, from, prefix, reverse, limit, source } = self;
         let args = StateRowsArgs { table, from, prefix, reverse, ..StateRowsArgs::default() };
-        let mut reader = source.connect().await?;
+        let mut reader = source.connect(service).await?;
         let read_page = async |cursor: Option<String>, limit| {
             let args = StateRowsArgs { cursor, limit: Some(limit), ..args.clone() };
             let page = reader.call(async |node| node.rows(args.clone()).await).await?;
@@ -289,41 +286,4 @@ impl Limit {
         note(format_args!("these are the first {printed}: raise --limit for more"));
         Ok(printed)
     }
-}
-
-impl Source {
-    async fn connect(&self) -> Result<Reader, Failure> {
-        let consistency = if self.stale { Consistency::Stale } else { Consistency::Linearizable };
-        Ok(Reader { nodes: Nodes::new(&self.endpoints).await?, consistency })
-    }
-}
-
-/// Reads the state from whichever node answers.
-struct Reader {
-    nodes: Nodes,
-    consistency: Consistency,
-}
-
-impl Reader {
-    async fn call<T>(&mut self, call: impl AsyncFn(StateReaderStub) -> RpcResult<T>) -> Result<T, Failure> {
-        let options = CallOptions::from(self.consistency).timeout(CALL_TIME);
-        let called = self.nodes.call(async |client| call(StateReaderStub::new(client).with(options.clone())).await);
-        called.await.map_err(explain)
-    }
-}
-
-/// The failure for the error of a node, with a hint for the codes that have a known cause.
-fn explain(NodeError { url, error }: NodeError) -> Failure {
-    let hint = match error.code() {
-        // These are about the arguments, whichever node has answered.
-        Code::InvalidArgument => return Failure::usage(error.message()),
-        Code::NotFound => return Failure::with_code(NOT_FOUND, error.message()),
-        Code::Unimplemented => {
-            let message = format!("{url} has no data directory, or runs an earlier release, where only `export` works");
-            return Failure::new(message).with("code", error.code().as_str());
-        }
-        Code::Unavailable if error.has_reason(NOT_CURRENT) => "; --stale reads what the node has",
-        _ => "",
-    };
-    Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())
 }

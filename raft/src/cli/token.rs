@@ -68,6 +68,9 @@ pub(super) struct Add {
     /// Allow everything, including changes of the members and backups.
     #[arg(long, conflicts_with_all = ["read_prefixes", "write_prefixes", "query", "command", "method"])]
     admin: bool,
+    /// Allow looking at everything and changing nothing: queries, `status`, `state`, `log`, backups and the console.
+    #[arg(long, conflicts_with_all = ["read_prefixes", "write_prefixes", "query", "command", "method", "admin"])]
+    viewer: bool,
     #[command(flatten)]
     file: TokenFile,
     /// Print a JSON object with the name and the token.
@@ -156,8 +159,11 @@ impl List {
     fn run(self) -> Result<(), Failure> {
         for entry in Tokens::read(&self.file.path)?.tokens {
             if self.json {
-                let Entry { name, admin, read, write, allow, old, .. } = entry;
+                let Entry { name, admin, viewer, read, write, allow, old, .. } = entry;
                 let mut object = json!({ "name": name, "admin": admin, "read": read, "write": write, "allow": allow });
+                if viewer {
+                    object["viewer"] = json!(true);
+                }
                 if old {
                     object["old"] = json!(true);
                 }
@@ -219,7 +225,7 @@ impl Remove {
 
 impl Add {
     fn run(self) -> Result<(), Failure> {
-        let Self { name, read, write, query, command, method: methods, admin, file, json } = self;
+        let Self { name, read, write, query, command, method: methods, admin, viewer, file, json } = self;
         let names_keys = !read.is_empty() || !write.is_empty();
         if names_keys && application().extras.key_permissions.is_none() {
             return Err(Failure::usage("this binary has no keys: use --query, --command or --method"));
@@ -241,7 +247,7 @@ impl Add {
         let token = generate()?;
         let allow = MethodPermissions { query, command, methods };
         let sha256 = to_hex(&hash(&token));
-        tokens.tokens.push(Entry { name: name.clone(), sha256, old: false, admin, read, write, allow });
+        tokens.tokens.push(Entry { name: name.clone(), sha256, old: false, admin, viewer, read, write, allow });
         tokens.write(&file.path)?;
         NewToken { name, token, json }.print()
     }

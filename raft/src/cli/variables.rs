@@ -191,6 +191,10 @@ fn with_leading_options_moved(mut command: &Command, arguments: &[OsString]) -> 
                 // The value is the next word.
                 options.extend(rest.next());
             }
+        } else if !command.is_subcommand_required_set() {
+            // The command has a subcommand only for other uses, as `backup` does, and its own arguments begin here.
+            options.push(word);
+            break;
         } else {
             // Anything else is left to clap, as it was typed.
             return arguments.to_vec();

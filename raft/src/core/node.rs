@@ -62,6 +62,8 @@ pub(super) struct Node {
     pub(super) obsolete: Index,
     /// How much of the later entries a leader keeps for nodes that lack them.
     pub(super) kept_log_bytes: usize,
+    /// The last entry that the slowest client has, of those that read the log.
+    pub(super) slowest_reader: Option<Index>,
     /// What waits for the disk, with the position that it needs.
     held: Vec<(Position, Held)>,
     /// What the current step persists.
@@ -116,6 +118,7 @@ impl Node {
             install_position: 0,
             obsolete: 0,
             kept_log_bytes: 0,
+            slowest_reader: None,
             held: Vec::new(),
             ops: Vec::new(),
             effects: Effects::default(),
@@ -263,6 +266,14 @@ impl Node {
         self.memberships.retain(|(since, _)| *since > snapshot.last_index);
         self.memberships.insert(0, (snapshot.last_index, membership));
         self.snapshot = Some(snapshot);
+    }
+
+    /// The last entry that the slowest reader has, if those after it are in the log, and take no more than a leader
+    /// would keep for a member.
+    pub(super) fn reader_behind(&self, index: Index) -> Option<Index> {
+        let last = self.slowest_reader.filter(|last| (self.log.base_index()..index).contains(last))?;
+        let bytes_max = self.kept_log_bytes.max(self.config.transfer_bytes_max);
+        if self.log.estimate_bytes_after(last) <= bytes_max { Some(last) } else { None }
     }
 
     /// Frees the memory of old entries.

@@ -26,6 +26,11 @@ impl Core {
         self.node.kept_log_bytes = bytes;
         self.node.obsolete = self.node.obsolete.max(index);
     }
+
+    /// Lets the next snapshots keep the entries after this one for a client that reads the log, as for a member.
+    pub(crate) fn keep_log_after(&mut self, index: Option<Index>) {
+        self.node.slowest_reader = index;
+    }
 }
 
 impl Leadership {

@@ -46,7 +46,7 @@ pub(crate) enum Inbound {
     /// A caller wants to read.
     Read { answer: Answer<ReadResult> },
     /// A snapshot is on the disk. Entries up to `obsolete` must not stay in the log for nodes that are behind.
-    SnapshotSaved { snapshot: SnapshotMeta, obsolete: Index, kept_log_bytes: usize },
+    SnapshotSaved { snapshot: SnapshotMeta, obsolete: Index, kept_log_bytes: usize, slowest_reader: Option<Index> },
     /// The received part of a snapshot has been removed from the disk.
     SnapshotGivenUp,
     /// A caller wants to hand over the leadership. It is notified once this node does not lead.

@@ -119,8 +119,12 @@ impl RaftHandle {
         // the inner one that of the disk.
         match self.snapshots.save(meta, state, saving, move || logged.get() - before).await {
             Ok(saved) => {
-                let saved =
-                    Inbound::SnapshotSaved { snapshot: saved?, obsolete, kept_log_bytes: saving.kept_log_bytes };
+                let saved = Inbound::SnapshotSaved {
+                    snapshot: saved?,
+                    obsolete,
+                    kept_log_bytes: saving.kept_log_bytes,
+                    slowest_reader: self.log_readers.slowest(),
+                };
                 // A node that has stopped finds the snapshot at its next start.
                 let _ = self.inbox.send(saved).await;
             }

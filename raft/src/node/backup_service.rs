@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use traitwire::{RpcResult, RpcStream};
 
 use super::backups::log_throttled;
+use super::log_stream::LogStream;
 use super::service::NodeService;
 use super::state_service::accepts_stale;
 use crate::access::caller::WatchPermit;
@@ -14,7 +15,7 @@ use crate::backup::{ReadBack, send_chunks};
 use crate::platform;
 use crate::rsm::Frozen;
 use crate::services::backup::{
-    Backup, BackupChunk, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, ReadBackupArgs,
+    Backup, BackupChunk, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, LogChunk, ReadBackupArgs, ReadLogArgs,
 };
 
 /// How long a node may take to catch up with everything that was acknowledged before a backup began.
@@ -28,14 +29,13 @@ impl Backup for NodeService {
         // alone.
         let index = if accepts_stale()? { self.rsm.applied_index() } else { self.leader.read_index().await? };
         let Frozen { meta, state, bytes_estimate } = self.rsm.freeze(index, Instant::now() + CATCH_UP_MAX).await?;
-        let since_epoch = platform::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let header = BackupHeader {
             cluster: self.rsm.raft().cluster().to_owned(),
             revision: meta.last_index,
             term: meta.last_term,
             membership: *meta.membership,
             node: self.rsm.raft().id(),
-            time_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
+            time_ms: u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX),
         };
         // The last piece fails unless the state machine could restore what was read.
         let checked_state = ReadBack::new(state, self.rsm.machine_type().check_state);
@@ -64,10 +64,23 @@ impl Backup for NodeService {
     }
 
     async fn confirm(&self) -> RpcResult<()> {
-        let since_epoch = platform::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.noted.last_backup_time_s.store(since_epoch.as_secs(), Ordering::Relaxed);
+        self.noted.last_backup_time_s.store(since_1970().as_secs(), Ordering::Relaxed);
         Ok(())
     }
+
+    async fn log(&self, args: ReadLogArgs) -> RpcResult<RpcStream<LogChunk>> {
+        let stream = LogStream::open(self.clone(), args)?;
+        Ok(WatchPermit::generate(|chunks| stream.run(chunks)))
+    }
+
+    async fn confirm_log(&self) -> RpcResult<()> {
+        self.noted.last_archive_time_s.store(since_1970().as_secs(), Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+fn since_1970() -> Duration {
+    platform::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 impl NodeService {

@@ -27,6 +27,8 @@ pub(super) struct Noted {
     pub(super) silent_voters: AtomicU64,
     /// In seconds since 1970; 0 if no backup was confirmed since the start.
     pub(super) last_backup_time_s: AtomicU64,
+    /// The same for an archive that had all commands.
+    pub(super) last_archive_time_s: AtomicU64,
     /// The leader, while this node hears from it and cannot call it.
     pub(super) leader_out_of_reach: Mutex<Option<NodeId>>,
 }
@@ -53,6 +55,9 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     });
     gauge("last_backup_time_seconds", "When a saved backup was last reported to the node, or 0", |node| {
         count(node.noted.last_backup_time_s.load(Ordering::Relaxed))
+    });
+    gauge("last_archive_time_seconds", "When an archive last told the node that it has all commands, or 0", |node| {
+        count(node.noted.last_archive_time_s.load(Ordering::Relaxed))
     });
     gauge("term", "The term of the node", |node| count(node.status().term));
     gauge("log_entries", "Entries in the log after the last snapshot", |node| {

@@ -15,7 +15,7 @@ use crate::core::RaftRole;
 use crate::rsm::DynRsm;
 use crate::services::raft::Member;
 use crate::services::rsm::{
-    BatchReply, DropKeysArgs, KeyHolder, KeyHoldersReply, NodeRole, OverviewArgs, OverviewReply, QueryArgs,
+    BatchReply, DropKeysArgs, KeyHolder, KeyHoldersReply, NodeRole, OverviewArgs, OverviewReply, PauseArgs, QueryArgs,
     QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply,
     SubmitArgs, SubmitBatchArgs, SubmitReply, UnreachablePeer, VersionsReply,
 };
@@ -143,6 +143,18 @@ impl Rsm for NodeService {
             match route {
                 Route::Local => self.rsm.drop_keys(args.caller.clone()).await,
                 Route::Remote(stub) => Ok(stub.drop_keys(args.clone()).await?),
+            }
+        };
+        // The 0 is the size of the command, by which the time limit grows.
+        Ok(self.leader.call(0, ask).await?)
+    }
+
+    async fn pause(&self, args: PauseArgs) -> RpcResult<()> {
+        let args = &args;
+        let ask = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.pause(args).await,
+                Route::Remote(stub) => Ok(stub.pause(args.clone()).await?),
             }
         };
         // The 0 is the size of the command, by which the time limit grows.

@@ -29,7 +29,7 @@ use crate::services::replicated::key_header::{self, KeyHeader};
 use crate::services::replicated::key_rules::{BoundKey, KeyRules, submit_with};
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand, KeyHolder,
-    KeyHoldersReply, NumberedCommand, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply,
+    KeyHoldersReply, NumberedCommand, OverviewArgs, OverviewReply, PauseArgs, QueryArgs, QueryBatchArgs, QueryReply,
     ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs,
     SubmitReply, Ticket, UnreachablePeer, VersionsReply,
 };
@@ -416,5 +416,9 @@ impl<S: Rsm> Rsm for Layered<S> {
 
     async fn reset_date(&self) -> RpcResult<()> {
         self.inner.reset_date().await
+    }
+
+    async fn pause(&self, args: PauseArgs) -> RpcResult<()> {
+        self.inner.pause(args).await
     }
 }

@@ -134,6 +134,10 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         Methods::for_services::<R>().command_names()
     }
 
+    fn names_of_command(name: &str) -> Vec<&'static str> {
+        Methods::for_services::<R>().names_of_command(name)
+    }
+
     fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)> {
         Methods::for_services::<R>().service_versions()
     }

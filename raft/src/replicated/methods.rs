@@ -100,6 +100,11 @@ impl Methods {
         self.commands().map(|method| method.name).collect()
     }
 
+    pub(super) fn names_of_command(&self, name: &str) -> Vec<&'static str> {
+        let Some(method) = self.commands().find(|method| method.answers_to(name)) else { return Vec::new() };
+        [&[method.name], method.aliases].concat()
+    }
+
     /// Names the variants that the arguments of commands can have, such as `stock.deliver to:South`.
     pub(super) fn variant_names(&self) -> Vec<String> {
         self.commands().flat_map(|method| with_method(method, variants(method))).collect()

@@ -113,6 +113,7 @@ impl Applier {
         // A replay that has failed may have left the state half changed, so no query may read it.
         status.set_rebuilding(failure.is_some());
         status.applied.set(state.position.index);
+        status.summary().state.last_skipped = state.lookahead.skipped.last().copied().unwrap_or(0);
         // A command is settled once a quorum has run or aborted it. The restored snapshot holds only such commands.
         status.note_settled(state.restored.index);
         let applier = Self {

@@ -114,6 +114,13 @@ impl Effects {
         self.change_timers(|timers| timers.take_due(now_ms))
     }
 
+    /// The first timer, if it is due at this log time.
+    #[cfg(feature = "cli")]
+    pub(super) fn first_due(&self, now_ms: u64) -> Option<Arc<Timer>> {
+        let timers = self.0.timers.lock();
+        if timers.next_due_ms()? <= now_ms { timers.first().cloned() } else { None }
+    }
+
     /// Removes the timer with this key, whenever it is due.
     pub(crate) fn take(&self, key: &str) -> Option<Arc<Timer>> {
         self.change_timers(|timers| timers.cancel(key))

@@ -8,10 +8,15 @@
 pub(crate) mod entries;
 #[cfg(feature = "cli")]
 pub(crate) mod export;
+#[cfg(any(feature = "cli", feature = "bugs"))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the simulator uses a part of this"))]
+pub(crate) mod facts;
 mod fields;
 mod idempotency;
 mod maps;
 mod outline;
+#[cfg(feature = "cli")]
+pub(crate) mod past;
 mod rows;
 mod tables;
 #[cfg(all(test, feature = "tables"))]
@@ -57,27 +62,24 @@ const YEAR_10000_MS: u64 = 253_402_300_800_000;
 impl DynRsm {
     /// Lists the fields of this node's state.
     pub(crate) async fn inspect_tables(&self) -> RpcResult<StateTablesReply> {
-        let (revision, (outline, keys)) =
-            self.inspect(|state| Ok((outline::read(&Roots::new(&*state.machine)), state.dedup.keys.usage()))).await?;
-        Ok(StateTablesReply {
-            revision,
-            fields: outline.fields,
-            more: outline.has_more,
-            timers: self.effects().timer_counts(),
-            idempotency_keys: keys.count,
-            idempotency_key_bytes: keys.bytes,
-        })
+        self.with_state(read_tables).await?
+    }
+
+    pub(crate) async fn inspect_timers(&self, args: StateTimersArgs) -> RpcResult<StateTimersReply> {
+        self.with_state(|state| read_timers(state, &args)).await?
+    }
+
+    pub(crate) async fn inspect_events(&self, args: StateEventsArgs) -> RpcResult<StateEventsReply> {
+        self.with_state(|state| read_events(state, &args)).await?
+    }
+
+    pub(crate) async fn inspect_key(&self, args: StateKeyArgs) -> RpcResult<StateKeyReply> {
+        self.with_state(|state| read_key(state, &args)).await?
     }
 
     /// Reads one row, or a whole field.
     pub(crate) async fn inspect_row(&self, args: StateGetArgs) -> RpcResult<StateGetReply> {
-        let selection = match &args.key {
-            Some(key) => Selection::Key(key),
-            None => Selection::Whole,
-        };
-        let StateRowsReply { revision, table, mut rows, .. } =
-            self.read_page(&args.table, selection, args.value_bytes).await?;
-        Ok(StateGetReply { revision, table, row: rows.pop() })
+        self.read_page(&args.table, selection_for(&args), args.value_bytes).await.map(only_row)
     }
 
     pub(crate) async fn inspect_rows(&self, args: StateRowsArgs) -> RpcResult<StateRowsReply> {
@@ -90,41 +92,78 @@ impl DynRsm {
         selection: Selection<'_>,
         value_bytes: Option<u32>,
     ) -> RpcResult<StateRowsReply> {
-        let value_bytes_max = value_bytes_max(value_bytes, memory_limit());
         // The permit comes before the read, so that only one page of rows is in memory at a time.
         let permit = self.inspections.clone().lock_owned().await;
-        let read = |state: &AppliedState| rows::read(&Roots::new(&*state.machine), name, selection, value_bytes_max);
-        let (revision, Page { name: table, rows, next }) = self.inspect(read).await?;
+        let page = self.with_state(|state| EncodedPage::read(state, name, selection, value_bytes)).await??;
         // `with_disk` only supplies another thread. The permit stays with the work, even if the caller leaves.
-        let decoding = self.raft.with_disk(move || (rows.into_json(value_bytes_max), permit));
-        let (rows, _permit) = decoding.await.map_err(|_| stopping())?;
-        Ok(StateRowsReply { revision, table, rows, next })
+        let decoding = self.raft.with_disk(move || (page.decode(), permit));
+        let (reply, _permit) = decoding.await.map_err(|_| stopping())?;
+        Ok(reply)
+    }
+}
+
+/// A page of rows as it leaves the lock of the state.
+struct EncodedPage {
+    revision: Index,
+    page: Page,
+    value_bytes_max: usize,
+}
+
+impl EncodedPage {
+    fn read(state: &AppliedState, name: &str, selection: Selection<'_>, value_bytes: Option<u32>) -> RpcResult<Self> {
+        let value_bytes_max = value_bytes_max(value_bytes, memory_limit());
+        let page = with_limits(|| rows::read(&Roots::new(&*state.machine), name, selection, value_bytes_max))?;
+        Ok(Self { revision: state.position.index, page, value_bytes_max })
     }
 
-    pub(crate) async fn inspect_timers(&self, args: StateTimersArgs) -> RpcResult<StateTimersReply> {
-        let read = |state: &AppliedState| timers::read_timers(self.effects(), state.supported.services(), &args);
-        let (revision, (timers, next)) = self.inspect(read).await?;
-        Ok(StateTimersReply { revision, now: system_ms().and_then(date), timers, next })
+    fn decode(self) -> StateRowsReply {
+        let Page { name: table, rows, next } = self.page;
+        StateRowsReply { revision: self.revision, table, rows: rows.into_json(self.value_bytes_max), next }
     }
+}
 
-    pub(crate) async fn inspect_events(&self, args: StateEventsArgs) -> RpcResult<StateEventsReply> {
-        let (revision, (commands, next)) = self.inspect(|_| timers::read_events(self.effects(), &args)).await?;
-        Ok(StateEventsReply { revision, commands, next })
+fn selection_for(args: &StateGetArgs) -> Selection<'_> {
+    match &args.key {
+        Some(key) => Selection::Key(key),
+        None => Selection::Whole,
     }
+}
 
-    pub(crate) async fn inspect_key(&self, args: StateKeyArgs) -> RpcResult<StateKeyReply> {
-        let (revision, uses) = self.inspect(|state| idempotency::find_uses(state, &args)).await?;
-        Ok(StateKeyReply { revision, uses })
-    }
+fn only_row(StateRowsReply { revision, table, mut rows, .. }: StateRowsReply) -> StateGetReply {
+    StateGetReply { revision, table, row: rows.pop() }
+}
 
-    /// Calls `read` under the lock of the state, with the limits of a query. Returns the revision too.
-    async fn inspect<T>(&self, read: impl FnOnce(&AppliedState) -> RpcResult<T>) -> RpcResult<(Index, T)> {
-        let read_with_limits = |state: &AppliedState| {
-            let found = meter::query("backup.state", || read(state)).flatten()?;
-            Ok((state.position.index, found))
-        };
-        self.with_state(read_with_limits).await?
-    }
+/// Calls `read` with the limits of a query.
+fn with_limits<T>(read: impl FnOnce() -> RpcResult<T>) -> RpcResult<T> {
+    meter::query("backup.state", read).flatten()
+}
+
+fn read_tables(state: &AppliedState) -> RpcResult<StateTablesReply> {
+    let outline = with_limits(|| Ok(outline::read(&Roots::new(&*state.machine))))?;
+    let keys = state.dedup.keys.usage();
+    Ok(StateTablesReply {
+        revision: state.position.index,
+        fields: outline.fields,
+        more: outline.has_more,
+        timers: state.handles.effects.timer_counts(),
+        idempotency_keys: keys.count,
+        idempotency_key_bytes: keys.bytes,
+    })
+}
+
+fn read_timers(state: &AppliedState, args: &StateTimersArgs) -> RpcResult<StateTimersReply> {
+    let (timers, next) = with_limits(|| timers::read_timers(&state.handles.effects, state.supported.services(), args))?;
+    Ok(StateTimersReply { revision: state.position.index, now: system_ms().and_then(date), timers, next })
+}
+
+fn read_events(state: &AppliedState, args: &StateEventsArgs) -> RpcResult<StateEventsReply> {
+    let (commands, next) = with_limits(|| timers::read_events(&state.handles.effects, args))?;
+    Ok(StateEventsReply { revision: state.position.index, commands, next })
+}
+
+fn read_key(state: &AppliedState, args: &StateKeyArgs) -> RpcResult<StateKeyReply> {
+    let uses = with_limits(|| idempotency::find_uses(state, args))?;
+    Ok(StateKeyReply { revision: state.position.index, uses })
 }
 
 /// The longest JSON of one value, given what the caller asks for and the memory of the node.

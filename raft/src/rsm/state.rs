@@ -13,6 +13,12 @@ pub(super) mod limits;
 pub(super) mod lock;
 mod panics;
 pub(super) mod parts;
+mod pauses;
+#[cfg(any(feature = "cli", feature = "bugs"))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the simulator uses a part of this"))]
+pub(crate) mod playback;
+#[cfg(feature = "cli")]
+pub(crate) mod rerun;
 pub(super) mod run;
 pub(super) mod sessions;
 pub(super) mod snapshot;
@@ -33,6 +39,7 @@ use self::halt::Halt;
 use self::limits::Limits;
 use self::panics::Panics;
 use self::parts::Parts;
+use self::pauses::Pauses;
 use self::run::KeyedCommand;
 use self::sessions::{NewSession, SessionNames, Sessions};
 use self::snapshot::RestoredSnapshot;
@@ -76,6 +83,7 @@ pub(super) struct AppliedState {
     /// `None` until the log has limits.
     pub(super) limits: Option<Limits>,
     panics: Panics,
+    pub(super) pauses: Pauses,
     pub(super) failed_upgrade: Option<FailedUpgrade>,
     pub(super) digests: DigestTracker,
     /// For the next binary, since the newest snapshot may be older than the data in a field.
@@ -201,6 +209,7 @@ impl AppliedState {
             dedup,
             limits: None,
             panics: Panics::default(),
+            pauses: Pauses::default(),
             failed_upgrade: None,
             digests: DigestTracker::default(),
             known_fields: KnownFields::default(),

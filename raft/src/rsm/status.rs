@@ -13,6 +13,7 @@ use self::watermark::Watermark;
 use super::idempotency::KeyUsage;
 use super::machine::version::{RsmVersion, Versions};
 use super::state::upgrades::FailedUpgrade;
+use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, MarkDigests, MemoryLimits, NodeId};
 use crate::services::rsm::StateCheck;
 
@@ -66,6 +67,8 @@ pub(super) struct StateSummary {
     pub(super) is_memory_short: bool,
     /// The size of the plain state when an atomic command last copied it.
     pub(super) copied_bytes: Option<usize>,
+    /// The last entry that an operator has this node skip; 0 if there is none.
+    pub(super) last_skipped: Index,
 }
 
 /// Where consistency checks and panics stand.
@@ -110,6 +113,7 @@ pub(super) struct SnapshotSummary {
     pub(super) saved_extra_bytes: u64,
     /// The size of the idempotency keys in it.
     pub(super) saved_key_bytes: u64,
+    pub(super) saved_calendar: Option<LogCalendar>,
 }
 
 /// What snapshots need of this node if it leads.

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire::{RpcError, RpcResult, RpcStream};
 
-use super::raft::{Index, Membership, NodeId, SnapshotBytes, Term};
+use super::raft::{ClusterId, Index, Membership, NodeId, SnapshotBytes, Term};
 use super::rsm::StateCheck;
 
 /// Backups of a running cluster. Any node that follows the leader takes these calls, and reads a backup from its own
@@ -41,6 +41,63 @@ pub trait Backup: Send + Sync {
     async fn confirm(&self) -> RpcResult<()> {
         Err(RpcError::unimplemented("this node does not note backups").not_executed())
     }
+
+    /// Sends the entries that this node has applied, as far back as its log has them. The first chunk comes at once,
+    /// and then at least one in each second. The stream fails with `unavailable` if the node falls behind its cluster.
+    async fn log(&self, args: ReadLogArgs) -> RpcResult<RpcStream<LogChunk>> {
+        let _ = args;
+        Err(RpcError::unimplemented("this node does not send its log").not_executed())
+    }
+
+    /// Reports that an archive has all commands up to now. The node notes the time for its metrics.
+    #[rpc(idempotent, timeout = "2s")]
+    async fn confirm_log(&self) -> RpcResult<()> {
+        Err(RpcError::unimplemented("this node does not note archives").not_executed())
+    }
+}
+
+/// Which entries to read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ReadLogArgs {
+    /// The last entry that the caller has. If the next one has left the log, the oldest one comes first.
+    #[serde(default)]
+    pub after: Index,
+    /// Whether to go on with new entries. Otherwise the stream ends at the last one that the node has now.
+    #[serde(default)]
+    pub follow: bool,
+}
+
+/// A batch of consecutive entries, or a part of one. A batch without entries says that the node is alive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LogChunk {
+    /// The cluster whose log this is.
+    pub cluster_id: Option<ClusterId>,
+    /// The entry before the batch.
+    pub after: Index,
+    /// The last entry of the batch.
+    pub last: Index,
+    /// The next bytes of its entries, as the files of an archive hold them.
+    pub data: SnapshotBytes,
+    /// Whether the next chunk continues the batch.
+    pub more: bool,
+    /// The last entry that the node has applied.
+    pub applied: Index,
+    /// The log before this revision is not the whole history, so an archive needs a backup of it or of a later one.
+    pub history_from: Index,
+    /// The dates of the entries around the node's newest snapshot, if it knows them.
+    pub calendar: Option<LogCalendar>,
+}
+
+/// What turns the log time of entries into dates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LogCalendar {
+    /// The entry after which this holds.
+    pub revision: Index,
+    /// The date at which log time was 0, in milliseconds since 1970-01-01 00:00 UTC.
+    pub offset_ms: u64,
 }
 
 /// A part of a backup file.

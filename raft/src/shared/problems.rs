@@ -94,6 +94,8 @@ pub(crate) enum MachineProblem {
     OverdueTimers,
     /// The date stands still, because a clock was ahead.
     Date,
+    /// An operator has paused a command.
+    Paused,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,5 +1,6 @@
 //! Clusters of processes as an operator runs them: members, identity, backups, certificates and slow links.
 
+mod archive;
 mod backup;
 mod balancers;
 mod bounds;

@@ -2,13 +2,14 @@
 //! lead somewhere.
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::reader::{STOP_SERVER, follow_comments};
 use crate::common::process::{example, free_ports};
-use crate::common::script::{local_script, run_script};
+use crate::common::script::{local_script, run_script, run_script_within};
 
 /// The pages whose commands are run here, each in a folder of its own.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 11] = [
     "change-a-service.md",
     "clients.md",
     "documents.md",
@@ -19,6 +20,7 @@ const PAGES: [&str; 10] = [
     "benchmarks.md",
     "operating/run-nodes.md",
     "operating/state.md",
+    "operating/undo-a-mistake.md",
 ];
 /// The pages whose programs and commands make a crate of their own.
 const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
@@ -103,6 +105,24 @@ async fn state() {
     let (out, _) = run_script(&(path + &commands + STOP_SERVER), directory.path(), port).await;
     let row = r#"{"number":1,"task":"print the invoices","attempt":1,"worker":null}"#;
     assert_contains(&out, &[row, r#""method":"jobs.add","reply":1"#, "\ntrue\n", r#""arguments":{"seconds":600}"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undo_a_mistake() {
+    let port = free_ports(3);
+    let directory = tempfile::tempdir().unwrap();
+    let programs = ["jobs", "counter", "counter_v2"].map(|name| example(name).parent().unwrap().display().to_string());
+    let path = format!("PATH={}:$PATH\n", programs.join(":"));
+    let commands = local_script(&follow_comments(&read("docs/operating/undo-a-mistake.md")), port);
+    let script = path + &commands + STOP_SERVER;
+    // The page goes through two incidents, each with a cluster of its own.
+    let (out, _) = run_script_within(Duration::from_secs(300), &script, directory.path(), port).await;
+    let restored_jobs = r#"["print the invoices","water the plants","pay the rent"]"#;
+    assert_contains(
+        &out,
+        &[restored_jobs, r#"{"method":"counter.add","reply":7,"rerun":{"outcome":"ok","reply":10}}"#],
+    );
+    assert!(out.ends_with("\n10\n"), "{out}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

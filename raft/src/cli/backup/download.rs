@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use traitwire::http::{HeaderValue, header};
@@ -13,6 +13,7 @@ use traitwire::{Bytes, CallOptions, Code, RpcClient, RpcError, RpcResult};
 use crate::backup::{Reader, Summary, send_chunks};
 use crate::cli::failure::Failure;
 use crate::cli::output::write_failure;
+use crate::cli::progress::progress;
 use crate::services::backup::{Backup as _, BackupChunk, BackupReply, BackupStub, EndBackupArgs};
 use crate::storage::is_disk_full;
 
@@ -45,17 +46,19 @@ pub(in crate::cli) struct Unsaved {
     pub(in crate::cli) failure: Failure,
     /// Whether deleting an older backup may help.
     pub(super) is_disk_full: bool,
+    /// How much of the backup its file had taken.
+    pub(super) fitting_bytes: u64,
 }
 
 impl Unsaved {
     pub(super) fn caused_by(error: &io::Error, failure: Failure) -> Self {
-        Self { failure, is_disk_full: is_disk_full(error) }
+        Self { failure, is_disk_full: is_disk_full(error), fitting_bytes: 0 }
     }
 }
 
 impl From<Failure> for Unsaved {
     fn from(failure: Failure) -> Self {
-        Self { failure, is_disk_full: false }
+        Self { failure, is_disk_full: false, fitting_bytes: 0 }
     }
 }
 
@@ -200,18 +203,6 @@ impl<W: Write> Read for Tee<W> {
         let bytes = self.unread.split_to(buffer.len().min(self.unread.len()));
         buffer[..bytes.len()].copy_from_slice(&bytes);
         Ok(bytes.len())
-    }
-}
-
-/// A progress bar, or a counter if the length is unknown. It is shown only on a terminal.
-pub fn progress(bytes: Option<u64>) -> ProgressBar {
-    let (bar, template) = match bytes {
-        Some(bytes) => (ProgressBar::new(bytes), "{bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta}"),
-        None => (ProgressBar::no_length(), "{spinner} {bytes} {bytes_per_sec}"),
-    };
-    match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
     }
 }
 

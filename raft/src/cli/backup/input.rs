@@ -1,13 +1,18 @@
-//! Opens the backup or the snapshot that a command reads: a file, the newest of a series, or standard input.
+//! Opens the state that a command reads: a file, standard input, or a moment of an archive.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use super::{STANDARD, series};
-use crate::backup::BackupError;
+use super::STANDARD;
+use crate::backup::{BackupError, Reader};
+use crate::cli::archive::Archive;
+use crate::cli::archive::past::{Past, Until, load, new_playback};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
+use crate::rsm::DynMachine;
+use crate::rsm::playback::Playback;
 
 /// What a command reads.
 pub(in crate::cli) struct Input {
@@ -24,7 +29,8 @@ pub(in crate::cli) struct RegularFile {
 }
 
 impl Input {
-    /// `verb` says what the command does, such as `restoring`, for the line that names the backup of a series.
+    /// From a directory it takes the newest backup. `verb` says what the command does,
+    /// such as `checking`, for the line that names it.
     pub(in crate::cli) fn open(path: &Path, verb: &str) -> Result<Self, Failure> {
         if path == Path::new(STANDARD) {
             if io::stdin().is_terminal() {
@@ -32,17 +38,45 @@ impl Input {
             }
             return Ok(Self { name: "standard input".to_owned(), regular_file: None, reader: Box::new(io::stdin()) });
         }
-        let mut path = path.to_owned();
-        // Listing succeeds only for a directory. The list has the oldest backup first.
-        if let Ok(mut backups) = series::list(&path) {
-            let no_backup =
-                || Failure::new(format!("{} has no backup of `backup --keep`: name a file", path.display()));
-            path = backups.pop().ok_or_else(no_backup)?;
-            note(format_args!("{verb} {}", path.display()));
-            if let Some(other) = series::newest_of_another_cluster(backups, &path) {
-                note(format_args!("warning: {} is of another cluster: if you mean that one, name it", other.display()));
-            }
+        if !path.is_dir() {
+            return Self::open_file(path.to_owned());
         }
+        let archive = Archive::open(path, None)?;
+        let newest = archive.backups.last().expect("an open archive has a backup");
+        // Nothing says what a backup without a header has held, so an older one must not pass for it.
+        let later = archive.unreadable.iter().rev().find(|unreadable| unreadable.path > newest.path);
+        let path = later.map_or(&newest.path, |unreadable| &unreadable.path);
+        note(format_args!("{verb} {}", path.display()));
+        Self::open_file(path.clone())
+    }
+
+    /// The same, but from an archive it takes the state of a moment, in the form of a backup. If that needs the log,
+    /// `machine` applies it, with its rows in `scratch`.
+    pub(in crate::cli) fn open_moment(
+        path: &Path,
+        until: &Until,
+        verb: &str,
+        machine: Box<dyn DynMachine>,
+        scratch: &Path,
+    ) -> Result<Self, Failure> {
+        let Some(archive) = until.open(path)? else { return Self::open(path, verb) };
+        let route = archive.route(until.until)?;
+        if route.target.revision == route.base.revision() {
+            note(format_args!("{verb} {}", route.base.path.display()));
+            return Self::open_file(route.base.path.clone());
+        }
+        note(format_args!("{verb} {} and the log up to {}", route.base.path.display(), route.target));
+        Self::of_past(path, archive.restore(route, new_playback(machine, scratch)?)?)
+    }
+
+    pub(in crate::cli) fn of_past(archive: &Path, past: Past) -> Result<Self, Failure> {
+        if let Some(pauses) = past.playback.pauses() {
+            note(format_args!("at that moment, {pauses}"));
+        }
+        Ok(Self { name: archive.display().to_string(), regular_file: None, reader: Box::new(past.into_backup()?) })
+    }
+
+    fn open_file(path: PathBuf) -> Result<Self, Failure> {
         let name = path.display().to_string();
         let file = File::open(&path).map_err(|error| Failure::new(format!("cannot read {name}: {error}")))?;
         let metadata = file.metadata().ok().filter(|metadata| metadata.is_file());
@@ -60,6 +94,20 @@ impl Input {
         let path = self.regular_file.as_ref().map(|file| file.path.as_path());
         crate::backup::StateFile::open(self.reader, path)
     }
+}
+
+/// Restores a backup, or a moment of an archive, to a playback.
+pub(in crate::cli) fn load_moment(path: &Path, until: &Until, mut playback: Playback) -> Result<Playback, Failure> {
+    if let Some(archive) = until.open(path)? {
+        let route = archive.route(until.until)?;
+        note(format_args!("reading {}", route.target));
+        return Ok(archive.restore(route, playback)?.playback);
+    }
+    let input = Input::open(path, "reading")?;
+    let bytes = input.bytes();
+    let backup = Reader::open(BufReader::new(input.reader)).map_err(|error| unreadable(&input.name, &error))?;
+    load(&mut playback, &input.name, backup, bytes, BTreeSet::new())?;
+    Ok(playback)
 }
 
 /// The failure of a command that cannot read the input with this name. It has the offset of any damage.

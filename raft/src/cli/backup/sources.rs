@@ -1,23 +1,20 @@
 //! Chooses the node that a backup comes from, and the next one if that fails.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use traitwire::{Code, RpcClient, RpcError};
 use traitwire_raft_client::replicated::Consistency;
 
 use super::download::Download;
 use crate::cli::arguments::{Endpoints, attempts};
 use crate::cli::failure::Failure;
+use crate::cli::node_order::Wanted;
 use crate::cli::output::note;
 use crate::services::backup::BackupReply;
-use crate::services::raft::Index;
-use crate::services::rsm::{Agreement, NodeRole, Rsm, RsmStub, StatusReply};
+use crate::services::rsm::Agreement;
 
-/// How long a node may take to report its role, by which the nodes are ordered.
-const STATUS_TIME: Duration = Duration::from_secs(1);
 /// The pause before another attempt, in which a load balancer can notice a dead node.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -39,7 +36,12 @@ pub(in crate::cli) struct Begun {
 impl Sources {
     /// Each node is tried once. A single URL, which may be a load balancer, is tried several times.
     pub(in crate::cli) async fn find(endpoints: &Endpoints, consistency: Consistency) -> Result<Self, Failure> {
-        let nodes = nodes(endpoints, consistency).await?;
+        let is_stale = consistency == Consistency::Stale;
+        let found = endpoints.find(if is_stale { Wanted::Furthest } else { Wanted::Follower }).await?;
+        let mut nodes = Vec::new();
+        for (url, client) in found.clients(None) {
+            nodes.push((url, if is_stale { client.with(consistency.into()) } else { client }));
+        }
         Ok(Self { untried: VecDeque::from_iter(attempts(nodes)), first_failure: None })
     }
 
@@ -63,57 +65,6 @@ impl Sources {
     pub(super) fn note_failure(&mut self, url: &str, error: &RpcError) {
         self.first_failure.get_or_insert_with(|| failed(url, error));
     }
-}
-
-/// How suitable a node is as the source of a backup, best first. Followers come first, to spare the leader.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Preference {
-    /// For a stale backup, only the revision counts.
-    Applied(Reverse<Index>),
-    Follower,
-    Learner,
-    LeaderOrCandidate,
-    KnowsNoLeader,
-    NoAnswer,
-}
-
-impl Preference {
-    fn for_node(status: &StatusReply, consistency: Consistency) -> Self {
-        if consistency == Consistency::Stale {
-            return Self::Applied(Reverse(status.applied_index));
-        }
-        if status.leader.is_none() {
-            return Self::KnowsNoLeader;
-        }
-        match status.role {
-            NodeRole::Follower => Self::Follower,
-            NodeRole::Learner => Self::Learner,
-            NodeRole::Leader | NodeRole::Candidate => Self::LeaderOrCandidate,
-        }
-    }
-}
-
-/// Asks all nodes for their status at once, and returns them in the order of their [`Preference`].
-async fn nodes(endpoints: &Endpoints, consistency: Consistency) -> Result<Vec<(String, RpcClient)>, Failure> {
-    let mut asked = Vec::new();
-    // This fails if the nodes belong to several clusters. The clients have no deadline.
-    for (url, client) in endpoints.in_one_cluster().await?.clients(None) {
-        let stub = RsmStub::new(client.clone());
-        let status = tokio::spawn(async move { timeout(STATUS_TIME, stub.status()).await });
-        let client = if consistency == Consistency::Stale { client.with(consistency.into()) } else { client };
-        asked.push(((url, client), status));
-    }
-    let mut nodes = Vec::new();
-    for (node, status) in asked {
-        // The task, the time limit and the call can each fail.
-        let preference = match status.await {
-            Ok(Ok(Ok(status))) => Preference::for_node(&status, consistency),
-            Ok(_) | Err(_) => Preference::NoAnswer,
-        };
-        nodes.push((preference, node));
-    }
-    nodes.sort_by_key(|(preference, _)| *preference);
-    Ok(nodes.into_iter().map(|(_, node)| node).collect())
 }
 
 /// The failure of a backup from the node at `url`, with a hint for the codes that have a known cause.

@@ -7,7 +7,7 @@ use traitwire::log::Excerpt;
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{escaped, write_failure};
-use crate::rsm::inspect::entries::{EntryDates, EntryDescription};
+use crate::rsm::inspect::entries::{EntryDates, EntryDescription, Repeats};
 use crate::storage::directory::{SnapshotScan, newest_state};
 use crate::storage::wal::{Inspection, Line, Verdict, inspect_with_commands, remains};
 use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
@@ -34,6 +34,7 @@ pub(super) fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failur
         };
     }
     let mut dates = entry_dates(&disk);
+    let mut repeats = Repeats::default();
     // The closure gets each record of the log. `last` below has the index and the term of the last entry.
     let inspected = inspect_with_commands(&disk, &mut |line, command| {
         has_records = true;
@@ -41,6 +42,7 @@ pub(super) fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failur
             let mut entry = describe(&line, command);
             if let (Some(index), Some(entry)) = (line.index, &mut entry) {
                 dates.add_date(index, entry);
+                entry.repeats = repeats.note(index, entry);
             }
             written = match format {
                 Format::Text => print_line(&mut out, &line, entry.as_ref()),
@@ -155,6 +157,7 @@ fn entry_text(entry: &EntryDescription) -> String {
     words.push(Excerpt(entry.method.as_deref().unwrap_or(entry.action)).to_string());
     words.extend(entry.arguments.as_deref().map(|arguments| Excerpt(arguments).to_string()));
     words.extend(entry.caller.as_deref().map(|caller| format!("by {caller:?}")));
+    words.extend(entry.repeats.map(|first| format!("(repeats entry {first})")));
     format!(": {}", words.join(" "))
 }
 
@@ -170,6 +173,9 @@ fn line_json(line: &Line, entry: Option<&EntryDescription>) -> String {
     let Some(arguments) = &entry.arguments else { return json.to_string() };
     json["caller"] = entry.caller.clone().into();
     json["method"] = entry.method.clone().into();
+    if let Some(first) = entry.repeats {
+        json["repeats"] = first.into();
+    }
     // The arguments are added as text, because a `Value` would round large numbers.
     let mut text = json.to_string();
     text.pop();

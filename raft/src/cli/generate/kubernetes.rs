@@ -19,11 +19,13 @@ use self::settings::{NODES_MAX, Settings};
 use self::values::{plain_name, to_name};
 use crate::Caller;
 use crate::cli::application::variable_prefix;
+use crate::cli::archive::point::{Point, point};
 use crate::cli::backup::STANDARD as STANDARD_INPUT;
 use crate::cli::cert::{self, Files};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
 use crate::program_name::program_name;
+use crate::services::raft::ClusterId;
 
 const PORT: u16 = 7101;
 const METRICS_PORT: u16 = 7102;
@@ -79,7 +81,8 @@ type Values = BTreeMap<&'static str, String>;
 
 /// Print the manifests of a secured cluster for Kubernetes.
 ///
-/// They describe the nodes with their volumes, a Service for clients, and scheduled backups. After `traitwire cert ca`:
+/// They describe the nodes with their volumes, a Service for clients, and scheduled backups or an archive.
+/// After `traitwire cert ca`:
 ///
 /// traitwire generate kubernetes --image IMAGE --machines 3 --certs traitwire-certs | kubectl apply -f -
 ///
@@ -104,6 +107,12 @@ pub(in crate::cli) struct Kubernetes {
     /// backups, `newest`, or `-` for a file that you send with `kubectl attach`.
     #[arg(long, value_name = "FILE", value_parser = plain_name)]
     restore: Option<String>,
+    /// With `--restore newest`, restore the archive up to this revision or time.
+    #[arg(long, value_name = "MOMENT", requires = "restore", value_parser = point)]
+    until: Option<Point>,
+    /// With `--restore newest`, the id of the cluster, if the volume has the backups of several.
+    #[arg(long, value_name = "ID", requires = "restore")]
+    from_cluster: Option<ClusterId>,
     /// Print only a Job that turns the volume of the pod with this number into a new cluster, after the quorum is lost.
     #[arg(long, value_name = "POD", value_parser = clap::value_parser!(u64).range(..NODES_MAX))]
     #[arg(conflicts_with = "restore")]
@@ -134,6 +143,7 @@ impl Kubernetes {
                 name => format!("/backups/{name}"),
             };
             values.insert("backup", backup);
+            values.insert("restore_options", self.restore_options());
             values.insert("reads_stdin", (file == STANDARD_INPUT).to_string());
             return Ok(fill(include_str!("restore.yaml"), &values));
         }
@@ -156,7 +166,19 @@ impl Kubernetes {
         } else if cluster.settings.machines.is_none() {
             note("traitwire: without --machines, a drain can leave two nodes on one machine");
         }
-        Ok(secrets + &fill(include_str!("cluster.yaml"), &values))
+        let has_archive = cluster.settings.archive.is_some();
+        let backups = if has_archive { include_str!("archive.yaml") } else { include_str!("backup.yaml") };
+        Ok(secrets + &fill(include_str!("cluster.yaml"), &values) + &fill(backups, &values))
+    }
+
+    /// The further items in the list of arguments of `restore`. A time is in UTC, since the Job runs later and elsewhere.
+    fn restore_options(&self) -> String {
+        let until = self.until.map(|until| match until {
+            Point::Revision(revision) => format!(r#", --until, "{revision}""#),
+            Point::Date(_) => format!(r#", --until, "{until}""#),
+        });
+        let cluster = self.from_cluster.map(|cluster_id| format!(r#", --from-cluster, "{cluster_id}""#));
+        until.into_iter().chain(cluster).collect()
     }
 }
 
@@ -212,6 +234,7 @@ impl<'a> Cluster<'a> {
             ("data_claim", self.claim(settings.storage.as_deref())),
             ("backup_claim", self.claim(settings.backup_storage.as_deref())),
             ("backup_schedule", settings.backup_schedule.as_deref().unwrap_or("0 3 * * *").to_owned()),
+            ("archive_keep", settings.archive.clone().unwrap_or_default()),
             ("backup_keep", settings.backup_keep.unwrap_or(7).to_string()),
         ]);
         for (placeholder, line) in TOKEN_LINES {

@@ -26,7 +26,7 @@ spec:
       <pod>
       containers:
         - name: restore
-          args: [restore, "<backup>", --data, /var/lib/<program>/data]
+          args: [restore, "<backup>", --data, /var/lib/<program>/data<restore_options>]
           stdin: <reads_stdin>
           stdinOnce: <reads_stdin>
           <container>

@@ -13,6 +13,7 @@ use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};
 
 use crate::Caller;
 use crate::WatchPermit;
+use crate::access::caller::Viewer;
 use crate::cli::application::application;
 use crate::cli::extras::KeyPermissions;
 use crate::cli::failure::Failure;
@@ -78,7 +79,10 @@ impl Recognized {
     /// Whether the caller could be allowed this method, given the right arguments. This only decides which MCP tools
     /// it is shown; `check` decides about each call.
     fn may_try(&self, call: &Call) -> bool {
-        let Entry { name, allow, admin, read, write, .. } = &self.entry;
+        let Entry { name, allow, admin, viewer, read, write, .. } = &self.entry;
+        if *viewer {
+            return Viewer::check(call).is_ok();
+        }
         // `read` and `write` are prefixes of keys. One for writing also allows reading.
         let has_fitting_prefix = !write.is_empty() || (call.is_read_only() && !read.is_empty());
         let may_use_keys = self.keys.is_some() && has_fitting_prefix;
@@ -89,7 +93,11 @@ impl Recognized {
     /// permissions for keys decide. Returns the arguments with which the call goes on, because those permissions may
     /// rewrite them, as the store does to confine a caller to its own leases.
     async fn check(&self, call: &Call) -> RpcResult<Bytes> {
-        let Entry { name, allow, .. } = &self.entry;
+        let Entry { name, allow, viewer, .. } = &self.entry;
+        if *viewer {
+            Viewer::check(call)?;
+            return Ok(call.arguments.clone());
+        }
         let check_method = || allow.check(name, call, &application().services);
         let Some(keys) = &self.keys else {
             check_method()?;
@@ -139,6 +147,9 @@ impl TokenFile {
         let headers = Arc::downgrade(&call.headers);
         let extensions = Arc::downgrade(&call.extensions);
         call.set_extension(recognized.caller.clone());
+        if recognized.entry.viewer {
+            call.set_extension(Viewer);
+        }
         let extended = Arc::clone(&call.extensions);
         *last = Some(LastCaller { headers, extensions, hash, recognized: Arc::downgrade(&recognized), extended });
         Ok(Some(recognized))

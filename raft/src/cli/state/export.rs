@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use tempfile::Builder;
-use tokio::sync::oneshot;
 use traitwire_raft_client::replicated::Consistency;
 
 use self::lines::{Exported, Lines};
 use crate::backup::{BackupError, StateFile};
+use crate::cli::application::Service;
+use crate::cli::archive::past::{Scratch, Until};
 use crate::cli::arguments::Endpoints;
 use crate::cli::backup::input::{Input, unreadable};
 use crate::cli::backup::sources::{Begun, Sources, failed};
@@ -35,9 +36,12 @@ use crate::rsm::inspect::export::{ExportError, export};
 /// Exit codes: 0 the export is complete; 1 it is not; 2 wrong usage, such as an unknown table.
 #[derive(clap::Args)]
 pub(crate) struct Export {
-    /// Read this backup in place of a cluster: a file, `-` for standard input, or a directory of `backup --keep`.
-    #[arg(long, value_name = "FILE")]
+    /// Read this backup in place of a cluster: a file, `-` for standard input, or the directory of a series or an
+    /// archive.
+    #[arg(long, visible_alias = "backup", value_name = "FILE")]
     from: Option<PathBuf>,
+    #[command(flatten)]
+    until: Until,
     /// Export only this table or field.
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
@@ -71,24 +75,38 @@ enum Stopped {
 }
 
 impl Export {
-    pub(super) async fn run(self, machine: Box<dyn DynMachine>) -> Result<u8, Failure> {
-        let only = self.table.clone();
+    pub(super) async fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+        if self.until.is_given() && self.from.is_none() {
+            return Err(Failure::usage("a cluster has only its present state: name an archive with --from"));
+        }
+        // A signal drops the future, which removes the unfinished file and the rows of a replay.
         match self.out.clone().filter(|path| path != Path::new(STANDARD)) {
-            // A signal drops the future, which removes the unfinished file.
-            Some(path) => or_signal(self.write_file(machine, &path)).await,
-            None => self.read(Job { machine, only, out: Box::new(io::stdout()), out_path: None }).await?.report(),
+            Some(path) => or_signal(self.write_file(service, &path)).await,
+            None if self.from.is_some() => or_signal(self.print(service)).await,
+            None => self.print(service).await,
         }
     }
 
+    async fn print(&self, service: &dyn Service) -> Result<u8, Failure> {
+        let job = Job {
+            machine: service.new_machine(),
+            only: self.table.clone(),
+            out: Box::new(io::stdout()),
+            out_path: None,
+        };
+        self.read(service, job).await?.report()
+    }
+
     /// Writes a temporary file, syncs it and renames it, so that no file with the name of the export is cut off.
-    async fn write_file(&self, machine: Box<dyn DynMachine>, path: &Path) -> Result<u8, Failure> {
+    async fn write_file(&self, service: &dyn Service, path: &Path) -> Result<u8, Failure> {
         let cannot = |error: io::Error| cannot_write(path, &error);
         self.check_target(path)?;
         let directory = directory_of(path);
         let file = Builder::new().prefix(".traitwire-export-").tempfile_in(directory).map_err(cannot)?;
         let out = Box::new(file.reopen().map_err(cannot)?);
-        let job = Job { machine, only: self.table.clone(), out, out_path: Some(path.to_owned()) };
-        let exported = self.read(job).await?;
+        let job =
+            Job { machine: service.new_machine(), only: self.table.clone(), out, out_path: Some(path.to_owned()) };
+        let exported = self.read(service, job).await?;
         let if_exists = if self.force { IfExists::Replace } else { IfExists::Fail };
         publish(file, path, if_exists).map_err(cannot)?;
         exported.report()
@@ -111,29 +129,26 @@ impl Export {
         Err(Failure::usage(format!("{} {problem}", path.display())))
     }
 
-    async fn read(&self, job: Job) -> Result<Exported, Failure> {
+    async fn read(&self, service: &dyn Service, job: Job) -> Result<Exported, Failure> {
         match &self.from {
-            Some(path) => read_file(Input::open(path, "exporting")?, job).await,
+            Some(path) => read_file(path.clone(), self.until.clone(), service.new_machine(), job).await,
             None if self.stale => read_cluster(&self.endpoints, Consistency::Stale, job).await,
             None => read_cluster(&self.endpoints, Consistency::Linearizable, job).await,
         }
     }
 }
 
-async fn read_file(input: Input, job: Job) -> Result<Exported, Failure> {
-    let name = input.name.clone();
-    let progress = job.progress(input.bytes());
-    let (sender, done) = oneshot::channel();
-    let work = move || {
+/// `machine` replays the log of an archive.
+async fn read_file(path: PathBuf, until: Until, machine: Box<dyn DynMachine>, job: Job) -> Result<Exported, Failure> {
+    let work = move |scratch: &Path| {
+        let input = Input::open_moment(&path, &until, "exporting", machine, scratch)?;
+        let name = input.name.clone();
+        let progress = job.progress(input.bytes());
         let exported = input.into_state_file().map_err(Stopped::Input).and_then(|file| job.run(file, &progress));
         progress.finish_and_clear();
-        // This fails only after a signal.
-        let _ = sender.send(exported);
+        exported.map_err(|stopped| stopped.into_failure(&name))
     };
-    // Unlike a blocking task, a thread does not keep the process from exiting after a signal.
-    std::thread::Builder::new().name("export".to_owned()).spawn(work).map_err(Failure::new)?;
-    let exported = done.await.map_err(|_| Failure::new("the export has panicked"))?;
-    exported.map_err(|stopped| stopped.into_failure(&name))
+    Scratch::new().run(work).await
 }
 
 /// Exports a backup of the first node that begins one. No other node can continue it, since lines have been written.

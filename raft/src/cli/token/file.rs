@@ -12,8 +12,10 @@ use crate::cli::files::replace;
 
 /// The format that adds `allow` to format 1.
 const FORMAT_WITH_METHODS: u8 = 2;
-/// The newest format. It adds `old`.
-const FORMAT: u8 = 3;
+/// The format that adds `old`.
+const FORMAT_WITH_ROTATION: u8 = 3;
+/// The newest format. It adds `viewer`.
+const FORMAT: u8 = 4;
 
 /// The contents of the file.
 #[derive(Default, Serialize, Deserialize)]
@@ -37,6 +39,8 @@ pub(in crate::cli) struct Entry {
     pub(super) old: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::cli) admin: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::cli) viewer: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) read: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -74,7 +78,8 @@ impl Entry {
     /// What the token allows, in words.
     pub(super) fn summary(&self) -> String {
         let mut parts = Vec::new();
-        for (name, is_set) in [("admin", self.admin), ("query", self.allow.query), ("command", self.allow.command)] {
+        let MethodPermissions { query, command, .. } = self.allow;
+        for (name, is_set) in [("admin", self.admin), ("viewer", self.viewer), ("query", query), ("command", command)] {
             if is_set {
                 parts.push(name.to_owned());
             }
@@ -126,7 +131,10 @@ impl Tokens {
             ));
         }
         let parsed: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        for (place, Entry { name, sha256, old, .. }) in parsed.tokens.iter().enumerate() {
+        for (place, Entry { name, sha256, old, admin, viewer, .. }) in parsed.tokens.iter().enumerate() {
+            if *admin && *viewer {
+                return Err(format!("`{name}` is both an admin and a viewer"));
+            }
             if from_hex(sha256).is_none() {
                 return Err(format!("the `sha256` of `{name}` must have 64 hexadecimal digits in lower case"));
             }
@@ -158,8 +166,10 @@ impl Tokens {
 
     pub(super) fn write(mut self, path: &Path) -> Result<(), Failure> {
         // The file has the lowest format that can hold it, so that older releases read it.
-        self.format = if self.tokens.iter().any(|entry| entry.old) {
+        self.format = if self.tokens.iter().any(|entry| entry.viewer) {
             NonZeroU8::new(FORMAT)
+        } else if self.tokens.iter().any(|entry| entry.old) {
+            NonZeroU8::new(FORMAT_WITH_ROTATION)
         } else if self.tokens.iter().any(|entry| !entry.allow.is_empty()) {
             NonZeroU8::new(FORMAT_WITH_METHODS)
         } else {
@@ -202,7 +212,7 @@ mod tests {
     #[test]
     fn a_file_of_a_newer_format_is_refused_by_its_number() {
         assert!(Tokens::parse(r#"{"tokens":[]}"#).is_ok() && Tokens::parse(r#"{"format":1,"tokens":[]}"#).is_ok());
-        let refused = Tokens::parse(r#"{"groups":[],"format":4}"#).err().unwrap();
-        assert!(refused.contains("format 4, and this binary reads up to format 3"), "{refused}");
+        let refused = Tokens::parse(r#"{"groups":[],"format":5}"#).err().unwrap();
+        assert!(refused.contains("format 5, and this binary reads up to format 4"), "{refused}");
     }
 }

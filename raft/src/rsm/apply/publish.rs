@@ -48,6 +48,7 @@ impl Applier {
         let problems = self.raft.problems();
         let difference = state.digests.problem(self.snapshotter.newest_index());
         problems.set(self.raft.id(), MachineProblem::ConsistencyCheck, difference);
+        problems.set(self.raft.id(), MachineProblem::Paused, state.pauses.describe());
         // After a rollback, or with a corrected release, this node has no problem any more.
         let failed = state.failed_upgrade.as_ref().filter(|failed| failed.has_binary(self.status.binary));
         problems.set(self.raft.id(), MachineProblem::FailedUpgrade, failed.map(|failed| failed.describe()));

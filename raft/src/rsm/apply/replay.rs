@@ -186,7 +186,8 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
             | Decision::RetryTimers
             | Decision::ResetDate { .. }
             | Decision::Limits(_)
-            | Decision::DropKeys { .. } => {}
+            | Decision::DropKeys { .. }
+            | Decision::Pause { .. } => {}
         }
     }
     Ok(last)
@@ -309,7 +310,7 @@ fn changed(what: &str) -> Unfit {
         "this binary {what}. Nothing was changed: start the previous binary again. To change what a command does or \
          which timer it sets, raise `version` in `#[service]`, and keep the old rule while `cx.version()` is lower. If \
          the method is unchanged, it is not deterministic. To change the past on purpose, start once with \
-         `--accept-changed-results`"
+         `--accept-changed-results`. If this is a rollback, read \"If the new release has won\" in the guide"
     ))
 }
 

@@ -305,6 +305,7 @@ impl Snapshotter {
             unsaved_log_bytes: (self.log.since_snapshot + self.log.in_unsaved_snapshots) as u64,
             saved_extra_bytes: self.newest.extras.bytes,
             saved_key_bytes: self.newest.extras.key_bytes,
+            saved_calendar: self.newest.extras.calendar,
         }
     }
 

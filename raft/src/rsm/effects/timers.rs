@@ -205,7 +205,7 @@ impl Timers {
     }
 
     /// The timer that runs next. In a tie, one with a log time comes before one with a date.
-    fn first(&self) -> Option<&Arc<Timer>> {
+    pub(super) fn first(&self) -> Option<&Arc<Timer>> {
         let first_of_each = [Queue::Time, Queue::Date].into_iter().filter_map(|queue| self.queue(queue).next());
         first_of_each.min_by_key(|timer| self.log_time_of(timer))
     }

@@ -23,7 +23,7 @@ pub(crate) struct LoggedKey {
     id_high: u64,
     /// The hash of the method and its arguments, which tells a retry from another command with the same key.
     pub(super) fingerprint: u64,
-    pub(super) lifetime_s: u64,
+    pub(in crate::rsm) lifetime_s: u64,
 }
 
 impl LoggedKey {

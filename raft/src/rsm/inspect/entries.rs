@@ -1,15 +1,21 @@
 //! Says what the entries of a log do, and when, without applying them.
 
+use std::collections::{HashMap, VecDeque};
 use std::io::Read;
 
 use traitwire_raft_client::replicated::call::LoggedCall;
 
 use super::date;
 use crate::reflect::json::on_one_line;
+use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::log::entry::{Action, Entry};
 use crate::rsm::state::header::SnapshotHeader;
 use crate::services::raft::{Command, Index, Term};
+use crate::services::rsm::Ticket;
+
+/// How many request ids and keys are remembered, to recognize repeats. That takes about 50 MiB.
+const REMEMBERED_MAX: usize = 250_000;
 
 /// What one entry does.
 #[derive(Debug, Default, PartialEq)]
@@ -23,6 +29,10 @@ pub(crate) struct EntryDescription {
     pub(crate) method: Option<String>,
     /// The arguments of that call, or the whole command of another state machine, as one line of JSON.
     pub(crate) arguments: Option<String>,
+    /// The earlier entry with the same request id or idempotency key, if the log shows one.
+    pub(crate) repeats: Option<Index>,
+    request_id: Option<Ticket>,
+    key: Option<LoggedKey>,
     /// The log time.
     at_ms: u64,
     /// The leader's date, if the entry corrects the calendar.
@@ -32,22 +42,26 @@ pub(crate) struct EntryDescription {
 impl EntryDescription {
     /// Describes an entry without its date. `None` for text that is not an entry of a state machine.
     pub(crate) fn new(payload: &[u8], term: Term) -> Option<Self> {
-        let command = Command::from_json(String::from_utf8(payload.to_vec()).ok()?).ok()?;
-        if Decision::is_in(&command) {
-            let (decision, at_ms) = Decision::read(&command, term).ok()??;
+        Self::of(&Command::from_json(String::from_utf8(payload.to_vec()).ok()?).ok()?, term)
+    }
+
+    /// The same for a command that is known to be JSON.
+    pub(crate) fn of(command: &Command, term: Term) -> Option<Self> {
+        if Decision::is_in(command) {
+            let (decision, at_ms) = Decision::read(command, term).ok()??;
             let wall_ms = if let Decision::ResetDate { wall } = decision { Some(wall) } else { None };
             return Some(Self { action: name_of(&decision), at_ms, wall_ms, ..Self::default() });
         }
         let is_strict = false;
-        let Entry { at, wall, by, action, .. } = Entry::read(&command, is_strict).ok()??;
+        let Entry { at, wall, by, action, .. } = Entry::read(command, is_strict).ok()??;
         let stamped = |action| Self { action, caller: by.clone(), at_ms: at, wall_ms: wall, ..Self::default() };
         Some(match action {
-            Action::Run { command, .. } => {
+            Action::Run { command, ticket: request_id, key, .. } => {
                 let (method, arguments) = match LoggedCall::parts(command.get()) {
                     Ok((method, arguments)) => (Some(method.to_owned()), arguments),
                     Err(_) => (None, command.get()),
                 };
-                Self { method, arguments: Some(on_one_line(arguments)), ..stamped("run") }
+                Self { method, arguments: Some(on_one_line(arguments)), request_id, key, ..stamped("run") }
             }
             Action::Timer => stamped("run_first_timer"),
             Action::OpenSession => stamped("open_session"),
@@ -76,6 +90,54 @@ fn name_of(decision: &Decision) -> &'static str {
         Decision::ResetDate { .. } => "reset_date",
         Decision::Limits(_) => "set_limits",
         Decision::DropKeys { .. } => "drop_keys",
+        Decision::Pause { reason: Some(_), .. } => "pause_command",
+        Decision::Pause { reason: None, .. } => "resume_command",
+    }
+}
+
+/// What a caller sends again with each copy of one command.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Request {
+    Numbered { session: u64, number: u64 },
+    Keyed(String),
+}
+
+/// Recognizes the entries that repeat an earlier one. Such a copy runs only if that was refused.
+#[derive(Default)]
+pub(crate) struct Repeats {
+    /// The first entry of each request, and the log time at which its key expires.
+    first: HashMap<Request, (Index, u64)>,
+    oldest_first: VecDeque<Request>,
+}
+
+impl Repeats {
+    /// Notes an entry, and returns the index of an earlier one with the same request id or idempotency key.
+    pub(crate) fn note(&mut self, index: Index, entry: &EntryDescription) -> Option<Index> {
+        let mut repeated = None;
+        if let Some(Ticket { session, number, .. }) = entry.request_id {
+            repeated = self.find_or_add(Request::Numbered { session, number }, index, entry.at_ms, u64::MAX);
+        }
+        if let Some(key) = entry.key {
+            let expires_ms = entry.at_ms.saturating_add(key.lifetime_s.saturating_mul(1_000));
+            repeated = self.find_or_add(Request::Keyed(key.into()), index, entry.at_ms, expires_ms).or(repeated);
+        }
+        repeated
+    }
+
+    fn find_or_add(&mut self, request: Request, index: Index, now_ms: u64, expires_ms: u64) -> Option<Index> {
+        match self.first.get(&request) {
+            // An entry at this index or a later one was replaced by a new leader.
+            Some((first, expires_ms)) if *first < index && now_ms < *expires_ms => return Some(*first),
+            Some(_) => {}
+            None => self.oldest_first.push_back(request.clone()),
+        }
+        self.first.insert(request, (index, expires_ms));
+        if self.oldest_first.len() > REMEMBERED_MAX
+            && let Some(oldest) = self.oldest_first.pop_front()
+        {
+            self.first.remove(&oldest);
+        }
+        None
     }
 }
 
@@ -94,8 +156,7 @@ impl EntryDates {
     /// Begins with the offset in a snapshot. No entry in the log may correct the calendar up to the snapshot's index,
     /// since those before that correction had another offset.
     pub(crate) fn from_snapshot(snapshot: impl Read) -> Self {
-        let calendar = SnapshotHeader::read(snapshot).ok().map(|header| header.calendar);
-        let first_offset_ms = calendar.filter(|calendar| !calendar.is_unset()).map(|calendar| calendar.offset_ms);
+        let first_offset_ms = SnapshotHeader::read(snapshot).ok().and_then(|header| header.calendar.known_offset_ms());
         Self { first_offset_ms, corrections: Vec::new() }
     }
 
@@ -129,6 +190,25 @@ mod tests {
             let mut entry = EntryDescription::new(json.to_string().as_bytes(), 1).unwrap();
             dates.add_date(index, &mut entry);
             assert_eq!(entry.date.as_deref(), expected, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_copy_repeats_the_first_entry_with_its_request_id_or_its_unexpired_key() {
+        let numbered = |number| Some(Ticket { session: 7, number, answered_below: 0 });
+        let key_for_a_minute = Some(LoggedKey::from_words([1, 2, 3, 60]));
+        let mut repeats = Repeats::default();
+        for (index, at_ms, request_id, key, expected) in [
+            (1, 0, numbered(1), None, None),
+            (2, 0, numbered(2), key_for_a_minute, None),
+            (3, 0, numbered(1), None, Some(1)),
+            (4, 59_000, None, key_for_a_minute, Some(2)),
+            (5, 60_000, None, key_for_a_minute, None),
+            (6, 60_000, None, None, None),
+            (5, 61_000, None, key_for_a_minute, None),
+        ] {
+            let entry = EntryDescription { at_ms, request_id, key, ..EntryDescription::default() };
+            assert_eq!(repeats.note(index, &entry), expected, "entry {index}");
         }
     }
 

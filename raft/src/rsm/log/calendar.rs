@@ -91,6 +91,10 @@ impl CalendarSetting {
     pub(in crate::rsm) fn is_unset(&self) -> bool {
         *self == Self::default()
     }
+
+    pub(in crate::rsm) fn known_offset_ms(&self) -> Option<u64> {
+        if self.is_unset() { None } else { Some(self.offset_ms) }
+    }
 }
 
 #[cfg(test)]

@@ -75,6 +75,8 @@ pub(in crate::rsm) enum Decision {
     Limits(MemoryLimits),
     /// The idempotency keys of this caller, or of all without a name, are forgotten.
     DropKeys { caller: Option<String> },
+    /// This command is refused from now on, under all its names. Without a reason, it runs again.
+    Pause { method: String, aliases: Vec<String>, reason: Option<String> },
 }
 
 /// The state with which a cluster begins.
@@ -142,6 +144,7 @@ impl Decision {
         match self {
             Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
             Self::EndCheck(result) if !result.seniors.is_empty() => 6,
+            Self::Pause { .. } => 6,
             Self::Begin(_)
             | Self::Raise { .. }
             | Self::BeginCheck { .. }
@@ -210,7 +213,8 @@ impl Decision {
             | Self::RetryTimers
             | Self::ResetDate { .. }
             | Self::Limits(_)
-            | Self::DropKeys { .. } => None,
+            | Self::DropKeys { .. }
+            | Self::Pause { .. } => None,
         }
     }
 }

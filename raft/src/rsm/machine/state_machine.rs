@@ -115,6 +115,16 @@ pub trait RawStateMachine: Snapshot {
         Vec::new()
     }
 
+    /// The name of the command that answers to this one, and then its aliases. Empty if there is none, or if the log
+    /// does not hold calls by name.
+    #[doc(hidden)]
+    fn names_of_command(_name: &str) -> Vec<&'static str>
+    where
+        Self: Sized,
+    {
+        Vec::new()
+    }
+
     /// The name of each service, and the versions whose rules this binary has, from the oldest to its own.
     /// [`ApplyContext::version`] is that of the first service.
     fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)>

@@ -247,6 +247,11 @@ impl RsmVersion {
         self.0 >= 6
     }
 
+    /// An operator can pause a command.
+    pub(crate) fn pauses_commands(self) -> bool {
+        self.0 >= 6
+    }
+
     /// Every leader compares the states as soon as a member asks for that.
     pub(crate) fn compares_states_on_request(self) -> bool {
         self.0 >= 6

@@ -95,6 +95,13 @@ impl Requests {
         self.highest_index(SnapshotReason::makes_entries_obsolete)
     }
 
+    /// The highest index at which a node has done something that its log does not show, or that later releases may be
+    /// unable to repeat.
+    pub(in crate::rsm) fn history_from(&self) -> Index {
+        use SnapshotReason::{NewState, RepliesAccepted, VersionRaised};
+        self.highest_index(|reason| matches!(reason, NewState | RepliesAccepted | VersionRaised))
+    }
+
     /// The highest index that was requested to repair files or to make room. A snapshot will replace the files up to
     /// there, even if snapshots are turned off.
     pub(in crate::rsm) fn highest_request_about_files(&self) -> Index {

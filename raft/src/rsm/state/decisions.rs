@@ -50,6 +50,7 @@ impl AppliedState {
             Decision::DropKeys { caller } => self.dedup.keys.drop_keys_of(caller.as_deref(), now_ms),
             Decision::Limits(limits) => self.set_limits(limits),
             Decision::RetryTimers => self.forget_panics(),
+            Decision::Pause { method, aliases, reason } => self.pauses.set(method, aliases, reason),
             Decision::ResetDate { wall } => {
                 self.handles.calendar.reset(now_ms, wall);
                 // The timers that wait for a date are now due at other log times.

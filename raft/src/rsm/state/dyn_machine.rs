@@ -43,6 +43,7 @@ type CheckVersion = fn(&str, &dyn Fn(&str) -> u32) -> Result<(), InvalidInput>;
 pub(crate) struct MachineType {
     pub(crate) name: fn() -> &'static str,
     pub(crate) command_names: fn() -> Vec<&'static str>,
+    pub(crate) names_of_command: fn(&str) -> Vec<&'static str>,
     pub(crate) service_versions: fn() -> Vec<(&'static str, RangeInclusive<u32>)>,
     pub(crate) emits_events: fn() -> bool,
     pub(crate) serializes_answers: fn() -> bool,
@@ -65,6 +66,7 @@ impl MachineType {
             &Self {
                 name: type_name::<M>,
                 command_names: M::command_names,
+                names_of_command: M::names_of_command,
                 service_versions: M::service_versions,
                 emits_events: M::emits_events,
                 serializes_answers: M::serializes_answers,

@@ -7,7 +7,7 @@
 //! | 3 | `calendar`, and `effects`, whose records follow the header |
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //! | 5 | `limits`, `row_sums`, `unreadable_rows`, `gaps`, `splits_values`, the callers of keys, the dates of events |
-//! | 6 | `failed_upgrade` |
+//! | 6 | `failed_upgrade` and `pauses` |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
 use super::panics::Panics;
+use super::pauses::Pauses;
 use super::sessions::Sessions;
 use super::upgrades::FailedUpgrade;
 use crate::rows::TablesHeader;
@@ -48,7 +49,7 @@ pub(in crate::rsm) struct SnapshotHeader {
     digest: FirstDigest,
     /// The log time.
     #[serde(default)]
-    pub(super) time_ms: u64,
+    pub(in crate::rsm) time_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) commands: Option<BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "Versions::is_empty")]
@@ -79,6 +80,8 @@ pub(in crate::rsm) struct SnapshotHeader {
     pub(super) unreadable_rows: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) failed_upgrade: Option<FailedUpgrade>,
+    #[serde(default, skip_serializing_if = "Pauses::is_empty")]
+    pub(super) pauses: Pauses,
     pub(super) sessions: Sessions,
 }
 
@@ -141,6 +144,7 @@ impl SnapshotHeader {
             row_sums: None,
             unreadable_rows: None,
             failed_upgrade: None,
+            pauses: Pauses::default(),
             sessions: Sessions::default(),
         }
     }

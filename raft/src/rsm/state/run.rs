@@ -1,6 +1,6 @@
 //! Runs one command on the state: once for each request id and idempotency key, and not at all if it is aborted.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use tracing::Dispatch;
 use tracing::dispatcher::{DefaultGuard, set_default};
@@ -17,7 +17,7 @@ use crate::bugs::effects::EffectBug;
 use crate::bugs::keys::KeyBug;
 use crate::rows::meter::Meter;
 use crate::rsm::ApplyContext;
-use crate::rsm::effects::Queue;
+use crate::rsm::effects::{Queue, Timer};
 use crate::rsm::idempotency::{LoggedKey, limit_for};
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::outcome::{CommandOutcome, NOT_RUN, Outcome};
@@ -34,8 +34,8 @@ pub(super) struct KeyedCommand {
 }
 
 impl AppliedState {
-    /// Runs a command, unless its idempotency key or its request id shows that it has run before, or there is no memory
-    /// for what it may leave behind.
+    /// Runs a command, unless its idempotency key or its request id shows that it has run before, it is paused, or there
+    /// is no memory for what it may leave behind.
     ///
     /// If it does not run, a word for the reason enters the digest in place of its reply. Those words are stored in the
     /// results of checks, so they never change.
@@ -53,6 +53,12 @@ impl AppliedState {
             && let Some(outcome) = self.answer_from_key(cx, request_id, key)
         {
             return Ok(outcome);
+        }
+
+        if let Some(refusal) = self.pauses.refusal(command)
+            && !request_id.is_some_and(|id| self.dedup.sessions.has_reply(id))
+        {
+            return Ok(self.answer_without_running(cx, "paused", CommandOutcome::Error(refusal)));
         }
 
         let timers = self.timer_sizes();
@@ -97,7 +103,12 @@ impl AppliedState {
     }
 
     /// Stores the reply to a command under its idempotency key.
-    fn keep_reply(&mut self, cx: &ApplyContext, KeyedCommand { key, frees_space }: KeyedCommand, reply: &str) {
+    pub(super) fn keep_reply(
+        &mut self,
+        cx: &ApplyContext,
+        KeyedCommand { key, frees_space }: KeyedCommand,
+        reply: &str,
+    ) {
         // A refusal for the panics of others passes, so it must not be the answer to every retry. An abort stays.
         let is_refused = reply.starts_with(NOT_RUN) && !self.lookahead.aborted.contains(&cx.revision());
         if is_refused && self.versions.rsm().frees_keys_of_refused_commands() {
@@ -172,20 +183,21 @@ impl AppliedState {
 
     /// Removes the first timer and runs it, if it is due. If its method is refused for its panics, the timer is
     /// postponed until that ends. If the log aborts it, it is kept as failed, from version 4 of `rsm` on.
-    pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<(), Halt> {
+    /// Returns the timer and its reply, unless none was due or it is postponed.
+    pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<Option<(Arc<Timer>, String)>, Halt> {
         let index = cx.revision();
         let now_ms = cx.time_ms();
         // The timer for which the entry was written may have been cancelled, and the next one may not be due.
         let due_by_ms = if EffectBug::TimerRunsEarly.is_seeded() { u64::MAX } else { now_ms };
         let timers = self.timer_sizes();
-        let Some(timer) = self.handles.effects.take_due(due_by_ms) else { return Ok(()) };
+        let Some(timer) = self.handles.effects.take_due(due_by_ms) else { return Ok(None) };
         // The key enters the digest, so that a node that runs another timer here differs.
         self.digest_own_step(index, &timer.key());
 
         let source = self.panic_source(cx, timer.call());
         if let Some(until_ms) = self.panics.refused_until(timer.call(), source, now_ms) {
             self.handles.effects.put_back(&timer, Queue::Time, until_ms);
-            return Ok(());
+            return Ok(None);
         }
         if EffectBug::TimerRunsTwice.is_seeded() && index.is_multiple_of(8) {
             self.handles.effects.put_back(&timer, Queue::Time, timer.due_ms);
@@ -193,7 +205,8 @@ impl AppliedState {
 
         // This timer no longer holds the time back, even if it is aborted.
         self.runner.set_command_time(self.versions.rsm(), cx);
-        let is_aborted = self.run(cx, Step::Timer(&timer), timer.call())?.starts_with(NOT_RUN);
+        let reply = self.run(cx, Step::Timer(&timer), timer.call())?;
+        let is_aborted = reply.starts_with(NOT_RUN);
         self.note_left_behind(TIMERS, 0, timers);
         if is_aborted && !self.lookahead.is_replayed(index) {
             tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
@@ -205,7 +218,7 @@ impl AppliedState {
                 self.panics.note_success(timer.call());
             }
         }
-        Ok(())
+        Ok(Some((timer, reply)))
     }
 
     /// What a panic of a command counts against, beside its method: the caller, or without one the arguments.
@@ -224,7 +237,7 @@ impl AppliedState {
     ///
     /// # Errors
     /// If the command panics, is not understood, or cannot read a row, or if this binary lacks the rules of the log.
-    fn run(&mut self, cx: &mut ApplyContext, step: Step<'_>, command: &str) -> Result<String, Halt> {
+    pub(super) fn run(&mut self, cx: &mut ApplyContext, step: Step<'_>, command: &str) -> Result<String, Halt> {
         let index = cx.revision();
         self.mark_as_used(index)?;
         if let Some(message) = self.reason_not_to_run(cx, command) {

@@ -18,6 +18,7 @@ use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::tables::{Flush, Spill};
 use crate::rsm::{Snapshot, effects};
+use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, Term};
 use crate::services::rsm::TimerCount;
 
@@ -42,6 +43,8 @@ pub(in crate::rsm) struct SnapshotExtras {
     pub(in crate::rsm) bytes: u64,
     /// The size of its idempotency keys.
     pub(in crate::rsm) key_bytes: u64,
+    /// `None` if no entry before it has a date.
+    pub(in crate::rsm) calendar: Option<LogCalendar>,
 }
 
 impl AppliedState {
@@ -76,7 +79,9 @@ impl AppliedState {
     /// The extras that a snapshot would have now.
     pub(in crate::rsm) fn extras(&self) -> SnapshotExtras {
         let effects = &self.handles.effects;
+        let offset_ms = self.handles.calendar.setting().known_offset_ms();
         SnapshotExtras {
+            calendar: offset_ms.map(|offset_ms| LogCalendar { revision: self.position.index, offset_ms }),
             timers: effects.timer_counts(),
             bytes: self.dedup.sessions.reply_bytes() + effects.event_bytes(),
             key_bytes: self.dedup.keys.saved_bytes(),
@@ -153,6 +158,7 @@ impl AppliedState {
         header.commands = self.handles.commands.get();
         header.panics = self.panics.clone();
         header.failed_upgrade.clone_from(&self.failed_upgrade);
+        header.pauses = self.pauses.clone();
         header.row_sums = self.digests.row_sums(&self.supported).into_saved();
         if self.versions.rsm().names_state_parts() {
             header.parts = self.parts.layout();
@@ -242,6 +248,7 @@ impl AppliedState {
         self.versions = header.versions;
         self.limits = header.limits;
         self.panics = header.panics;
+        self.pauses = header.pauses;
         self.failed_upgrade = header.failed_upgrade;
     }
 }

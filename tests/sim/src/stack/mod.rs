@@ -14,11 +14,13 @@
 //! - [`unwell`] opens nodes from their folders, and damages, fills, removes and restores them.
 //! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see,
 //!   which `watched.rs` reports to it. `saved.rs` compares states, and `alike.rs` the replies of two programs.
+//!   `archive.rs` keeps the log, to restore from it.
 //!
 //! Virtual time cannot pause a single process, since its timers continue. Pauses are left to the simulator of cores and
 //! to the tests with real processes.
 
 mod alike;
+mod archive;
 mod effects;
 mod history;
 mod host;

@@ -9,10 +9,12 @@ use fastrand::Rng;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
 use traitwire::{Invariants, RpcClient, RpcResult};
-use traitwire_raft::replicated::{Leading, Replicated};
+use traitwire_raft::backup::restore_in_steps;
+use traitwire_raft::replicated::{Leading, Machine, Replicated};
 use traitwire_raft::rsm::MACHINERY;
 use traitwire_raft::services::rsm::VersionInfo;
 
+use super::archive::Archive;
 use super::effects::{LATE_MAX, Subscriber};
 use super::later;
 use super::log::RunLog;
@@ -22,7 +24,7 @@ use super::program::{Program, nodes_with};
 use super::run::{converge, in_virtual_time, live};
 use super::saved::SavedState;
 use super::watched::{NewestInvariants, Watched, WatchedState};
-use super::witness::{Expects, Witness};
+use super::witness::{Expects, RESTORED, Witness};
 use super::workers::{Task, Worker, add_task, subscribe, workers};
 use super::world::World;
 use crate::trace::Trace;
@@ -39,6 +41,12 @@ const BEFORE_UPGRADE: Duration = Duration::from_secs(1);
 
 /// How long a cluster without faults may take to raise its versions.
 const RAISE_MAX: Duration = Duration::from_secs(30);
+
+/// A node that restarts must still have the entries that it had not sent to the archive yet.
+const TRAILING_FOR_ARCHIVE: u64 = 1_000;
+
+/// A restore from the log begins anew after one of this many entries, on average.
+const ENTRIES_PER_RESTORE: u32 = 20;
 
 /// What to do about an upgrade in which the programs disagree.
 const UPGRADE_ADVICE: &str = "If only the upgrade fails, the new binary cannot take over from the old one. To \
@@ -219,6 +227,12 @@ impl<R: Replicated> Simulation<R> {
         Self { expects: Expects { panics: true, ..self.expects }, ..self }
     }
 
+    /// Keeps an archive, and restores from it at the end of each run. That must reach the state of the nodes at every
+    /// revision, from backups of random earlier ones.
+    pub fn with_restore(self) -> Self {
+        Self { expects: Expects { restore: true, ..self.expects }, ..self }
+    }
+
     /// Runs the simulation once for each seed. If the environment variable `TRAITWIRE_TEST_SEED` is set, it runs only
     /// that seed, and prints what happened.
     ///
@@ -278,9 +292,15 @@ impl<R: Replicated> Simulation<R> {
     }
 
     async fn run_cluster(&self, seed: u64, witness: &Arc<Witness>) -> Result<Summary, Violation> {
-        let plan = StackPlan { single_clients: 0, lock_clients: 0, ..StackPlan::draw(seed) };
+        let mut plan = StackPlan { single_clients: 0, lock_clients: 0, ..StackPlan::draw(seed) };
+        if self.expects.restore {
+            plan.trailing_entries = plan.trailing_entries.max(TRAILING_FOR_ARCHIVE);
+        }
         let promises_hold = plan.promises_hold();
-        let mut world = World::new(plan, self.program(witness), witness.log.clone())?;
+        let archive = Archive::default();
+        let program = self.program(witness);
+        let program = if self.expects.restore { archive.following(program) } else { program };
+        let mut world = World::new(plan, program, witness.log.clone())?;
         let mut working = JoinSet::new();
         let streams = event_streams::<R>();
         let has_timers = R::services().iter().any(|service| !service.extensions().timers().is_empty());
@@ -324,8 +344,28 @@ impl<R: Replicated> Simulation<R> {
                 format!("a single copy and the nodes end as {difference}"),
             ));
         }
+        if self.expects.restore {
+            self.check_restore(&archive, witness, seed).await?;
+        }
         let [calls, answered] = witness.counts();
         Ok(Summary { seeds: 1, calls, answered, simulated: Duration::from_micros(witness.log.now_us()) })
+    }
+
+    async fn check_restore(&self, archive: &Archive, witness: &Arc<Witness>, seed: u64) -> Result<(), Violation> {
+        let last = witness.last_index();
+        // The archive needs the entries that abort the last calls too.
+        sleep(LATE_MAX).await;
+        ensure(archive.last() >= last, Rule::Liveness, || format!("the archive ends at {} of {last}", archive.last()))?;
+        let new_machine = || {
+            let invariants = NewestInvariants::new::<R>(&self.invariants);
+            let state = WatchedState { state: (self.first)(), node: RESTORED, witness: witness.clone(), invariants };
+            Machine::<Watched<R>>::new(state)
+        };
+        let mut random = Rng::with_seed(seed);
+        let restored =
+            restore_in_steps(new_machine, &archive.records(), last, || random.u32(..ENTRIES_PER_RESTORE) == 0);
+        restored.map_err(|error| Violation::new(Rule::EqualReplicas, format!("in a restore, {error}")))?;
+        witness.check_restore(last)
     }
 
     /// Checks that a cluster without faults runs its timers, and that its events reach the subscribers.

@@ -20,10 +20,13 @@ use super::effects::{Expected, Tokens};
 use super::log::RunLog;
 use super::matching::Matching;
 use super::saved::digest_of;
-use crate::violation::{Rule, Violation};
+use crate::violation::{Rule, Violation, ensure};
 
 /// Counts what happens in a run.
 type Moment = u64;
+
+/// The id under which a restore from the log reports its steps.
+pub(super) const RESTORED: NodeId = 0;
 
 /// The records of a run.
 pub(super) struct Witness {
@@ -39,12 +42,16 @@ pub(super) struct Expects {
     /// Two programs, whose replies need only be [alike]. Their states are compared after each step.
     pub(super) upgrade: bool,
     pub(super) panics: bool,
+    /// A restore from the log at the end, whose state is compared after each step.
+    pub(super) restore: bool,
 }
 
 #[derive(Default)]
 struct Records {
     moment: Moment,
     applied: BTreeMap<Index, Applied>,
+    /// The steps that a restore has repeated.
+    restored: BTreeSet<Index>,
     calls: Vec<ClientCall>,
     has_upgrade_panicked: bool,
     /// The context of the first query, for its versions.
@@ -65,7 +72,7 @@ struct Applied {
     cx: ApplyContext,
     step: Step,
     effects: Vec<Effect>,
-    /// The state after it, in an upgrade.
+    /// The state after it, if the run compares that.
     state: Option<Digest>,
 }
 
@@ -147,8 +154,12 @@ impl Witness {
     ) {
         let mut records = self.records();
         let at = records.next_moment();
+        if node == RESTORED {
+            records.restored.insert(cx.revision());
+        }
         let Some(first) = records.applied.get(&cx.revision()) else {
-            let state = self.expects.upgrade.then(|| digest_of(state));
+            let is_compared = self.expects.upgrade || self.expects.restore;
+            let state = if is_compared { Some(digest_of(state)) } else { None };
             records.applied.insert(cx.revision(), Applied { node, at, cx, step, effects, state });
             return;
         };
@@ -157,6 +168,18 @@ impl Witness {
         if let Some(what) = difference {
             self.log.broken(Violation::new(Rule::EqualReplicas, format!("{what} (node {node})")));
         }
+    }
+
+    /// Checks that a restore has taken the steps of the nodes up to an index, and no others.
+    pub(super) fn check_restore(&self, last: Index) -> Result<(), Violation> {
+        self.log.check()?;
+        let records = self.records();
+        for (index, Applied { node, step, .. }) in records.applied.range(..=last) {
+            ensure(*node != RESTORED, Rule::EqualReplicas, || format!("only a restore runs {step} at index {index}"))?;
+            let is_restored = records.restored.contains(index);
+            ensure(is_restored, Rule::EqualReplicas, || format!("a restore leaves out {step} at index {index}"))?;
+        }
+        Ok(())
     }
 
     /// The index of the last step.

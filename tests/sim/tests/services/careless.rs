@@ -129,6 +129,12 @@ fn an_upgrade_that_panics_has_no_effect() {
 }
 
 #[test]
+fn a_restore_follows_an_upgrade_whether_it_panics_or_not() {
+    upgrade_to::<second::Calls<false>>(true).with_restore().seeds(seeds());
+    upgrade_to::<second::Calls<true>>(true).allowing_panics().with_restore().seeds(seeds());
+}
+
+#[test]
 fn a_new_variant_stops_no_old_node() {
     let simulation = upgrade_to::<second::Calls>(true);
     println!("{:?}", simulation.seeds(seeds()));

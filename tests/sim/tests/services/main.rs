@@ -2,6 +2,7 @@
 //! these tests run only if they are named: `cargo deep --test services`.
 #![allow(clippy::unwrap_used)]
 
+mod archive;
 mod atomic;
 mod bounds;
 mod careless;

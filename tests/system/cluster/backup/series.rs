@@ -26,8 +26,9 @@ async fn the_backups_of_an_empty_cluster_spare_the_last_one_of_the_lost_cluster(
     let (code, _, error) = backup().await;
     assert!(code == exit::SUCCESS && error.contains(&format!("{last_real} stays")), "{error}");
     assert_eq!((desk.files().len(), &desk.files()[0]), (3, &last_real));
-    let (_, _, error) = desk.traitwire(&["restore", ".", "--data", "restored"]).await;
-    assert!(error.contains(&format!("{last_real} is of another cluster")), "{error}");
+    // Only the operator knows which of the two is meant.
+    let (code, _, error) = desk.traitwire(&["restore", ".", "--data", "restored"]).await;
+    assert!(code == exit::FAILED && error.contains("--from-cluster") && error.contains(&last_real), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,7 +36,7 @@ async fn the_backups_of_an_empty_cluster_spare_the_last_one_of_the_lost_cluster(
 async fn a_full_volume_gives_up_older_backups_but_never_the_last() {
     let machines = Machines::bootstrapped(1).await;
     let desk = Desk::new(machines.url(1));
-    // The volume has room for three backups, and then for one.
+    // The volume has room for three backups. Giving up two of them makes no room for the larger one.
     let script = r#"set -eu
         mkdir volume && mount -t tmpfs -o size=3500k tmpfs volume
         head -c 1000000 /dev/zero | tr '\0' x | "$TRAITWIRE" kv put large - >&2
@@ -43,9 +44,9 @@ async fn a_full_volume_gives_up_older_backups_but_never_the_last() {
         ls -A volume | wc -l
         head -c 1900000 /dev/zero | tr '\0' x | "$TRAITWIRE" kv put larger - >&2
         "$TRAITWIRE" backup --out volume --keep 7 || ls -A volume | wc -l
-        "$TRAITWIRE" debug snapshot volume/* >&2"#;
+        "$TRAITWIRE" backup verify volume >&2"#;
     let (code, out, error) = desk.run("unshare", &["--map-root-user", "--mount", "sh", "-c", script]).await;
-    assert!(code == exit::SUCCESS && out == "3\n1\n" && error.contains("add space for one more"), "{out}{error}");
+    assert!(code == exit::SUCCESS && out == "3\n3\n" && error.contains("so they stay: add space"), "{out}{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ use clap::Parser;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::values::{image, label, memory, name, object_name, schedule, size};
+use super::values::{image, kept_time, label, memory, name, object_name, schedule, size};
 use crate::cli::failure::Failure;
 use crate::cli::files::{cannot_write, replace};
 
@@ -54,6 +54,9 @@ pub(super) struct Settings {
     /// How many backups to keep. The default is 7.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) backup_keep: Option<u16>,
+    /// Keep an archive of every call for this time, such as 7d, in place of scheduled backups.
+    #[arg(long, value_name = "TIME", value_parser = kept_time)]
+    pub(super) archive: Option<String>,
     /// The size of the volume for backups. The default is 10Gi.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(super) backup_storage: Option<String>,
@@ -120,6 +123,7 @@ impl Settings {
             token_secret: self.token_secret.or(stored.token_secret),
             backup_schedule: self.backup_schedule.or(stored.backup_schedule),
             backup_keep: self.backup_keep.or(stored.backup_keep),
+            archive: self.archive.or(stored.archive),
             backup_storage: self.backup_storage.or(stored.backup_storage),
         }
     }

@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use crate::cli::archive::series::{Keep, keep};
+
 /// The longest label of a DNS name.
 const LABEL_BYTES_MAX: usize = 63;
 /// The name of a `CronJob` has at most 52 bytes, and ours ends with `-backup`.
@@ -126,6 +128,15 @@ fn is_cron_field(field: &str, numbers: &RangeInclusive<u8>, names: &str) -> bool
         let is_valid_range = matches!(range, "*" | "?") || range.splitn(2, '-').all(is_value);
         is_valid_step && is_valid_range
     })
+}
+
+/// A time that `backup --keep` takes.
+pub(super) fn kept_time(text: &str) -> Result<String, String> {
+    let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric());
+    match keep(text) {
+        Ok(Keep::Time(_)) if is_plain => Ok(text.to_owned()),
+        Ok(_) | Err(_) => Err("write a time such as 7d or 36h".to_owned()),
+    }
 }
 
 #[cfg(test)]

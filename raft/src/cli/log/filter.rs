@@ -1,0 +1,130 @@
+//! Which calls `log` prints.
+
+use crate::cli::application::application;
+use crate::cli::archive::lines::CallLine;
+use crate::cli::archive::point::{Point, point};
+use crate::cli::failure::Failure;
+use crate::cli::output::{note, print_line};
+use crate::services::raft::Index;
+
+#[derive(clap::Args, Clone, Default)]
+#[command(about = None, long_about = None)]
+pub(super) struct Filter {
+    /// Print only the calls from this revision or time on, such as 09:41:54Z, '2030-05-17 11:41+02:00' or '10m ago'.
+    #[arg(long, value_name = "MOMENT", value_parser = point)]
+    pub(super) since: Option<Point>,
+    /// Print only the calls up to this revision or time.
+    #[arg(long, value_name = "MOMENT", value_parser = point)]
+    pub(super) until: Option<Point>,
+    /// Print only the calls of this method, by its name on the wire. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    method: Vec<String>,
+    /// Print only the calls of the certificate or token with this name. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    caller: Vec<String>,
+}
+
+impl Filter {
+    /// Whether a call lies between `since` and `until`. `None` if that depends on a date that it lacks.
+    fn is_in_range(&self, revision: Index, date_ms: Option<u64>) -> Option<bool> {
+        let compare = |point| match point {
+            Point::Revision(bound) => Some(revision.cmp(&bound)),
+            Point::Date(bound_ms) => date_ms.map(|date_ms| date_ms.cmp(&bound_ms)),
+        };
+        let is_early = self.since.map_or(Some(false), |since| compare(since).map(|order| order.is_lt()))?;
+        let is_late = self.until.map_or(Some(false), |until| compare(until).map(|order| order.is_gt()))?;
+        Some(!is_early && !is_late)
+    }
+
+    fn has_names_of(&self, line: &CallLine) -> bool {
+        let is_listed = |names: &[String], name: &Option<String>| {
+            names.is_empty() || names.iter().any(|listed| Some(listed) == name.as_ref())
+        };
+        is_listed(&self.method, &line.method) && is_listed(&self.caller, &line.caller)
+    }
+}
+
+/// Prints the calls that pass a filter, and says at the end what it could not show.
+pub(super) struct Printer {
+    pub(super) filter: Filter,
+    printed: u64,
+    undated: u64,
+    /// What is missing of the wanted range.
+    holes: Vec<String>,
+}
+
+impl Printer {
+    pub(super) fn new(filter: Filter) -> Result<Self, Failure> {
+        let is_reversed = match (filter.since, filter.until) {
+            (Some(Point::Revision(since)), Some(Point::Revision(until)))
+            | (Some(Point::Date(since)), Some(Point::Date(until))) => since > until,
+            _ => false,
+        };
+        if is_reversed {
+            return Err(Failure::usage("--since is later than --until"));
+        }
+        Ok(Self { filter, printed: 0, undated: 0, holes: Vec::new() })
+    }
+
+    pub(super) fn print(&mut self, line: &CallLine) -> Result<(), Failure> {
+        if !self.filter.has_names_of(line) {
+            return Ok(());
+        }
+        match self.filter.is_in_range(line.revision, line.date_ms) {
+            Some(true) => {
+                self.printed += 1;
+                print_line(line.json())?;
+            }
+            Some(false) => {}
+            None => self.undated += 1,
+        }
+        Ok(())
+    }
+
+    /// Whether no call after this revision can pass. Dates may go back, so only a revision says that.
+    pub(super) fn is_done_at(&self, revision: Index) -> bool {
+        matches!(self.filter.until, Some(Point::Revision(until)) if revision >= until)
+    }
+
+    pub(super) fn note_hole(&mut self, hole: String) {
+        self.holes.push(hole);
+    }
+
+    /// Fails if calls may be missing, since a list for `--skip` must be whole.
+    pub(super) fn finish(mut self) -> Result<u8, Failure> {
+        if self.undated > 0 {
+            self.holes.push(format!("{} calls have no date, and are left out: give revisions", self.undated));
+        }
+        if self.printed == 0 {
+            // An old release may have had the method, so an unknown name is not refused.
+            let services = &application().services;
+            let is_known =
+                |name: &str| services.iter().any(|service| service.methods.iter().any(|method| method.name == name));
+            match self.filter.method.iter().find(|name| !is_known(name)) {
+                Some(name) => note(format_args!("no call matches, and this binary has no method `{name}`")),
+                None => note("no call matches"),
+            }
+        }
+        if self.holes.is_empty() {
+            Ok(0)
+        } else {
+            Err(Failure::new(format!("the list is incomplete: {}", self.holes.join("; "))))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_ends_of_a_range_belong_to_it() {
+        let filter = Filter { since: Some(Point::Revision(5)), until: Some(Point::Date(100)), ..Filter::default() };
+        for (revision, date_ms, expected) in
+            [(4, Some(50), Some(false)), (5, Some(100), Some(true)), (6, Some(101), Some(false)), (6, None, None)]
+        {
+            assert_eq!(filter.is_in_range(revision, date_ms), expected, "{revision} at {date_ms:?}");
+        }
+        assert_eq!(Filter::default().is_in_range(1, None), Some(true));
+    }
+}
