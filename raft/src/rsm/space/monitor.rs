@@ -10,15 +10,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::budget::Allowance;
 use super::policy::{
     Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits, SpaceMeasurement,
-    StateSize, commands_that_fit, disk_room, early_snapshot, grant, marked_room, missing_bytes, quorum_room,
-    should_spend_reserve,
+    StateSize, commands_that_fit, disk_room, early_snapshot, grant, marked_room, missing_bytes, missing_for_growth,
+    missing_for_snapshot, quorum_room, should_spend_reserve,
 };
 use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
 use crate::rsm::memory::resident_bytes;
 use crate::services::raft::{Index, NodeId, NodeReport};
-use crate::services::rsm::SpaceReply;
+use crate::services::rsm::{LoadStep, SpaceReply};
 use crate::shared::problems::MachineProblem;
 use crate::storage::Disk;
 use crate::storage::usage::{Usage, make_reserve, spend_reserve};
@@ -37,6 +37,9 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// A flush takes a second or two. If commands wait for one much longer, the disk hangs, or is too slow for the load.
 const STALL_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// How long a measurement waits for the size of the leader's state.
+const LEADER_REPORT_TIME: Duration = Duration::from_millis(500);
+
 pub(in crate::rsm) struct SpaceMonitor {
     rsm: Arc<DynRsm>,
     disk: Arc<dyn Disk>,
@@ -51,6 +54,8 @@ pub(in crate::rsm) struct SpaceMonitor {
     last_request: Option<(Index, Instant)>,
     /// The size of the last command that has had to wait for room, and when.
     last_demand: Option<(u64, Instant)>,
+    /// The size of the leader's state, while this node is full or is receiving a snapshot.
+    leader_state_bytes: Option<u64>,
 }
 
 impl SpaceMonitor {
@@ -66,6 +71,7 @@ impl SpaceMonitor {
             highest_quotas: BTreeMap::new(),
             last_request: None,
             last_demand: None,
+            leader_state_bytes: None,
         }
     }
 
@@ -76,11 +82,12 @@ impl SpaceMonitor {
             let start = self.rsm.budget.begin_measurement();
             let measurement = self.measure().await;
             let mut allowance = self.act_on(&measurement);
+            let lacks_room_for_snapshot = self.add_room_to_catch_up(&measurement, &mut allowance.status).await;
             self.protect_lone_voter(&mut allowance);
             if !allowance.is_only_for_deleting() {
                 self.rsm.handles.footprints.forgive_growth();
             }
-            self.report_missing_room(&allowance);
+            self.report_missing_room(&allowance, lacks_room_for_snapshot);
             self.rsm.budget.publish(start, allowance);
             self.report_failing_disk();
             self.report_lasting_stall();
@@ -150,6 +157,29 @@ impl SpaceMonitor {
         }
         let demand = self.last_demand.map(|(bytes, at)| Demand { bytes, age: at.elapsed() });
         SpaceMeasurement { size, usage, segment_bytes, own, others, waiting_bytes, demand }
+    }
+
+    /// Adds what the leader's state needs to the missing room of a follower, since it must catch up with that. Returns
+    /// whether a snapshot is coming in that does not fit.
+    async fn add_room_to_catch_up(&mut self, measurement: &SpaceMeasurement, status: &mut SpaceReply) -> bool {
+        let raft = &self.rsm.raft;
+        let load = raft.loading.beyond(self.rsm.applied_index());
+        let is_receiving = load.is_some_and(|load| load.step == LoadStep::Receiving);
+        if raft.is_leader() || (!is_receiving && status.disk_missing_bytes.is_none()) {
+            self.leader_state_bytes = None;
+            return false;
+        }
+        if let Some(leader) = raft.status().leader
+            && let Ok(Ok(report)) = timeout(LEADER_REPORT_TIME, raft.report_of(leader)).await
+        {
+            self.leader_state_bytes = report.state_bytes;
+        }
+        let Some(leader_bytes) = self.leader_state_bytes else { return false };
+        let growth_bytes = missing_for_growth(&measurement.size, leader_bytes);
+        let for_log = status.disk_missing_bytes.map(|bytes| bytes + growth_bytes);
+        let for_snapshot = if is_receiving { missing_for_snapshot(measurement, leader_bytes) } else { None };
+        status.disk_missing_bytes = for_log.max(for_snapshot);
+        for_snapshot.is_some()
     }
 
     /// Asks the state machine for its size; a state with stored tables needs no estimate. Returns false while the state
@@ -302,12 +332,13 @@ impl SpaceMonitor {
     }
 
     /// Names the revision of this node and the room that it needs, if its disk is so full that deleting may not help.
-    fn report_missing_room(&self, allowance: &Allowance) {
+    fn report_missing_room(&self, allowance: &Allowance, lacks_room_for_snapshot: bool) {
         let raft = &self.rsm.raft;
         let has_failed = [MachineProblem::Disk, MachineProblem::Spill, MachineProblem::Snapshot]
             .into_iter()
             .any(|problem| raft.problems().has(problem));
         let is_held_up = has_failed
+            || lacks_room_for_snapshot
             || allowance.own_limits.marked_room == Some(0)
             || self.rsm.handles.tables.store.saved_bytes() > 0;
         let needed_bytes = if is_held_up { allowance.status.disk_missing_bytes } else { None };

@@ -120,6 +120,25 @@ pub(super) fn missing_bytes(measurement: &SpaceMeasurement, unwritten_bytes: u64
     (needed_disk(&size, segment_bytes) + pending_bytes).saturating_sub(usage.free_bytes.unwrap_or(u64::MAX))
 }
 
+/// What a follower that is behind misses beyond [`missing_bytes`]: the growth up to the leader's state, and the room
+/// for its compaction.
+pub(super) fn missing_for_growth(size: &StateSize, leader_state_bytes: u64) -> u64 {
+    let growth_bytes = leader_state_bytes.saturating_sub(size.total.least);
+    growth_bytes + with_margin(growth_bytes)
+}
+
+/// How much more free disk a node needs to take over a state of this size from the leader, and to go on with it.
+/// `None` if the snapshot fits beside the rows that are loaded from it. Its own state says nothing about that.
+pub(super) fn missing_for_snapshot(measurement: &SpaceMeasurement, state_bytes: u64) -> Option<u64> {
+    let free_bytes = measurement.usage.free_bytes?;
+    let log_bytes = 4 * measurement.segment_bytes;
+    if free_bytes >= 2 * state_bytes + log_bytes {
+        return None;
+    }
+    // The snapshot stays until the next one, and the rows need room for a compaction.
+    Some(2 * state_bytes + with_margin(with_margin(state_bytes)) + log_bytes - free_bytes)
+}
+
 /// Whether a node whose snapshots fail should give them the space of its reserve: one then fits, and frees at least as
 /// much again. `removed_row_bytes` is what the files of its tables hold beyond their rows.
 pub(super) fn should_spend_reserve(measurement: &SpaceMeasurement, removed_row_bytes: u64) -> bool {
@@ -308,7 +327,7 @@ impl Obstacle {
             ),
             Self::OtherDisks { budget } => format!(
                 "the disk is full on voters that the quorum needs, which have room for {budget} bytes. Only commands \
-                 that free space run: delete data, or add space"
+                 that free space run, and none once their logs are full too: delete data, or add space"
             ),
             Self::LoneVoterRepairing => "the only voter is repairing its files: try again".into(),
             Self::LoneVoterDamaged => "the only voter has damaged tables: see `status`".into(),

@@ -31,6 +31,7 @@ impl Reporter {
         let wants_state_check = summary.wants_state_check();
         let offers = if self.status.holds_version() { summary.state.versions } else { self.supported.newest() };
         let space = self.budget.allowance().own_limits;
+        let state_bytes = self.budget.allowance().status.state_bytes;
         NodeReport {
             applied,
             offers: offers.into(),
@@ -40,6 +41,7 @@ impl Reporter {
             quota_bytes: space.quota,
             room_bytes: space.room,
             marked_room_bytes: if space.room == Some(0) { space.marked_room } else { None },
+            state_bytes: if state_bytes > 0 { Some(state_bytes) } else { None },
             has_disk_fault: self.problems.has_disk_fault(),
             binary: Some(self.status.binary),
             binary_since: Some(self.binary_since),

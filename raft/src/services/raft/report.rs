@@ -51,6 +51,9 @@ pub struct NodeReport {
     /// How many bytes its disk can take by commands that free space. Absent while `room_bytes` is above 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub marked_room_bytes: Option<u64>,
+    /// The size of its state, for a node that receives its snapshot. Absent until that is measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
 }
 
 /// How much memory the nodes give to what commands leave behind. The leader writes the lowest limits of all members

@@ -11,8 +11,8 @@ use crate::common::full_disk::{
     LARGE_JOBS, MIB, OtherFile, QUEUE_DISK_BYTES, TINY_JOBS, cluster_on_disks, fill_queue, finish_job, missing_room,
     restore_stale_backup, stale_query, take_large_jobs_after_a_restart, work_off,
 };
-use crate::common::machines::{Machines, binary};
-use crate::common::wait::promised;
+use crate::common::machines::{Machines, PATIENCE, binary};
+use crate::common::wait::{promised, until};
 
 /// Rewriting this many rows of 1 MB makes a node spill.
 const ROWS: u64 = 100;
@@ -137,6 +137,36 @@ async fn deleting_gets_a_node_out_after_another_process_has_taken_the_last_byte(
         Call::new(&machines, 1, "model.remove", json!({ "first_row": row, "rows": 1 })).insist().await;
     }
     rewrite(&machines, 40).insist().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn a_follower_names_the_room_for_a_snapshot_that_does_not_fit() {
+    let mut machines = cluster_on_disks(3, binary("model"), 500 * MIB).await;
+    machines.kill_all().await;
+    // With this size, few entries trail a snapshot.
+    machines.start_together(&[1, 2], |_| vec!["--snapshot-log-bytes=1000".into()]).await;
+    let mut other = OtherFile::create(&machines, 3, 0);
+    other.take_last_byte();
+    other.give_back(30 * MIB);
+    for id in 0..ROWS {
+        rewrite(&machines, id).insist().await;
+    }
+    // A leader keeps its log for a member that is down, so the other node must lead.
+    let leader = machines.leader().await;
+    machines.kill(leader).await;
+    machines.start_together(&[3], |_| Vec::new()).await;
+    machines.leader().await;
+    machines.start_together(&[leader], |_| Vec::new()).await;
+    // Until the leader has told its size, the node knows only what its own state needs.
+    let bytes = until(PATIENCE, "the room for the snapshot", async || {
+        let (_, bytes) = missing_room(&machines, 3).await;
+        if bytes > 3 * ROWS * 1_000_000 { Some(bytes) } else { None }
+    })
+    .await;
+    other.give_back(bytes);
+    catch_up(&mut machines).await;
+    machines.status_when(3, "without a problem", |status| status.problem.is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

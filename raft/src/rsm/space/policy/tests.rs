@@ -73,6 +73,21 @@ fn a_full_node_misses_the_room_for_all_that_it_has_yet_to_write() {
 }
 
 #[test]
+fn a_node_that_receives_a_snapshot_misses_the_room_for_the_state_of_the_leader() {
+    let log_bytes = 4 * unlimited().segment_bytes;
+    for (free, missing) in [(Some(0), Some(5_700)), (Some(3_199), Some(2_501)), (Some(3_200), None), (None, None)] {
+        let usage = Usage { free_bytes: free.map(|free| free + log_bytes), ..Usage::default() };
+        assert_eq!(missing_for_snapshot(&SpaceMeasurement { usage, ..unlimited() }, 1_600), missing, "{free:?}");
+    }
+}
+
+#[test]
+fn a_follower_that_is_behind_misses_the_room_to_grow_to_the_state_of_the_leader() {
+    let size = StateSize::new(PlainSize::Estimated(1_000), OtherSizes::default());
+    assert_eq!([900, 1_000, 1_400].map(|leader_bytes| missing_for_growth(&size, leader_bytes)), [0, 0, 900]);
+}
+
+#[test]
 fn the_reserve_goes_to_a_snapshot_that_fits_into_it_and_frees_more() {
     for (case, room, plain, saved, removed_rows, is_spent) in [
         ("rows were deleted", 0, 100, 100, 9_000, true),
