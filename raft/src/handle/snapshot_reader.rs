@@ -110,6 +110,10 @@ impl RaftHandle {
         let mut status = self.status.clone();
         // The wait fails if the node has stopped, which `inspect` reports too.
         let _ = status.wait_for(|status| status.durable_index >= index).await;
+        let drops_obsolete_entries = obsolete > status.borrow().snapshot_index;
+        if drops_obsolete_entries {
+            self.log_readers.wait_briefly_for(obsolete.min(index)).await;
+        }
         let meta = self.inspect(move |core| core.snapshot_meta(index)).await.flatten();
         // A newer snapshot was installed meanwhile, or the node has stopped.
         let Some(meta) = meta else { return Ok(()) };

@@ -1,6 +1,6 @@
 //! Sends the log of a node to a client, which keeps an archive or prints the calls.
 //!
-//! The node writes nothing for it, and never waits for it. `docs/internals/archive.md` has the design.
+//! The node writes nothing for it, and no command waits for it. `docs/internals/archive.md` has the design.
 
 use std::time::Duration;
 

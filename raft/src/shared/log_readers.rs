@@ -2,13 +2,19 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use traitwire::sync::Mutex;
 
 use crate::services::raft::Index;
 
 /// Each reader has up to a batch of entries in memory, so a node serves only this many.
 pub(crate) const READERS_MAX: usize = 4;
+
+/// How long a snapshot waits for readers, and how often it looks. One that keeps up needs a tenth of a second.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
 pub(crate) struct LogReaders(Mutex<Vec<Weak<AtomicU64>>>);
@@ -33,6 +39,15 @@ impl LogReaders {
     pub(crate) fn slowest(&self) -> Option<Index> {
         self.0.lock().iter().filter_map(Weak::upgrade).map(|position| position.load(Ordering::Relaxed)).min()
     }
+
+    /// Gives the readers a moment to reach an entry. The entries before a new version leave the log with the next
+    /// snapshot, whoever lacks them, and would be a gap in every archive.
+    pub(crate) async fn wait_briefly_for(&self, index: Index) {
+        let give_up_at = Instant::now() + WAIT_MAX;
+        while self.slowest().is_some_and(|last| last < index) && Instant::now() < give_up_at {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 impl LogReader {
@@ -49,6 +64,17 @@ impl LogReader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_that_hangs_holds_up_a_snapshot_only_briefly() {
+        let readers = LogReaders::default();
+        let _reader = readers.add(7);
+        let began = Instant::now();
+        readers.wait_briefly_for(7).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        readers.wait_briefly_for(8).await;
+        assert_eq!(began.elapsed(), WAIT_MAX);
+    }
 
     #[test]
     fn readers_are_few_and_count_until_they_leave() {
