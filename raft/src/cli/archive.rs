@@ -67,10 +67,17 @@ impl Archive {
         if wanted.is_none() {
             for other in newest.values().filter(|backup| backup.cluster_id() != cluster_id) {
                 note(format_args!(
-                    "warning: {} is of another cluster: if you mean that one, name it",
+                    "warning: {} is of another cluster: if you mean that one, name the file or use --from-cluster",
                     other.describe()
                 ));
             }
+        }
+        if let Some(stray) = LogFile::list_in(directory).map_err(cannot_read)?.first() {
+            let stray = stray.path.display();
+            note(format_args!(
+                "warning: {stray} and others like it are ignored: move them to {name}/{}",
+                log_file::DIRECTORY
+            ));
         }
         Self::of_cluster(directory, backups, cluster_id).map_err(cannot_read)
     }
@@ -123,7 +130,9 @@ fn no_cluster(directory: &Path, backups: &Backups, newest: &BTreeMap<Option<Clus
     }
     match backups.unreadable.last() {
         Some(unreadable) => Failure::new(unreadable),
-        None => Failure::new(format!("{name} has no backup of `backup --keep`: name a file")),
+        None => Failure::new(format!(
+            "{name} has no backup of `backup --keep` or `backup --follow`: name their directory, or a backup"
+        )),
     }
 }
 

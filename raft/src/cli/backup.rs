@@ -46,8 +46,8 @@ const ARCHIVER_KEEPS: Keep = Keep::Time(Duration::from_secs(7 * 24 * 60 * 60));
 ///
 /// Use `traitwire restore` to start a new cluster from a backup, and `traitwire backup verify` to check one.
 ///
-/// Exit codes: 0 the backup is complete, or a signal has ended --follow; 1 it failed, and FILE is unchanged; 2 wrong
-/// usage.
+/// Exit codes: 0 the backup is complete, or after a signal the archive has all calls up to then; 1 it failed, and FILE
+/// is unchanged; 2 wrong usage.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
 pub(super) struct Backup {

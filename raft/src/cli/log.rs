@@ -24,7 +24,8 @@ use crate::services::raft::ClusterId;
 /// With --rerun, it prints only the calls that `traitwire restore --rerun` would skip or change, with the new outcome
 /// in `rerun`.
 ///
-/// Exit codes: 0 done; 1 the log cannot be read, or lacks some of the wanted revisions; 2 wrong usage.
+/// Exit codes: 0 done; 1 the log cannot be read, lacks some of the wanted revisions, or has other results than this
+/// binary; 2 wrong usage.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  traitwire log --since '10m ago' --caller worker-7\n  \
     traitwire log backups --since 09:40Z --until 09:45Z > bad.jsonl")]

@@ -18,8 +18,11 @@ pub(super) enum Method {
     /// Its callers get `failed_precondition` with the reason, as not executed. No call of it runs once this has
     /// returned. Timers and all other methods go on. The pause survives restarts, and `status` shows it.
     ///
+    /// Take the name from `traitwire log`, since several methods may do the same damage. In the store, `kv put --force`
+    /// and `kv delete --force` call `txn`.
+    ///
     /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown command.
-    #[command(after_help = "Examples:\n  traitwire method pause put --reason 'a deploy writes wrong values'")]
+    #[command(after_help = "Examples:\n  traitwire method pause txn --reason 'a deploy writes wrong values'")]
     Pause {
         /// The name of the command on the wire.
         method: String,
@@ -32,7 +35,7 @@ pub(super) enum Method {
     /// Let a paused command run again.
     ///
     /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown command.
-    #[command(after_help = "Examples:\n  traitwire method resume put")]
+    #[command(after_help = "Examples:\n  traitwire method resume txn")]
     Resume {
         /// The name of the command on the wire.
         method: String,

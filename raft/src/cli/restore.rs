@@ -87,9 +87,7 @@ impl Restore {
         let mut changes = Changes::create(&self.changes)?;
         let playbacks = [new_playback(machine, scratch)?, new_playback(second_machine, scratch)?];
         let past = archive.rerun(self.until.until, departures, playbacks, |line| changes.add(&line))?;
-        changes.sync()?;
-        self.create_node(Input::of_past(&self.file, past)?, machine_type)?;
-        changes.publish()
+        changes.publish_with(|| self.create_node(Input::of_past(&self.file, past)?, machine_type))
     }
 
     fn create_node(&self, input: Input, machine_type: &MachineType) -> Result<(), Failure> {

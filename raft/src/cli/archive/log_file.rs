@@ -45,7 +45,11 @@ impl LogFile {
 
     /// The files of all clusters in an archive, by their first entries. Those with other names are left out.
     pub(in crate::cli) fn list(archive: &Path) -> io::Result<Vec<Self>> {
-        let entries = match fs::read_dir(archive.join(DIRECTORY)) {
+        Self::list_in(&archive.join(DIRECTORY))
+    }
+
+    pub(super) fn list_in(directory: &Path) -> io::Result<Vec<Self>> {
+        let entries = match fs::read_dir(directory) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(Vec::new());
             }

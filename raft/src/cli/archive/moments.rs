@@ -164,6 +164,13 @@ impl Archive {
             if let Some(straggler) = survey.straggler {
                 return Err(ambiguous(target, straggler));
             }
+            if until.is_none() && survey.last_change > target.revision {
+                reasons.push(format!(
+                    "the calls after {target} are left out, since no check in the archive confirms them: `log --since \
+                     {}` lists them",
+                    target.revision + 1
+                ));
+            }
             for reason in reasons {
                 note(format_args!("warning: {reason}"));
             }

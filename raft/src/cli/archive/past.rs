@@ -205,7 +205,7 @@ impl Archive {
         load_file(&mut original, base, aborted)?;
         load_file(&mut new, base, BTreeSet::new())?;
         let mut dates = base.dates().map_err(Failure::new)?;
-        let mut rerun = Rerun::new(original, new, departures.skipped.clone(), departures.upgrade_at);
+        let mut rerun = Rerun::new(original, new, departures.skipped.keys().copied().collect(), departures.upgrade_at);
         let progress = entry_progress(target.revision - base.revision());
         self.play(base.revision(), target.revision, &progress, |index, entry| {
             let date_ms = dates.next(&Facts::of(entry));
@@ -213,17 +213,13 @@ impl Archive {
                 PlaybackError::Panicked { .. } => Failure::new(format!("{error}. Skip it too, or correct its method")),
                 error => Failure::new(error),
             })?;
-            if departures.skipped.contains(&index) && compared.before.is_none() {
-                return Err(Failure::usage(format!(
-                    "--skip: revision {index} is not a call: is the list of this cluster?"
-                )));
-            }
+            departures.check(index, compared.before.is_some(), date_ms)?;
             CallLine::changes(index, date_ms, entry, compared).into_iter().try_for_each(&mut report)
         })?;
         if let Some(doubt) = rerun.doubt() {
             note(format_args!(
-                "warning: {doubt}. So it cannot tell what the callers were told, and more calls may have changed than \
-                 are listed"
+                "warning: {doubt}. So it cannot tell what the callers were told, and its list lacks the calls that it \
+                 answers differently. To find those, compare its `log` with that of the release that has answered them"
             ));
         }
         Ok(Past { playback: rerun.into_new(), moment: target, header: base.header.clone() })

@@ -1,12 +1,13 @@
 //! The options of a rerun, and the file with the calls that it leaves out.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use traitwire::log::Excerpt;
 
 use crate::cli::failure::Failure;
+use crate::rsm::inspect::date;
 use crate::services::raft::Index;
 
 #[derive(clap::Args, Clone, Default)]
@@ -24,10 +25,13 @@ pub(in crate::cli) struct RerunOptions {
     upgrade_at: Option<Index>,
 }
 
+/// The revisions to leave out, each with its date if its line has one.
+type Skips = BTreeMap<Index, Option<String>>;
+
 /// How a rerun departs from history.
 #[derive(Clone, Default)]
 pub(in crate::cli) struct Departures {
-    pub(in crate::cli) skipped: BTreeSet<Index>,
+    pub(in crate::cli) skipped: Skips,
     pub(in crate::cli) upgrade_at: Option<Index>,
 }
 
@@ -44,37 +48,50 @@ impl RerunOptions {
 
 impl Departures {
     pub(in crate::cli) fn revisions(&self) -> impl Iterator<Item = Index> {
-        self.skipped.iter().copied().chain(self.upgrade_at)
+        self.skipped.keys().copied().chain(self.upgrade_at)
+    }
+
+    /// Fails if the list skips this revision, and means another call. All clusters count from the same revisions.
+    pub(in crate::cli) fn check(&self, revision: Index, is_call: bool, date_ms: Option<u64>) -> Result<(), Failure> {
+        let Some(listed_date) = self.skipped.get(&revision) else { return Ok(()) };
+        let problem = match (listed_date, date_ms.and_then(date)) {
+            _ if !is_call => "is not a call".to_owned(),
+            (Some(listed), Some(own)) if *listed != own => format!("has the date {own}, and not {}", Excerpt(listed)),
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(format!("--skip: revision {revision} {problem}: is the list of this archive?")))
     }
 }
 
-fn read_skips(path: &Path) -> Result<BTreeSet<Index>, Failure> {
+fn read_skips(path: &Path) -> Result<Skips, Failure> {
     let text = traitwire_schema::text::read(path).map_err(|error| error.to_string());
     let skipped = text.and_then(|text| parse(&text));
     skipped.map_err(|problem| Failure::usage(format!("--skip {}: {problem}", path.display())))
 }
 
-fn parse(text: &str) -> Result<BTreeSet<Index>, String> {
+fn parse(text: &str) -> Result<Skips, String> {
     #[derive(Deserialize)]
     struct Line {
         revision: Index,
+        date: Option<String>,
     }
 
-    let mut skipped = BTreeSet::new();
+    let mut skipped = Skips::new();
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let revision = if line.starts_with('{') {
-            serde_json::from_str::<Line>(line).ok().map(|line| line.revision)
+        let parsed = if line.starts_with('{') {
+            serde_json::from_str::<Line>(line).ok()
         } else {
-            line.parse().ok()
+            line.parse().ok().map(|revision| Line { revision, date: None })
         };
         let invalid = || {
             let line = Excerpt(line);
             format!("line {number} is neither a revision nor a whole line of `log` (`jq -c` keeps those): `{line}`")
         };
-        skipped.insert(revision.ok_or_else(invalid)?);
+        let Line { revision, date } = parsed.ok_or_else(invalid)?;
+        skipped.insert(revision, date);
     }
     // A filter that has matched nothing would bring the damage back.
     if skipped.is_empty() {
@@ -88,9 +105,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_line_of_another_archive_is_refused_by_its_date() {
+        let skipped = parse(r#"{"revision":7,"date":"1970-01-01T00:00:01.000Z"}"#).unwrap();
+        let departures = Departures { skipped, upgrade_at: None };
+        for (revision, is_call, date_ms, is_accepted) in
+            [(7, true, 1_000, true), (7, true, 1_001, false), (7, false, 1_000, false), (8, false, 0, true)]
+        {
+            assert_eq!(
+                departures.check(revision, is_call, Some(date_ms)).is_ok(),
+                is_accepted,
+                "{revision} at {date_ms}"
+            );
+        }
+    }
+
+    #[test]
     fn each_line_names_one_revision_or_is_refused() {
         let text = "# the worker\r\n{\"revision\":7,\"arguments\":{\"revision\":1}}\r\n\r\n 9 \n7";
-        assert_eq!(parse(text), Ok(BTreeSet::from([7, 9])));
+        assert_eq!(parse(text), Ok(Skips::from([(7, None), (9, None)])));
         for (text, reason) in [
             ("{\n  \"revision\": 7\n}", "line 1"),
             ("7\n{\"revision\":8,\"meth", "line 2"),

@@ -3,10 +3,11 @@
 //! Two loops share one thread. One saves the log, and the other takes a backup whenever the archive needs one.
 
 mod coverage;
+mod followed;
 mod nodes;
 mod unsaved;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -15,22 +16,19 @@ use tokio::time::{sleep, timeout};
 use traitwire::{RpcClient, RpcError};
 use traitwire_raft_client::replicated::Consistency;
 
-use self::coverage::Coverage;
+use self::followed::Followed;
 use self::nodes::{Connection, Nodes, Unreachable};
 use self::unsaved::UnsavedEntries;
 use super::batches::Batch;
 use super::save::{Saver, prune_series};
 use super::sources::failed;
-use crate::cli::archive::Archive;
-use crate::cli::archive::backups::Backups;
-use crate::cli::archive::series::{Keep, remove_abandoned};
+use crate::cli::archive::series::Keep;
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::Failure;
-use crate::cli::files::cannot_write;
 use crate::cli::signals::Signals;
 use crate::rsm::inspect::facts::{Facts, Kind};
 use crate::services::backup::{Backup as _, BackupStub};
-use crate::services::raft::{ClusterId, Index, Payload};
+use crate::services::raft::{Index, Payload};
 
 /// The pause before the log is asked for again, and between two looks at whether a backup is due.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -47,7 +45,7 @@ const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// After a signal, the last calls get at least the first of these times to arrive, and at most the second to be settled.
 const STOP_TIME_MIN: Duration = Duration::from_secs(1);
-const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 
 struct Archiver<'a> {
     directory: &'a Path,
@@ -55,53 +53,50 @@ struct Archiver<'a> {
     nodes: Nodes<'a>,
     /// `None` until a node has answered. No borrow lasts across an `await`.
     followed: RefCell<Option<Followed>>,
+    /// How far the node has come that sends the log. `None` while none does.
+    applied_by_node: Cell<Option<Index>>,
 }
 
-/// The cluster whose log is saved.
-struct Followed {
-    cluster_id: ClusterId,
-    coverage: Coverage,
-    unsaved: UnsavedEntries,
-}
-
-/// Runs until a signal arrives. Fails only if the nodes refuse the first call.
+/// Runs until a signal arrives. Fails if the nodes refuse the first call, or if the last calls are missing.
 pub(super) async fn run(directory: &Path, keep: Keep, endpoints: &Endpoints) -> Result<(), Failure> {
     endpoints.refuse_foreign()?;
     let mut signals = Signals::new().map_err(Failure::new)?;
-    let archiver = Archiver { directory, keep, nodes: Nodes::new(endpoints), followed: RefCell::new(None) };
+    let nodes = Nodes::new(endpoints);
+    let archiver = Archiver { directory, keep, nodes, followed: RefCell::new(None), applied_by_node: Cell::new(None) };
     tokio::select! {
         refusal = archiver.save_log() => Err(refusal),
         never = archiver.take_backups() => match never {},
-        () = archiver.wait_for_stop(&mut signals) => archiver.stop(),
+        stopped = archiver.stop_after_signal(&mut signals) => stopped,
     }
 }
 
 impl Archiver<'_> {
-    /// Waits for a signal, and then until the last calls can be restored, or for a second signal.
-    async fn wait_for_stop(&self, signals: &mut Signals) {
+    /// Waits for a signal, and then until the calls up to then can be restored. Fails if they cannot in time, or at a
+    /// second signal, since an operator who is about to restore relies on them.
+    async fn stop_after_signal(&self, signals: &mut Signals) -> Result<(), Failure> {
         signals.next().await;
-        let settled = async {
-            sleep(STOP_TIME_MIN).await;
-            while self.has_unsettled_call() {
-                sleep(PAUSE).await;
-            }
+        let is_complete = tokio::select! {
+            saved = timeout(STOP_TIME_MAX, self.save_last_calls()) => matches!(saved, Ok(Ok(()))),
+            _ = signals.next() => false,
         };
-        tokio::select! {
-            _ = timeout(STOP_TIME_MAX, settled) => {}
-            _ = signals.next() => {}
-        }
-    }
-
-    fn has_unsettled_call(&self) -> bool {
-        self.followed.borrow().as_ref().is_some_and(|followed| followed.unsaved.has_unsettled_call())
-    }
-
-    fn stop(&self) -> Result<(), Failure> {
         self.save_entries()?;
-        if self.has_unsettled_call() {
-            tracing::warn!("no check has confirmed the last calls yet, so the archive cannot restore them");
+        if is_complete {
+            return Ok(());
         }
-        Ok(())
+        Err(Failure::new("the archive may lack the last calls, or cannot restore them yet: see `backup verify`"))
+    }
+
+    async fn save_last_calls(&self) -> Result<(), Failure> {
+        sleep(STOP_TIME_MIN).await;
+        let mut goal = None;
+        loop {
+            self.save_entries()?;
+            goal = goal.or(self.applied_by_node.get());
+            if goal.is_some_and(|goal| self.with_followed(|followed| followed.covers(goal))) {
+                return Ok(());
+            }
+            sleep(PAUSE).await;
+        }
     }
 
     async fn save_log(&self) -> Failure {
@@ -113,6 +108,7 @@ impl Archiver<'_> {
                 Ok(connection) => {
                     gap_since = None;
                     let Err(failure) = self.receive(connection).await;
+                    self.applied_by_node.set(None);
                     failure
                 }
                 // A wrong token or URL is a mistake of whoever has just typed it.
@@ -140,7 +136,7 @@ impl Archiver<'_> {
         let cluster_id = head.cluster_id.ok_or_else(|| Failure::new("the cluster has not formed yet"))?;
         let followed_id = self.followed.borrow().as_ref().map(|followed| followed.cluster_id);
         if followed_id != Some(cluster_id) {
-            self.followed.replace(Some(self.resume(cluster_id, head.applied)?));
+            self.followed.replace(Some(Followed::resume(self.directory, cluster_id, head.applied, &self.nodes)?));
         }
         let after = self.with_followed(|followed| followed.unsaved.last());
         let connection = nodes::open_after(&clients, cluster_id, after).await?;
@@ -159,30 +155,6 @@ impl Archiver<'_> {
         Ok(connection)
     }
 
-    /// Finds out what the directory has of a cluster. `applied` is where the log begins if it has nothing.
-    fn resume(&self, cluster_id: ClusterId, applied: Index) -> Result<Followed, Failure> {
-        let cannot_read = |error| Failure::new(format!("cannot read {}: {error}", self.directory.display()));
-        remove_abandoned(self.directory).map_err(cannot_read)?;
-        let backups = Backups::list(self.directory).map_err(cannot_read)?;
-        let archive = Archive::of_cluster(self.directory, backups, Some(cluster_id)).map_err(cannot_read)?;
-        let newest = archive.backups.iter().rev().find(|backup| backup.check().is_ok());
-        let mut coverage = Coverage::default();
-        let mut after = applied;
-        if let Some(backup) = newest {
-            self.nodes.learn(&backup.header.membership);
-            coverage.note_backup(&backup.header, backup.bytes);
-            after = backup.revision();
-        }
-        if let Some(run) = archive.last_run() {
-            coverage.need_backup_from(run.after);
-            for file in archive.log.iter().filter(|file| file.last > after) {
-                coverage.add_log_bytes(file.path.metadata().map_or(0, |metadata| metadata.len()));
-            }
-            after = run.last;
-        }
-        Ok(Followed { cluster_id, coverage, unsaved: UnsavedEntries::new(after) })
-    }
-
     async fn receive(&self, connection: Connection) -> Result<Infallible, Failure> {
         let Connection { url, client, mut batches, .. } = connection;
         let mut confirmed_at = Instant::now();
@@ -193,6 +165,7 @@ impl Archiver<'_> {
                 batches.next().await.and_then(|batch| batch.ok_or_else(|| RpcError::unavailable("it has stopped")));
             let batch = batch.map_err(|error| failed(&url, &error))?;
             self.add(&batch).map_err(|error| failed(&url, &error))?;
+            self.applied_by_node.set(Some(batch.applied));
             if self.with_followed(|followed| followed.unsaved.is_due(Instant::now())) {
                 self.save_entries()?;
             }
@@ -233,18 +206,17 @@ impl Archiver<'_> {
 
     /// Writes the entries that have no file yet. If that fails, they are asked for again, so that memory stays bounded.
     fn save_entries(&self) -> Result<(), Failure> {
-        let mut followed = self.followed.borrow_mut();
-        let Some(Followed { cluster_id, coverage, unsaved }) = &mut *followed else { return Ok(()) };
-        let bytes = unsaved.save(self.directory, *cluster_id).map_err(|error| cannot_write(self.directory, &error))?;
-        coverage.add_log_bytes(bytes);
-        Ok(())
+        self.followed.borrow_mut().as_mut().map_or(Ok(()), Followed::save_entries)
     }
 
     async fn take_backups(&self) -> Infallible {
         let mut pause = BACKUP_PAUSE_MIN;
         loop {
             sleep(PAUSE).await;
-            let due = self.followed.borrow().as_ref().and_then(|followed| followed.coverage.due(SystemTime::now()));
+            let due = self.followed.borrow_mut().as_mut().and_then(|followed| {
+                followed.notice_removed_files();
+                followed.coverage.due(SystemTime::now())
+            });
             let Some(reason) = due else { continue };
             tracing::info!("taking a backup: {reason}");
             match self.take_backup().await {
@@ -267,9 +239,7 @@ impl Archiver<'_> {
             self.with_followed(|followed| Some(followed.cluster_id) == written.header.membership.cluster_id);
         if is_of_followed {
             self.nodes.learn(&written.header.membership);
-            self.with_followed(|followed| {
-                followed.coverage.note_own_backup(&written.header, written.summary.file_bytes);
-            });
+            self.with_followed(|followed| followed.note_own_backup(&written));
         }
         prune_series(self.directory, &written, self.keep).await?;
         if is_of_followed { Ok(()) } else { Err(Failure::new("the backup is of another cluster than the log")) }
@@ -277,13 +247,6 @@ impl Archiver<'_> {
 
     fn with_followed<T>(&self, change: impl FnOnce(&mut Followed) -> T) -> T {
         change(self.followed.borrow_mut().as_mut().expect("a node has answered before"))
-    }
-}
-
-impl Followed {
-    /// Whether the files can restore all calls up to a revision.
-    fn covers(&self, revision: Index) -> bool {
-        self.coverage.has_base() && self.unsaved.safe_up_to() >= revision
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Saver<'a> {
 /// A complete backup.
 pub(super) struct Written {
     /// `None` for standard output.
-    file: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
     url: String,
     client: RpcClient,
     pub(super) header: BackupHeader,

@@ -15,7 +15,7 @@ use crate::cli::output::note;
 use crate::cli::progress::entry_progress;
 use crate::rsm::inspect::entries::Repeats;
 use crate::rsm::inspect::facts::{Dates, Facts};
-use crate::rsm::playback::{Playback, Played};
+use crate::rsm::playback::{Playback, PlaybackError, Played};
 use crate::services::raft::{Entry, Index};
 
 struct Reader<'a> {
@@ -23,6 +23,8 @@ struct Reader<'a> {
     playback: Playback,
     /// Whether the playback has followed all entries so far.
     is_in_step: bool,
+    /// How this binary first differed from the checks in the log.
+    difference: Option<String>,
     dates: Dates,
     repeats: Repeats,
     progress: ProgressBar,
@@ -49,7 +51,8 @@ pub(super) fn print(archive: &Archive, playback: Playback, printer: &mut Printer
         progress.set_draw_target(ProgressDrawTarget::hidden());
     }
     let dates = Dates::default();
-    let mut reader = Reader { archive, playback, is_in_step: false, dates, repeats: Repeats::default(), progress };
+    let mut reader =
+        Reader { archive, playback, is_in_step: false, difference: None, dates, repeats: Repeats::default(), progress };
     let mut last_read = None;
     for segment in segments {
         if let Some(last_read) = last_read
@@ -62,6 +65,9 @@ pub(super) fn print(archive: &Archive, playback: Playback, printer: &mut Printer
         if segment.last > segment.after && !printer.is_done_at(segment.after) {
             reader.print_segment(segment, printer)?;
         }
+    }
+    if let Some(difference) = reader.difference {
+        printer.note_hole(format!("{difference}, so the outcomes are its own, and not what the callers were told"));
     }
     Ok(())
 }
@@ -84,6 +90,16 @@ impl Reader<'_> {
                 printer.print(&line)?;
             }
             self.progress.inc(1);
+        }
+        // Only the next check shows whether the last outcomes are those that the callers got.
+        let last_printed = entries.last_index();
+        while self.is_in_step
+            && self.difference.is_none()
+            && self.playback.first_unconfirmed().is_some_and(|first| first <= last_printed)
+            && entries.last_index() < segment.last
+            && let Some((index, entry)) = entries.next()
+        {
+            self.play(index, &entry);
         }
         Ok(())
     }
@@ -112,10 +128,17 @@ impl Reader<'_> {
         if !self.is_in_step {
             return None;
         }
-        self.playback.apply(index, entry).unwrap_or_else(|error| {
-            self.lose_step(index, error);
-            None
-        })
+        let played = if self.difference.is_some() {
+            self.playback.apply_unchecked(index, entry)
+        } else {
+            self.playback.apply(index, entry)
+        };
+        match played {
+            Ok(played) => return played,
+            Err(error @ PlaybackError::Differs(_)) => self.difference = Some(error.to_string()),
+            Err(error) => self.lose_step(index, error),
+        }
+        None
     }
 
     fn lose_step(&mut self, revision: Index, reason: impl std::fmt::Display) {

@@ -108,7 +108,7 @@ impl Printer {
         if self.holes.is_empty() {
             Ok(0)
         } else {
-            Err(Failure::new(format!("the list is incomplete: {}", self.holes.join("; "))))
+            Err(Failure::new(format!("the list is not reliable: {}", self.holes.join("; "))))
         }
     }
 }

@@ -1,9 +1,8 @@
 //! The file that lists the calls that a rerun has skipped or changed.
 
-use std::io::{self, BufWriter, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
-
-use tempfile::NamedTempFile;
 
 use crate::cli::archive::lines::CallLine;
 use crate::cli::failure::Failure;
@@ -12,7 +11,8 @@ use crate::cli::output::{escaped, note};
 
 pub(super) struct Changes<'a> {
     path: &'a Path,
-    file: BufWriter<NamedTempFile>,
+    /// It has no name, so an interrupted rerun leaves nothing behind.
+    file: BufWriter<File>,
     skipped: u64,
     changed: u64,
 }
@@ -23,7 +23,7 @@ impl<'a> Changes<'a> {
         if path.symlink_metadata().is_ok() {
             return Err(Failure::usage(format!("{} already exists: give another name to --changes", path.display())));
         }
-        let file = tempfile::Builder::new().prefix(".traitwire-changes-").tempfile_in(directory_of(path));
+        let file = tempfile::tempfile_in(directory_of(path));
         let file = BufWriter::new(file.map_err(|error| cannot_write(path, &error))?);
         Ok(Self { path, file, skipped: 0, changed: 0 })
     }
@@ -37,17 +37,24 @@ impl<'a> Changes<'a> {
         writeln!(self.file, "{}", escaped(&line.json())).map_err(|error| cannot_write(self.path, &error))
     }
 
-    /// Finds out that the disk is full before the node is written.
-    pub(super) fn sync(&mut self) -> Result<(), Failure> {
-        let synced = self.file.flush().and_then(|()| self.file.get_ref().as_file().sync_all());
-        synced.map_err(|error| cannot_write(self.path, &error))
-    }
-
-    pub(super) fn publish(self) -> Result<(), Failure> {
+    /// Gives the list its name, and then runs `restore`. So no restored node lacks its list.
+    pub(super) fn publish_with(self, restore: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let Self { path, file, skipped, changed } = self;
-        let file = file.into_inner().map_err(io::IntoInnerError::into_error);
-        file.and_then(|file| publish(file, path, IfExists::Fail)).map_err(|error| cannot_write(path, &error))?;
+        copy_to(file, path).map_err(|error| cannot_write(path, &error))?;
+        if let Err(failure) = restore() {
+            // If this fails too, the next attempt says that the list exists.
+            let _ = std::fs::remove_file(path);
+            return Err(failure);
+        }
         note(format_args!("calls skipped: {skipped}; with another outcome: {changed}. {} lists them", path.display()));
         Ok(())
     }
+}
+
+fn copy_to(lines: BufWriter<File>, path: &Path) -> io::Result<()> {
+    let mut lines = lines.into_inner()?;
+    lines.rewind()?;
+    let mut copy = tempfile::Builder::new().prefix(".traitwire-changes-").tempfile_in(directory_of(path))?;
+    io::copy(&mut lines, &mut copy)?;
+    publish(copy, path, IfExists::Fail)
 }

@@ -79,8 +79,8 @@ impl DynRsm {
 
     /// Commits a decision that pauses or resumes a command. Fails unless this node leads.
     pub(crate) async fn pause(&self, PauseArgs { method, reason, .. }: &PauseArgs) -> Result<(), ReplyErr> {
-        if reason.as_ref().is_some_and(|reason| reason.len() > REASON_BYTES_MAX) {
-            return Err(ReplyErr::Invalid(format!("a reason has at most {REASON_BYTES_MAX} bytes")));
+        if reason.as_ref().is_some_and(|reason| reason.len() > REASON_BYTES_MAX || reason.contains(char::is_control)) {
+            return Err(ReplyErr::Invalid(format!("a reason is one line of at most {REASON_BYTES_MAX} bytes")));
         }
         self.wait_until_begun().await?;
         self.confirm_read().await?;

@@ -238,6 +238,11 @@ impl Playback {
         self.compared_checks
     }
 
+    /// The first call that no check has confirmed yet.
+    pub(crate) fn first_unconfirmed(&self) -> Option<Index> {
+        self.unconfirmed.map(|(first, _)| first)
+    }
+
     pub(crate) fn revision(&self) -> Index {
         self.state.position.index
     }
@@ -257,7 +262,7 @@ impl Playback {
     }
 
     /// The state in the format of a snapshot.
-    pub(crate) fn into_snapshot(mut self) -> impl Read + Send {
+    pub(crate) fn into_snapshot(self) -> impl Read + Send {
         Snapshot { bytes: self.state.snapshot(), _playback: self }
     }
 }

@@ -43,8 +43,9 @@ impl Rerun {
 
     pub(crate) fn apply(&mut self, index: Index, entry: &Entry) -> Result<Compared, PlaybackError> {
         let _silence = silence_tracing();
-        if self.upgrade_at == Some(index) {
-            self.new.upgrade(index)?;
+        if self.upgrade_at == Some(index) && self.new.upgrade(index)?.is_empty() {
+            let reason = "this binary has no newer version to upgrade to: use the fixed release".to_owned();
+            return Err(PlaybackError::Stopped { revision: index, reason });
         }
         let Some(call) = parse_call(entry) else { return self.apply_other(index, entry) };
         let mut cx = self.new.enter(index, entry.term, &call);

@@ -105,7 +105,7 @@ async fn a_gap_is_named_and_a_backup_follows_it() {
         .map(|moment| format!("revision {} ", moment["revision"]));
     let restore = format!("restore archive --until {in_gap} --data restored");
     site.assert_fails(&restore, exit::FAILED, &[&nearest[0], &nearest[1]]).await;
-    site.assert_fails("log archive", exit::FAILED, &["the list is incomplete", "are missing"]).await;
+    site.assert_fails("log archive", exit::FAILED, &["the list is not reliable", "are missing"]).await;
     assert_eq!(site.data("--from archive").await, site.data("").await);
 }
 
@@ -124,6 +124,30 @@ async fn the_archiver_outlives_the_node_that_it_was_given_and_tells_the_cluster_
     .await;
     archiver.signal("TERM").await;
     assert_eq!(archiver.exited().await.code(), Some(exit::SUCCESS));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archiver_replaces_removed_files_by_a_backup_and_fails_if_it_stops_without_a_cluster() {
+    let mut site = Site::start(1, &[]).await;
+    let mut archiver = site.follow().await;
+    site.add_archived("first").await;
+    std::fs::remove_dir_all(site.path("archive/log")).unwrap();
+    archiver.logged(&["saved revision"]).await;
+    for entry in std::fs::read_dir(site.path("archive")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|extension| extension == "backup") {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    archiver.logged(&["saved revision"]).await;
+    site.add_archived("second").await;
+    assert_eq!(site.out("state get added --backup archive").await, "2\n");
+
+    site.machines.kill(1).await;
+    archiver.logged(&["trying again"]).await;
+    archiver.signal("TERM").await;
+    archiver.logged(&["may lack the last calls"]).await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::FAILED));
 }
 
 const METRIC: &str = "last_archive_time_seconds";

@@ -20,6 +20,7 @@ async fn a_paused_command_is_refused_with_the_reason_until_it_is_resumed() {
     site.out(keyed).await;
     site.assert_fails("method pause jobs.ad", exit::USAGE, &["jobs.add, "]).await;
     site.assert_fails("method pause jobs.open", exit::USAGE, &["none of the commands"]).await;
+    site.assert_fails("method pause jobs.add --reason two\nlines", exit::USAGE, &["one line"]).await;
     site.out("method pause jobs.add --reason a-bad-deploy").await;
     for id in 1..=3 {
         site.machines.crash_and_restart(id).await;

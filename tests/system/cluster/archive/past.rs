@@ -67,6 +67,12 @@ async fn a_rerun_leaves_out_a_call_with_its_retries_and_lists_each_reply_that_ch
     let bad = calls.iter().find(|call| call["arguments"]["task"] == "bad").unwrap();
     fs::write(site.path("bad.jsonl"), format!("{bad}\n")).unwrap();
 
+    site.assert_fails(
+        &format!("log archive --rerun --upgrade-at {}", bad["revision"]),
+        exit::FAILED,
+        &["no newer version"],
+    )
+    .await;
     let preview = site.lines("log archive --rerun --skip bad.jsonl").await;
     let summary = |line: &Value| json!([line["arguments"]["task"], line["reply"], line["rerun"]]);
     let expected = [json!(["bad", 2, { "outcome": "skipped" }]), json!(["later", 3, { "outcome": "ok", "reply": 2 }])];

@@ -40,6 +40,11 @@ impl Coverage {
         self.log_bytes = 0;
     }
 
+    pub(super) fn forget_files(&mut self) {
+        self.newest = None;
+        self.log_bytes = 0;
+    }
+
     pub(super) fn need_backup_from(&mut self, revision: Index) {
         self.base_min = self.base_min.max(revision);
     }

@@ -24,8 +24,11 @@ pub(super) struct UnsavedEntries {
     records: Vec<u8>,
     /// When the file must be written. `None` without entries.
     deadline: Option<Instant>,
-    has_needed_entry: bool,
     calls: Calls,
+    /// No call up to here waits for a check.
+    settled: Index,
+    /// What that was before the first unsaved entry that a restore would miss. `None` without such an entry.
+    settled_in_files: Option<Index>,
 }
 
 /// Whether a check has settled the calls so far.
@@ -41,20 +44,28 @@ enum Calls {
 
 impl UnsavedEntries {
     pub(super) fn new(after: Index) -> Self {
-        Self { after, last: after, records: Vec::new(), deadline: None, has_needed_entry: false, calls: Calls::Unknown }
-    }
-
-    pub(super) fn has_unsettled_call(&self) -> bool {
-        matches!(self.calls, Calls::Unsettled { .. })
+        Self {
+            after,
+            last: after,
+            records: Vec::new(),
+            deadline: None,
+            calls: Calls::Unknown,
+            settled: after,
+            settled_in_files: None,
+        }
     }
 
     pub(super) fn last(&self) -> Index {
         self.last
     }
 
-    /// Up to here, a restore would miss no entry.
-    pub(super) fn safe_up_to(&self) -> Index {
-        if self.has_needed_entry { self.after } else { self.last }
+    pub(super) fn last_saved(&self) -> Index {
+        self.after
+    }
+
+    /// The files can restore all calls up to here.
+    pub(super) fn restorable_up_to(&self) -> Index {
+        self.settled_in_files.unwrap_or(self.settled)
     }
 
     /// Notes the next entry. Its record follows with those of its batch.
@@ -63,14 +74,21 @@ impl UnsavedEntries {
         self.calls = match (kind, before) {
             (Kind::Call | Kind::Raise, _) => Calls::Unsettled { last: index },
             (Kind::Agreement(check), Calls::Unsettled { last }) if last < check => Calls::Settled,
-            // An earlier check may have begun before calls that this process has not seen.
             (Kind::BeginCheck, Calls::Unknown) => Calls::Unsettled { last: index - 1 },
             _ => before,
         };
-        let is_needed = before != Calls::Settled || self.calls != Calls::Settled;
+        let is_unsettled = matches!(self.calls, Calls::Unsettled { .. });
+        let is_needed = is_unsettled || (before != Calls::Settled && kind != Kind::Other);
+        if is_needed {
+            self.settled_in_files.get_or_insert(self.settled);
+        }
+        if !is_unsettled {
+            self.settled = index;
+        } else if let Kind::Agreement(check) = kind {
+            self.settled = self.settled.max(check);
+        }
         let deadline = now + if is_needed { NEEDED_WAIT_MAX } else { IDLE_WAIT_MAX };
         self.deadline = Some(self.deadline.map_or(deadline, |earlier| earlier.min(deadline)));
-        self.has_needed_entry |= is_needed;
         self.last = index;
     }
 
@@ -82,15 +100,16 @@ impl UnsavedEntries {
         self.records.len() >= FILE_BYTES || self.deadline.is_some_and(|deadline| now >= deadline)
     }
 
-    /// Writes the file, and returns the size of its records. After a failure, the entries count as not received.
-    pub(super) fn save(&mut self, archive: &Path, cluster_id: ClusterId) -> io::Result<u64> {
+    /// Writes the file, if there are entries. After a failure, they count as not received.
+    pub(super) fn save(&mut self, archive: &Path, cluster_id: ClusterId) -> io::Result<Option<LogFile>> {
         if self.last == self.after {
-            return Ok(0);
+            return Ok(None);
         }
         let received = std::mem::replace(self, Self::new(self.after));
-        LogFile::new(archive, cluster_id, received.after + 1, received.last).write(&received.records)?;
-        *self = Self { calls: received.calls, ..Self::new(received.last) };
-        Ok(received.records.len() as u64)
+        let file = LogFile::new(archive, cluster_id, received.after + 1, received.last);
+        file.write(&received.records)?;
+        *self = Self { calls: received.calls, settled: received.settled, ..Self::new(received.last) };
+        Ok(Some(file))
     }
 }
 
@@ -103,24 +122,27 @@ mod tests {
         let archive = tempfile::tempdir().unwrap();
         let now = Instant::now();
         let mut unsaved = UnsavedEntries::new(0);
-        for (index, kind, is_needed) in [
-            (1, Kind::BeginCheck, true),
-            (2, Kind::Agreement(1), true),
-            (3, Kind::BeginCheck, false),
-            (4, Kind::Call, true),
-            (5, Kind::Agreement(3), true),
-            (6, Kind::BeginCheck, true),
-            (7, Kind::Agreement(6), true),
-            (8, Kind::Other, false),
+        for (index, kind, is_needed, restorable) in [
+            (1, Kind::Other, false, 1),
+            (2, Kind::BeginCheck, true, 1),
+            (3, Kind::Agreement(2), true, 3),
+            (4, Kind::BeginCheck, false, 4),
+            (5, Kind::Call, true, 4),
+            (6, Kind::Agreement(4), true, 4),
+            (7, Kind::BeginCheck, true, 4),
+            (8, Kind::Call, true, 4),
+            (9, Kind::Agreement(7), true, 7),
         ] {
+            let restorable_before = unsaved.restorable_up_to();
             assert!(!unsaved.is_due(now + IDLE_WAIT_MAX));
             unsaved.note(index, kind, now);
             assert_eq!(unsaved.is_due(now + NEEDED_WAIT_MAX), is_needed, "entry {index}");
-            assert_eq!(unsaved.safe_up_to() < index, is_needed, "entry {index}");
+            assert_eq!(unsaved.restorable_up_to() == restorable_before, is_needed, "entry {index}");
             assert!(unsaved.is_due(now + IDLE_WAIT_MAX));
             unsaved.save(archive.path(), ClusterId(1)).unwrap();
+            assert_eq!(unsaved.restorable_up_to(), restorable, "entry {index}");
         }
-        assert_eq!(LogFile::list(archive.path()).unwrap().len(), 8);
+        assert_eq!(LogFile::list(archive.path()).unwrap().len(), 9);
     }
 
     #[test]
