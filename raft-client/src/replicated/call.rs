@@ -58,6 +58,8 @@ impl LoggedCall {
 
 /// The name of the first member of an object, and everything from its value to the end of the object: `{"a":1,"b":2}`
 /// gives `a` and `1,"b":2`. It parses nothing, and returns `None` for spaces around the name or an escape in it.
+// Several steps of each command want only the name, and then need not trim the rest.
+#[inline]
 pub fn first_member(object: &str) -> Option<(&str, &str)> {
     let members = object.strip_prefix("{\"")?.strip_suffix('}')?;
     let name_end = members.bytes().position(|byte| matches!(byte, b'"' | b'\\'))?;
