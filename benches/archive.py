@@ -76,11 +76,6 @@ def peak_mib(process: Process) -> int:
     return int(found[1]) // 1024
 
 
-def cpu_seconds(process: Process) -> float:
-    fields = Path(f"/proc/{process.pid}/stat").read_text().split()
-    return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
-
-
 def put_command(store: str, seconds: int) -> list[str]:
     options = f"--op put --concurrency 256 --rounds 1 --seconds {seconds} --json"
     return [store, "bench", "kv", "--endpoints", ",".join(urls(3)), *options.split()]
@@ -90,20 +85,29 @@ def put_rate(store: str) -> float:
     return float(json.loads(run(*put_command(store, PUT_SECONDS)).splitlines()[-1])["ops_per_s"])
 
 
-def measure_cost(store: str) -> None:
+def measure_cost(store: str, has_own_core: bool) -> None:
+    """With a core of its own, the archiver is as on another machine. The nodes and their callers share the rest."""
+    all_cores = os.sched_getaffinity(0)
+    archiver_cores = {max(all_cores)} if has_own_core else all_cores
+    os.sched_setaffinity(0, all_cores - archiver_cores if has_own_core else all_cores)
     ratios = []
     peaks = []
-    cpu_shares = []
     with cluster(store, 3):
         put_rate(store)
+        before = put_rate(store)
         for _ in range(ROUNDS):
-            alone = put_rate(store)
             with tempfile.TemporaryDirectory() as archive, archiver(store, 3, Path(archive)) as process:
-                ratios.append(put_rate(store) / alone)
+                os.sched_setaffinity(process.pid, archiver_cores)
+                rate = put_rate(store)
                 peaks.append(peak_mib(process))
-                cpu_shares.append(cpu_seconds(process) / PUT_SECONDS)
-    print(f"puts with an archiver: {statistics.median(ratios):.3f} of those without ({min(ratios):.2f} to {max(ratios):.2f})")
-    print(f"the archiver: at most {max(peaks)} MiB, and {statistics.median(cpu_shares):.1%} of a core")
+            after = put_rate(store)
+            ratios.append(rate / statistics.mean([before, after]))
+            before = after
+    os.sched_setaffinity(0, all_cores)
+    where = "a core of its own" if has_own_core else "the cores of the nodes"
+    spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+    print(f"puts with an archiver on {where}: {statistics.median(ratios):.3f} of those without ({spread})")
+    print(f"the archiver: at most {max(peaks)} MiB")
 
 
 def measure_loss(store: str) -> None:
@@ -138,8 +142,8 @@ def measure_replay(jobs: str, seconds: int) -> None:
         assert replay.stdout is not None
         calls = json.load(replay.stdout)["calls"]
     print(
-        f"replay of {calls:,} calls: {took:.2f} s, {calls / took / accepted:.1f} times the node's {accepted:,.0f} a second, "
-        f"in {usage.ru_maxrss // 1024} MiB; the archiver took {archiver_mib} MiB"
+        f"replay of {calls:,} calls: {took:.2f} s, {calls / took / accepted:.1f} times the node's {accepted:,.0f} a "
+        f"second, in {usage.ru_maxrss // 1024} MiB; the archiver took {archiver_mib} MiB"
     )
 
 
@@ -161,7 +165,8 @@ def measure_frozen_node(store: str) -> None:
 
 def main() -> None:
     store, jobs = sys.argv[1:]
-    measure_cost(store)
+    measure_cost(store, has_own_core=True)
+    measure_cost(store, has_own_core=False)
     measure_loss(store)
     measure_replay(jobs, ADD_SECONDS)
     measure_replay(jobs, 10 * ADD_SECONDS)

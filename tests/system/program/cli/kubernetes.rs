@@ -49,12 +49,23 @@ async fn values_that_would_break_the_manifests_are_refused() {
         "--memory=1M",
         "--only-secrets",
         "--recover=3",
+        "--archive=7",
+        "--archive=7 d",
+        "--until=5",
         "--storage=0Gi",
         "--restore=../a",
         "--storage-class=Fast_SSD",
     ] {
         assert_eq!(generate(&[option]).await.0, exit::USAGE, "{option}");
     }
+}
+
+#[tokio::test]
+async fn an_archive_takes_the_place_of_scheduled_backups_and_is_restored_up_to_a_moment() {
+    let (_, out, _) = generate(&["--archive=7d"]).await;
+    assert!(out.contains(r#"[backup, --follow, --out, /backups, --keep, "7d"]"#) && !out.contains("CronJob"), "{out}");
+    let (_, out, _) = generate(&["--restore=newest", "--until=2030-05-17 11:41+02:00"]).await;
+    assert!(out.contains(r#"/data, --until, "2030-05-17T09:41:00.000Z"]"#), "{out}");
 }
 
 #[tokio::test]
