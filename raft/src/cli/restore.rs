@@ -23,8 +23,8 @@ use crate::program_name::program_name;
 use crate::rsm::{DynMachine, MachineType};
 
 /// What no restore can take back.
-const CONSEQUENCES: &str = "callers may hold replies from after this moment. Their idempotency keys are unknown now, so \
-    their retries run again, and timers and outboxes deliver again what they have delivered since";
+const CONSEQUENCES: &str = "callers may hold replies from after this moment. Their idempotency keys are unknown now, \
+    so their retries run again, and timers and outboxes deliver again what they have delivered since";
 
 /// Create a new cluster from a backup, or from any moment of an archive.
 ///

@@ -269,7 +269,8 @@ pub(in crate::cli) fn moment_of(backup: &BackupFile) -> Moment {
 
 fn ambiguous(first: Moment, second: Moment) -> Failure {
     Failure::new(format!(
-        "this time occurs twice, since the date goes back between {first} and {second}: give a revision, which `log` shows"
+        "this time occurs twice, since the date goes back between {first} and {second}: give a revision, which \
+         `log` shows"
     ))
 }
 

@@ -182,8 +182,8 @@ impl Archive {
         self.play(base.revision(), target.revision, &progress, |index, entry| {
             playback.apply(index, entry).map(drop).map_err(|error| {
                 Failure::new(format!(
-                    "{error}. Use the release that has written the log, or accept other results with `restore --rerun`. \
-                     The backup of {} needs no log",
+                    "{error}. Use the release that has written the log, or accept other results with \
+                     `restore --rerun`. The backup of {} needs no log",
                     moment_of(base)
                 ))
             })

@@ -43,7 +43,7 @@ const GAP_PATIENCE: Duration = Duration::from_secs(5);
 /// How often a node hears that the archive is current.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After a signal, the last calls get at least the first of these times to arrive, and at most the second to be settled.
+/// After a signal, the last calls get the first of these times to arrive, and at most the second to be settled.
 const STOP_TIME_MIN: Duration = Duration::from_secs(1);
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 

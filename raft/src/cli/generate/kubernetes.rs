@@ -171,7 +171,7 @@ impl Kubernetes {
         Ok(secrets + &fill(include_str!("cluster.yaml"), &values) + &fill(backups, &values))
     }
 
-    /// The further items in the list of arguments of `restore`. A time is in UTC, since the Job runs later and elsewhere.
+    /// The further arguments of `restore`. A time is in UTC, since the Job runs later and elsewhere.
     fn restore_options(&self) -> String {
         let until = self.until.map(|until| match until {
             Point::Revision(revision) => format!(r#", --until, "{revision}""#),

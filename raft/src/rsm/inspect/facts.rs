@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     /// It aborts the call or the upgrade at this index.
     Abort(Index),
     BeginCheck,
-    /// A quorum has agreed about the replies up to the check that began at this index. So none of them is aborted later.
+    /// A quorum has agreed about the replies up to the check that began at this index. So none is aborted later.
     Agreement(Index),
     #[default]
     Other,

@@ -34,8 +34,8 @@ pub(super) struct KeyedCommand {
 }
 
 impl AppliedState {
-    /// Runs a command, unless its idempotency key or its request id shows that it has run before, it is paused, or there
-    /// is no memory for what it may leave behind.
+    /// Runs a command, unless its idempotency key or its request id shows that it has run before, it is paused, or
+    /// there is no memory for what it may leave behind.
     ///
     /// If it does not run, a word for the reason enters the digest in place of its reply. Those words are stored in the
     /// results of checks, so they never change.

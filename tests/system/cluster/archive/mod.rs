@@ -10,6 +10,8 @@ use std::process::Stdio;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
+use traitwire::RpcClient;
+use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
 
 use super::jobs::{JobsStub, connect};
 use crate::common::exit;
@@ -38,6 +40,13 @@ impl Site {
         let mut machines = Machines::with_program(nodes, Program::Example("jobs")).await;
         machines.start_all(options).await;
         machines.settled().await;
+        // A pause needs the newest version, and each rise would make the archiver take another backup.
+        let rsm = RsmStub::new(RpcClient::new(machines.url(machines.leader().await), 0));
+        until(PATIENCE, "the newest versions", async || {
+            let versions = rsm.versions().await.ok()?.versions;
+            versions.iter().all(|info| info.version == info.newest).then_some(())
+        })
+        .await;
         Self::beside(machines)
     }
 
