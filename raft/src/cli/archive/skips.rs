@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use traitwire::log::Excerpt;
 
+use super::point::{Point, point};
 use crate::cli::failure::Failure;
-use crate::rsm::inspect::date;
 use crate::services::raft::Index;
 
 #[derive(clap::Args, Clone, Default)]
@@ -54,9 +54,12 @@ impl Departures {
     /// Fails if the list skips this revision, and means another call. All clusters count from the same revisions.
     pub(in crate::cli) fn check(&self, revision: Index, is_call: bool, date_ms: Option<u64>) -> Result<(), Failure> {
         let Some(listed_date) = self.skipped.get(&revision) else { return Ok(()) };
-        let problem = match (listed_date, date_ms.and_then(date)) {
+        let problem = match (listed_date, date_ms.map(Point::Date)) {
             _ if !is_call => "is not a call".to_owned(),
-            (Some(listed), Some(own)) if *listed != own => format!("has the date {own}, and not {}", Excerpt(listed)),
+            // A tool may have written the date in another way.
+            (Some(listed), Some(own)) if point(listed) != Ok(own) => {
+                format!("has the date {own}, and not {}", Excerpt(listed))
+            }
             _ => return Ok(()),
         };
         Err(Failure::usage(format!("--skip: revision {revision} {problem}: is the list of this archive?")))
@@ -106,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_line_of_another_archive_is_refused_by_its_date() {
-        let skipped = parse(r#"{"revision":7,"date":"1970-01-01T00:00:01.000Z"}"#).unwrap();
+        let skipped = parse(r#"{"revision":7,"date":"1970-01-01 02:00:01+02:00"}"#).unwrap();
         let departures = Departures { skipped, upgrade_at: None };
         for (revision, is_call, date_ms, is_accepted) in
             [(7, true, 1_000, true), (7, true, 1_001, false), (7, false, 1_000, false), (8, false, 0, true)]
