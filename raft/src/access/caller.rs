@@ -122,6 +122,17 @@ fn is_for_admins(method: &str) -> bool {
     }
 }
 
+/// Says which roles may make a call that a client may not make.
+fn who_may_call(call: &Call, method: &str) -> &'static str {
+    if is_for_nodes(method) {
+        "only nodes may"
+    } else if Viewer::check(call).is_ok() {
+        "only admins may, and viewers"
+    } else {
+        "only admins may"
+    }
+}
+
 /// An extension of a call whose token is that of a viewer.
 #[derive(Clone, Copy)]
 pub(crate) struct Viewer;
@@ -222,8 +233,7 @@ impl RequireCaller {
         if caller.may_call(method) {
             return Ok(());
         }
-        let needed = if is_for_nodes(method) { "nodes" } else { "admins" };
-        let message = format!("{caller} may not call `{method}`: only {needed} may");
+        let message = format!("{caller} may not call `{method}`: {}", who_may_call(call, method));
         Err(RpcError::new(Code::PermissionDenied, message).not_executed())
     }
 }
