@@ -1785,7 +1785,7 @@ class PauseArgs(TypedDict):
     method: str
     """The name of the command on the wire."""
     reason: NotRequired[str | None]
-    """What its callers are told, in at most 256 bytes. Null resumes the command."""
+    """The reason that refused callers get, in at most 256 bytes. Null resumes the command."""
 
 
 @final
@@ -3768,7 +3768,7 @@ class RsmService:
 
         Args:
             method: The name of the command on the wire.
-            reason: What its callers are told, in at most 256 bytes. Null resumes the command.
+            reason: The reason that refused callers get, in at most 256 bytes. Null resumes the command.
         """
         return self._transport.call(
             _METHOD_RSM_PAUSE,
@@ -4797,7 +4797,7 @@ class AsyncRsmService:
 
         Args:
             method: The name of the command on the wire.
-            reason: What its callers are told, in at most 256 bytes. Null resumes the command.
+            reason: The reason that refused callers get, in at most 256 bytes. Null resumes the command.
         """
         return await self._transport.call(
             _METHOD_RSM_PAUSE,

@@ -1781,7 +1781,7 @@ export interface OverviewReply {
 export interface PauseArgs {
   /** The name of the command on the wire. */
   method: string;
-  /** What its callers are told, in at most 256 bytes. Null resumes the command. */
+  /** The reason that refused callers get, in at most 256 bytes. Null resumes the command. */
   reason?: string | null;
 }
 

@@ -133,7 +133,7 @@ pub trait Rsm: Send + Sync {
 pub struct PauseArgs {
     /// The name of the command on the wire.
     pub method: String,
-    /// What its callers are told, in at most 256 bytes. Null resumes the command.
+    /// The reason that refused callers get, in at most 256 bytes. Null resumes the command.
     pub reason: Option<String>,
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn read_record(bytes: &mut &[u8]) -> Option<Entry> {
     let text = std::str::from_utf8(text).ok()?;
     let payload = match *kind {
         BLANK => Payload::Blank,
-        // Whoever reads the command finds out whether it is JSON.
+        // The text is checked later, when the command is parsed.
         COMMAND => Payload::Command(Command::pack(std::iter::once([text])).next()?),
         MEMBERSHIP => Payload::Membership(serde_json::from_str(text).ok()?),
         _ => return None,

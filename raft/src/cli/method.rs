@@ -26,7 +26,7 @@ pub(super) enum Method {
     Pause {
         /// The name of the command on the wire.
         method: String,
-        /// What its callers are told.
+        /// The reason that refused callers get.
         #[arg(long, value_name = "TEXT", default_value = "an operator has stopped it")]
         reason: String,
         #[command(flatten)]

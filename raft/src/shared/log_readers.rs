@@ -41,7 +41,7 @@ impl LogReaders {
     }
 
     /// Gives the readers a moment to reach an entry. The entries before a new version leave the log with the next
-    /// snapshot, whoever lacks them, and would be a gap in every archive.
+    /// snapshot, even if a reader lacks them, and would be a gap in every archive.
     pub(crate) async fn wait_briefly_for(&self, index: Index) {
         let give_up_at = Instant::now() + WAIT_MAX;
         while self.slowest().is_some_and(|last| last < index) && Instant::now() < give_up_at {

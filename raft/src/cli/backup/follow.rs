@@ -111,7 +111,7 @@ impl Archiver<'_> {
                     self.applied_by_node.set(None);
                     failure
                 }
-                // A wrong token or URL is a mistake of whoever has just typed it.
+                // At the start, a refusal means a wrong token or URL, which the operator must correct.
                 Err(Unreachable::Refused(failure)) if self.followed.borrow().is_none() => return failure,
                 Err(Unreachable::Refused(failure) | Unreachable::Failed(failure)) => failure,
                 Err(Unreachable::Gap { after }) => {

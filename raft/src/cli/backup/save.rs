@@ -41,7 +41,7 @@ pub(super) struct Written {
     is_stale: bool,
 }
 
-/// Whether another node may begin anew after one has broken off.
+/// Whether the download starts again at another node if one fails.
 #[derive(Clone, Copy, PartialEq)]
 enum Retry {
     AtNextNode,

@@ -45,7 +45,7 @@ const RAISE_MAX: Duration = Duration::from_secs(30);
 /// A node that restarts must still have the entries that it had not sent to the archive yet.
 const TRAILING_FOR_ARCHIVE: u64 = 1_000;
 
-/// A restore from the log begins anew after one of this many entries, on average.
+/// On average, a new restore from the log starts after this many entries.
 const ENTRIES_PER_RESTORE: u32 = 20;
 
 /// What to do about an upgrade in which the programs disagree.
