@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use traitwire::RpcClient;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::LeasedLock;
@@ -10,6 +10,7 @@ use traitwire_kv::lock::LeasedLock;
 use super::{Browser, open_form, with_browser};
 use crate::cluster::secure::Secured;
 use crate::common::machines::{Machines, PATIENCE, Program};
+use crate::common::wait::until;
 
 /// An expression for whether the console of the store shows all figures of its node.
 pub(super) const HAS_FIGURES: &str = "document.querySelectorAll('#tiles polyline:not([points=\"\"])').length === 8 \
@@ -44,9 +45,14 @@ async fn queue(browser: Arc<Browser>) {
 
     browser.open(&url).await;
     browser.until(&format!("{} && {}", shows("#title", "jobs"), shows("#tail", r#"{"added":1}"#))).await;
-    let _: serde_json::Value = RpcClient::new(url, 0).try_call("jobs.take", &json!({ "seconds": 600 })).await.unwrap();
+    let client = RpcClient::new(url, 0);
+    let _: Value = client.try_call("jobs.take", &json!({ "seconds": 600 })).await.unwrap();
     browser.until(&shows("#tail", r#"{"taken":1}"#)).await;
     browser.until(&format!("{} && {}", shows("#tiles", "Pending timers1"), shows("#methods", "jobs.take"))).await;
+
+    let pause = json!({ "method": "jobs.add", "reason": "<b>a bad deploy</b>" });
+    until(PATIENCE, "the pause", async || client.try_call::<_, Value>("rsm.pause", &pause).await.ok()).await;
+    browser.until(&shows("#health", "`jobs.add` is paused (<b>a bad deploy</b>)")).await;
     assert_eq!(browser.console().await, Vec::<String>::new());
 }
 
@@ -171,6 +177,17 @@ async fn tokens(browser: Arc<Browser>) {
 
     browser.click("#backup").await;
     browser.until(&shows("#backup-state", "No backup")).await;
+
+    let token = secured.add_token("auditor", &["--viewer"]).await;
+    browser.click("#token").await;
+    browser.fill("#token-input", &token).await;
+    browser.click("#token-dialog button.primary").await;
+    browser.until(&shows("#keys-state", "No keys")).await;
+    browser.click("#new").await;
+    browser.fill("#key", "colour").await;
+    browser.click("#save").await;
+    browser.until(&shows("#editor-state", "a viewer may only look")).await;
+    browser.click("#close").await;
 
     // The page of the API has the same token, and its examples work as they are printed.
     let token = secured.add_token("grace", &["--admin"]).await;
