@@ -1,4 +1,4 @@
-"""Puts, locks, backups and a watch through each kind of load balancer, during a leader transfer and a kill."""
+"""Puts, locks, backups, a watch and an archiver through each kind of load balancer, during a leader transfer and a kill."""
 
 import json
 import os
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from network import GATEWAY, Host, isolate
 
-from .site import BALANCERS, NODES, WAIT_SECONDS_MAX, Site, wait_until
+from .site import BALANCERS, NODES, WAIT_SECONDS_MAX, Site, spawn, wait_until
 
 HOLDERS = 20
 BACKUPS = 12
@@ -46,6 +46,10 @@ def check_balancer(site: Site, kind: str, puts: int) -> None:
 
     with open(f"{kind}.watch", "w") as out:
         watch = subprocess.Popen(site.command(site.outside, url, "kv", "watch", f"{kind}/", "--initial"), stdout=out)
+    archive = Path(f"{kind}.archive")
+    archive.mkdir()
+    archiver = spawn(site.command(site.outside, url, "backup", "--follow", f"--out={archive}"), f"{archive}.log")
+    wait_until("the archive has a backup", lambda: any(archive.glob("*.backup")))
     holders = []
     for number in range(HOLDERS):
         lock = site.command(client(number), url, "lock", f"lock-{number}", "--ttl=10", "--", "sh", "-c", "echo && cat")
@@ -74,7 +78,12 @@ def check_balancer(site: Site, kind: str, puts: int) -> None:
     wait_until("the watch has seen each key once", lambda: watched() == keys)
     watch.kill()
     assert sorted(json.loads(line)["key"] for line in run(1, "kv", "export", f"{kind}/").splitlines()) == keys
-    print(f"{kind}: {puts} puts, {HOLDERS} locks, {len(backups_at)} backups and a watch, without a failure", flush=True)
+    archiver.terminate()
+    assert archiver.wait(WAIT_SECONDS_MAX) == 0, "the archiver has not saved the last calls"
+    archived = site.run(site.outside, None, "log", str(archive))
+    assert all(f'"{key}"' in archived for key in keys), "the archive lacks a put"
+    done = f"{puts} puts, {HOLDERS} locks, {len(backups_at)} backups, a watch and an archive"
+    print(f"{kind}: {done}, without a failure", flush=True)
 
 
 def measure_tunnel(site: Site) -> None:
