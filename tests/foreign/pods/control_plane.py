@@ -19,7 +19,10 @@ PATIENCE_SECONDS = 300
 POLL_SECONDS = 0.5
 SERVER = f"https://{GATEWAY}:6443"
 NAMESPACE = "namespaces/default"
-CONTROLLERS = "statefulset,job,disruption,garbagecollector,serviceaccount,persistentvolume-binder,pvc-protection"
+CONTROLLERS = (
+    "statefulset,job,deployment,replicaset,disruption,garbagecollector,serviceaccount,persistentvolume-binder,"
+    "pvc-protection"
+)
 
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:

@@ -22,8 +22,10 @@ def check(operator: Operator) -> None:
 
 def check_patches_reach_all_pods(operator: Operator) -> None:
     name = operator.program
-    for options in ["", "--restore newest", "--recover 1"]:
-        operator.shell(f"{name} generate kubernetes --settings {name}.json {options} > manifests.yaml")
+    for options in ["", "--restore newest", "--recover 1", "--archive 7d"]:
+        # An option may be saved in the settings.
+        operator.shell(f"cp {name}.json copy.json")
+        operator.shell(f"{name} generate kubernetes --settings copy.json {options} > manifests.yaml")
         patched = run("kubectl", "kustomize", operator.home)
         assert "runAsNonRoot: true" in patched and "10001" not in patched, patched
         assert "pool: storage" in patched, patched

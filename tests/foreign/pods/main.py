@@ -5,8 +5,10 @@ import socket
 import ssl
 import sys
 import threading
+import time
 import traceback
 import urllib.request
+from datetime import UTC, datetime
 from pathlib import Path
 
 from network import isolate
@@ -18,10 +20,11 @@ from .pod import Pod
 from .reader import Operator
 
 INSTALL_COMMANDS_MAX = 4
+DATE_ERROR_SECONDS = 2
 
 
 def follow_page(operator: Operator) -> None:
-    for chapter in [install, change, survive, restore, resize]:
+    for chapter in [install, change, survive, restore, resize, go_back]:
         chapter(operator)
         operator.check(3)
     assert not operator.unfollowed, f"sections were not followed: {operator.unfollowed}"
@@ -96,6 +99,24 @@ def resize(operator: Operator) -> None:
     assert "the old one stays in use" not in first.log.read_text(), "a certificate for more nodes was refused"
     operator.check(5)
     operator.follow_while_writing("Shrink")
+
+
+def go_back(operator: Operator) -> None:
+    operator.follow("Keep an archive")
+    name = operator.program
+    in_archiver = f"kubectl exec deployment/{name}-archive -- {name}"
+    operator.shell(f"until {in_archiver} log /backups; do sleep 1; done")
+    operator.write()
+    kept = operator.written
+    # The date of a call is the cluster's, and may be a little off.
+    time.sleep(DATE_ERROR_SECONDS)
+    moment = datetime.now(UTC).isoformat(timespec="milliseconds")
+    time.sleep(DATE_ERROR_SECONDS)
+    operator.write()
+    operator.scripts["Restore a moment"] = operator.scripts["Restore a moment"].replace("09:41:54Z", moment)
+    operator.follow("Restore a moment")
+    operator.follow("Start the restored cluster")
+    operator.written = kept
 
 
 def check_console(operator: Operator) -> None:

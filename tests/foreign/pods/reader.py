@@ -29,7 +29,7 @@ RETRY_SECONDS = 5
 PRELUDE = """enable -n jobs
 kubectl() {
     case $1 in
-    exec) sh "../pods/$2.exec" "${@:4}" ;;
+    exec) sh ../pods/"${2#deployment/}"*.exec "${@:4}" ;;
     logs) cat "../pods/${2#job/}"-*.log ;;
     attach) cat > "../pods/${2#job/}.stdin" ;;
     apply) command kubectl "$@" --validate=strict --warnings-as-errors ;;
