@@ -93,7 +93,16 @@ impl Cluster {
 
     /// Waits for a problem with this text, and returns all of it.
     async fn problem(&self, place: usize, text: &str) -> String {
-        until(PATIENCE, text, async || self.status(place).problem.filter(|problem| problem.contains(text))).await
+        let mut last = None;
+        let has_text = || {
+            let problem = self.status(place).problem;
+            if problem != last {
+                println!("the problem of node {place} is now {problem:?}");
+                last.clone_from(&problem);
+            }
+            std::future::ready(problem.filter(|problem| problem.contains(text)))
+        };
+        until(PATIENCE, text, has_text).await
     }
 
     /// Waits until a check has found all nodes equal in what they have applied by now.
