@@ -171,10 +171,11 @@ async fn one_option_changes_the_past_on_purpose() {
     }
 }
 
-/// Every entry makes a snapshot due at the first node. The others keep their logs, or they might repair it with theirs.
+/// Every entry makes a snapshot due at the first node. The others take none, not even when they stop, or they might
+/// repair the first node with theirs.
 fn saving_eagerly(config: NodeConfig) -> NodeConfig {
     if config.id != 1 {
-        return config;
+        return config.rsm(RsmConfig { snapshot_log_bytes: 0, snapshot_ratio: 0 });
     }
     config.rsm(RsmConfig { snapshot_log_bytes: 1, snapshot_ratio: 0 }).hold_version()
 }
@@ -270,13 +271,12 @@ async fn with_an_older_difference() -> Cluster {
     let is_ready = async || cluster.readiness(0).await.ok();
     until(PATIENCE, "readiness", is_ready).await;
     soon(till.pay(Book::Row, 100)).await.unwrap();
-    let differs = async || {
-        let status = node.node().status();
-        status.problem?.contains("rows of this node differ").then_some(status.applied_index)
-    };
-    let found_at = until(PATIENCE, "the difference", differs).await;
+    let differs = async || node.node().status().problem.filter(|problem| problem.contains("rows of this node differ"));
+    until(PATIENCE, "the difference", differs).await;
+    // A status may show a problem with the index from before it, so this is read afterwards.
+    let found_at = node.node().status().applied_index;
     soon(till.visit()).await.unwrap();
-    until(PATIENCE, "a snapshot", async || (node.node().status().snapshot_index >= found_at).then_some(())).await;
+    until(PATIENCE, "a snapshot", async || (node.node().status().snapshot_index > found_at).then_some(())).await;
     cluster.nodes.stop(0).await;
     cluster
 }
@@ -285,6 +285,7 @@ async fn with_an_older_difference() -> Cluster {
 async fn an_older_difference_does_not_stop_a_rollout() {
     let mut cluster = with_an_older_difference().await;
     cluster.roll::<Rebuilt>().await;
+    assert_eq!(balance_at(&cluster, 0, Book::Row).await, 95, "the first node has been repaired");
     cluster.problem(0, "start this node with an empty directory").await;
     assert_eq!(strict_status(&cluster).await, Some(exit::FAILED));
     cluster.stop_all().await;
