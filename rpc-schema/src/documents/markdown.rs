@@ -182,33 +182,98 @@ fn cell(docs: &str) -> String {
 
 /// A doc comment as paragraphs. Headings become bold text, because they would disturb the structure of the page.
 fn prose(docs: &str) -> String {
-    let mut lines = Vec::new();
-    let mut is_code = false;
-    for line in docs.lines() {
-        if line.trim_start().starts_with("```") {
-            is_code = !is_code;
-            lines.push(line.to_owned());
-        } else if is_code {
-            lines.push(line.to_owned());
+    let mut written = Vec::new();
+    // The fence of the block of code that is open.
+    let mut open_fence = None;
+    let mut lines = docs.lines().peekable();
+    while let Some(line) = lines.next() {
+        if let Some(fence) = open_fence {
+            if fence_of(line).is_some_and(|closing| closing.starts_with(fence) && closing == line.trim()) {
+                open_fence = None;
+            }
+            written.push(line.to_owned());
+        } else if let Some(fence) = fence_of(line) {
+            open_fence = Some(fence);
+            written.push(line.to_owned());
         } else if line.starts_with('#')
             && let Some(heading) = line.trim_start_matches('#').strip_prefix(' ')
         {
-            lines.push(format!("**{}**", safe(heading.trim())));
+            written.push(format!("**{}**", safe(heading.trim())));
+        } else if let Some(next) = lines.peek()
+            && let joined = format!("{line} {}", next.trim_start())
+            && has_open_code(line)
+            && !has_open_code(&joined)
+        {
+            // The code goes on in the next line.
+            written.push(safe(&joined));
+            lines.next();
         } else {
-            lines.push(safe(line));
+            written.push(safe(line));
         }
     }
-    lines.join("\n")
+    written.extend(open_fence.map(str::to_owned));
+    written.join("\n")
 }
 
-/// `line` without HTML: `<` is escaped outside of code.
+/// The backticks with which a line opens or closes a block of code. After four spaces, they would be code themselves.
+fn fence_of(line: &str) -> Option<&str> {
+    let (fence, rest) = split_backticks(line.trim_start_matches(' '));
+    if fence.len() >= 3 && !rest.contains('`') && !line.starts_with("    ") { Some(fence) } else { None }
+}
+
+/// The backticks at the beginning of a text, and the rest.
+fn split_backticks(text: &str) -> (&str, &str) {
+    text.split_at(text.len() - text.trim_start_matches('`').len())
+}
+
+/// The length of the inline code with which a text begins. It ends with as many backticks as it begins with.
+fn code_length(text: &str) -> Option<usize> {
+    let (opening, mut rest) = split_backticks(text);
+    loop {
+        let (closing, after) = split_backticks(&rest[rest.find('`')?..]);
+        if closing == opening {
+            return Some(text.len() - after.len());
+        }
+        rest = after;
+    }
+}
+
+/// Splits a line into inline code, escaped characters, backticks that open no code, and single characters.
+fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let length = match rest.as_bytes() {
+            [b'\\', escaped, ..] if escaped.is_ascii_punctuation() => 2,
+            [b'`', ..] => code_length(rest).unwrap_or(split_backticks(rest).0.len()),
+            _ => rest.chars().next()?.len_utf8(),
+        };
+        let (token, after) = rest.split_at(length);
+        rest = after;
+        Some(token)
+    })
+}
+
+fn is_unmatched(token: &str) -> bool {
+    token.bytes().all(|byte| byte == b'`')
+}
+
+fn has_open_code(line: &str) -> bool {
+    tokens(line).any(is_unmatched)
+}
+
+/// `line` without HTML: `<` is escaped outside of code. So is an unmatched backtick, which could otherwise pair with
+/// one in another line, and turn the code there into text.
 fn safe(line: &str) -> String {
-    // Every second part lies between backticks.
-    let parts = line.split('`').enumerate();
-    let part = |(index, part): (usize, &str)| {
-        if index % 2 == 0 { part.replace('<', "&lt;") } else { part.to_owned() }
-    };
-    parts.map(part).collect::<Vec<_>>().join("`")
+    let mut safe = String::new();
+    for token in tokens(line) {
+        if token == "<" {
+            safe.push_str("&lt;");
+        } else if is_unmatched(token) {
+            safe.push_str(&"\\`".repeat(token.len()));
+        } else {
+            safe.push_str(token);
+        }
+    }
+    safe
 }
 
 #[cfg(test)]
@@ -222,6 +287,21 @@ mod tests {
             "A `<b>` and &lt;b>.\n**Errors**\n```\n# <x>\n```"
         );
         assert_eq!(cell("one |\n\n two"), "one \\| two");
+    }
+
+    #[test]
+    fn only_what_markdown_takes_for_code_stays_unescaped() {
+        for (docs, expected) in [
+            ("a ` <b>", r"a \` &lt;b>"),
+            ("``a ` <b>`` <i>", "``a ` <b>`` &lt;i>"),
+            ("`` <b> `", r"\`\` &lt;b> \`"),
+            (r"\` <b> `", r"\` &lt;b> \`"),
+            ("`Vec<u8,\n  A>` <b>", "`Vec<u8, A>` &lt;b>"),
+            ("```a``` <b>\n<i>", "```a``` &lt;b>\n&lt;i>"),
+            ("````\n```\n<b>", "````\n```\n<b>\n````"),
+        ] {
+            assert_eq!(prose(docs), expected);
+        }
     }
 
     #[test]
