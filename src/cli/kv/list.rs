@@ -60,7 +60,20 @@ struct Listed {
 impl List {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let kv = self.options.kv();
-        let Listed { mut held, count, is_too_large, first_revision, last_revision } = self.read_pages(&kv).await?;
+        let Listed { mut held, mut count, is_too_large, first_revision, last_revision } = self.read_pages(&kv).await?;
+        // The store has changed between the pages, so the keys are read again at one revision if that is possible.
+        if first_revision != last_revision {
+            let reread = if is_too_large { Ok(None) } else { at_one_revision(&kv, self.keys.range(), &self).await };
+            let what = if self.count { "count" } else { "list" };
+            let mixes = format!("this {what} may mix the revisions {first_revision} to {last_revision}");
+            match reread {
+                Ok(Some(keys)) if self.count => count = keys.len() as u64,
+                // The new keys replace the held entries, which only supply their leases.
+                Ok(Some(keys)) => held = self.entries(&kv, keys, &held).await.map_err(failed)?,
+                Ok(None) => note(format_args!("{mixes}: it is too large to hold; `kv export` always has one revision")),
+                Err(error) => note(format_args!("{mixes}: {}", Excerpt(&error.to_string()))),
+            }
+        }
         if self.count {
             if self.options.json {
                 print_line(json!({ "count": count }))?;
@@ -68,17 +81,6 @@ impl List {
                 print_line(count)?;
             }
             return Ok(0);
-        }
-        // The store has changed between the pages, so the keys are read again at one revision if that is possible.
-        if first_revision != last_revision {
-            let reread = if is_too_large { Ok(None) } else { at_one_revision(&kv, self.keys.range(), &self).await };
-            let mixes = format!("this list may mix the revisions {first_revision} to {last_revision}");
-            match reread {
-                // The new keys replace the held entries, which only supply their leases.
-                Ok(Some(keys)) => held = self.entries(&kv, keys, &held).await.map_err(failed)?,
-                Ok(None) => note(format_args!("{mixes}: it is too large to hold; `kv export` always has one revision")),
-                Err(error) => note(format_args!("{mixes}: {}", Excerpt(&error.to_string()))),
-            }
         }
         self.print(&held)?;
         Ok(0)
@@ -170,7 +172,7 @@ async fn at_one_revision(
             bytes = 0;
         }
         for mut change in report.changes {
-            if list.keys_only {
+            if list.keys_only || list.count {
                 change.value = None;
             }
             bytes += size(&change.key, change.value.as_deref());

@@ -37,6 +37,31 @@ fn lines(entries: impl IntoIterator<Item = (String, String)>) -> String {
     entries.into_iter().map(|(key, value)| format!("{}\n", json!({ "key": key, "value": value }))).collect()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_count_has_one_revision_while_a_key_moves() {
+    let server = ServerProcess::start(["--memory"]).await;
+    let url = server.url();
+    let keys = lines((0..3_000).map(|number| (format!("k/{number:04}"), String::new())));
+    assert_eq!(import(url, keys.as_bytes()).await.0, exit::SUCCESS);
+    let client = traitwire::RpcClient::new(url.to_owned(), 0);
+    let moves = async {
+        // The key goes from the first page of a list to the last, and back.
+        for [from, to] in [["k/0000", "k/last"], ["k/last", "k/0000"]].into_iter().cycle() {
+            let txn = json!({ "then": [{ "delete": { "key": from } }, { "put": { "key": to, "value": "" } }] });
+            let _: serde_json::Value = client.try_call("kv.txn", &txn).await.unwrap();
+        }
+    };
+    let counts = async {
+        for _ in 0..8 {
+            assert_eq!(run(url, "kv list k/ --count").await.1, "3000\n");
+        }
+    };
+    tokio::select! {
+        () = moves => {}
+        () = counts => {}
+    }
+}
+
 #[tokio::test]
 async fn keys_are_changed_without_their_versions() {
     let server = ServerProcess::start(["--memory"]).await;
