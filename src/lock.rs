@@ -213,6 +213,11 @@ impl Lock {
     /// Asks the store whether this handle still holds the lock. Waits for the answer without a time limit.
     pub async fn confirm(&self) -> bool {
         let Some(holding) = self.held().clone() else { return false };
+        self.is_stored(&holding).await
+    }
+
+    /// Whether the key is still as this handle has written it.
+    async fn is_stored(&self, holding: &Holding) -> bool {
         loop {
             match self.kv.get(&self.name).await {
                 Ok((value, version)) => return value == holding.value && version == holding.version,
@@ -227,7 +232,12 @@ impl Lock {
     /// limit.
     pub async fn release(&self) -> Released {
         let held = self.held().take();
-        let Some(Holding { version, .. }) = held else { return Released::NotHeld };
+        let Some(holding) = held else { return Released::NotHeld };
+        // If the reply to the put is lost, nothing tells a release from `break_lock`. So this looks first.
+        if !self.is_stored(&holding).await {
+            return Released::Lost;
+        }
+        let version = holding.version;
         // One put suffices: it cannot take effect after somebody else has written the key. A second put could free a
         // lock that somebody else has taken meanwhile.
         let freed = self.kv.put(&self.name, "", version).await;
@@ -240,8 +250,8 @@ impl Lock {
         match freed {
             Ok(()) => Released::Freed,
             Err(KVError::Maybe) => {
-                // The put may have been applied without an answer. A higher version counts as proof of that, although
-                // `break_lock` raises the version too, and cannot be told from it.
+                // The put may have been applied without an answer. A higher version may also come from `break_lock`, but
+                // the lock was held when the release began.
                 let has_changed = self.kv.get(&self.name).await.is_ok_and(|(_, current)| current > version);
                 if has_changed { Released::Freed } else { Released::Lost }
             }

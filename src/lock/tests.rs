@@ -150,6 +150,15 @@ async fn a_release_whose_reply_was_lost_leaves_the_next_holder_alone() {
     assert_eq!(kv.value("l"), "rival");
 }
 
+#[tokio::test]
+async fn a_broken_lock_is_reported_lost_even_if_the_next_put_would_be_in_doubt() {
+    let kv = Scripted::new(&[Fate::Answered, Fate::Answered, Fate::RivalMaybe("rival")]);
+    let lock = Lock::new(kv.clone(), "l");
+    lock.acquire().await;
+    assert_eq!(break_lock(kv.as_ref(), "l").await, Ok(Broken::WasHeld));
+    assert_eq!(lock.release().await, Released::Lost);
+}
+
 /// The server forgot its keys while the lock was held; the release returns and says so.
 #[tokio::test]
 async fn a_lock_that_its_server_forgot_is_reported_lost() {

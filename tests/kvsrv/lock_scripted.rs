@@ -56,7 +56,8 @@ async fn a_release_whose_reply_is_lost_leaves_the_rival_alone() {
     let beside = setting.client_beside_the_network();
     let rival = Lock::new(setting.client_beside_the_network(), "l");
     soon(lock.acquire()).await;
-    setting.proxy.script([Fate::DropReply, Fate::Hold]);
+    // The get that confirms the lock, the put, and the put again.
+    setting.proxy.script([Fate::Deliver, Fate::DropReply, Fate::Hold]);
     let (released, rivals) = tokio::join!(soon(lock.release()), async {
         let put_again = setting.proxy.next_held().await;
         assert_eq!(soon(rival.acquire()).await, 3);
@@ -78,7 +79,7 @@ async fn a_release_whose_request_is_lost_is_sent_again() {
     let lock = Lock::new(setting.client(), "l");
     let beside = setting.client_beside_the_network();
     soon(lock.acquire()).await;
-    setting.proxy.script([Fate::DropRequest, Fate::Hold]);
+    setting.proxy.script([Fate::Deliver, Fate::DropRequest, Fate::Hold]);
     let (released, held) = tokio::join!(soon(lock.release()), async {
         let put_again = setting.proxy.next_held().await;
         let held = beside.get("l").await;
