@@ -145,6 +145,7 @@ impl ServerState {
         let ServerParts { server, layers, mut limits, .. } = parts;
         limits.concurrent_calls = limits.concurrent_calls.min(PERMITS_MAX);
         limits.concurrent_peer_calls = limits.concurrent_peer_calls.min(PERMITS_MAX);
+        limits.bound_timeouts();
         let handler = Handler::new(server, layers);
         let health = Arc::new(parts.health);
         let services = handler.services();

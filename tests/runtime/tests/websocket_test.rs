@@ -8,7 +8,7 @@ use crate::common::soon;
 use crate::way::{Arrival, Way, WayServer, WayStub, over_websocket};
 use futures_util::{SinkExt, StreamExt};
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio_websockets::{ClientBuilder, CloseCode, Message, WebSocketStream};
@@ -479,6 +479,29 @@ async fn a_message_must_arrive_in_time() {
         }
     };
     soon(ended).await;
+}
+
+#[tokio::test]
+async fn the_longest_timeout_means_never() {
+    let mut client = Client::connect(Limits::default().body_timeout(Duration::MAX).write_timeout(Duration::MAX)).await;
+    let large = call(1, "twice", json!([2])).to_string() + &" ".repeat(200_000);
+    soon(client.socket.send(Message::text(large))).await.unwrap();
+    assert_eq!(client.receive().await["result"], 4);
+}
+
+#[tokio::test]
+async fn a_silent_caller_is_pinged_and_then_dropped() {
+    let mut client = Client::connect(Limits::default()).await;
+    client.send(call(1, "twice", json!([1]))).await;
+    client.receive().await;
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    tokio::time::resume();
+    // Reading the socket itself answers no ping.
+    let mut received = Vec::new();
+    soon(client.socket.get_mut().read_to_end(&mut received)).await.unwrap();
+    let ping = [0x89, 0];
+    assert_eq!(received.chunks(2).take_while(|frame| *frame == ping).count(), 1, "{received:?}");
 }
 
 /// Otherwise clients could cut the connections on which a leader sends its entries.

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::settings::settings;
 
+/// A longer timeout counts as this one, so that it can be added to any instant. `Duration::MAX` means "never".
+const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+
 settings! {
     /// How much a server holds at most, and how long it waits.
     ///
@@ -97,5 +100,21 @@ settings! {
         http2_ping_interval: Duration = Duration::from_secs(20),
         /// How long a shutdown waits for the calls that are under way. 4 s.
         shutdown_timeout: Duration = Duration::from_secs(4),
+    }
+}
+
+impl Limits {
+    /// Shortens the timeouts that a clock could not hold.
+    pub(in crate::server) fn bound_timeouts(&mut self) {
+        for timeout in [
+            &mut self.client_stream_timeout,
+            &mut self.header_timeout,
+            &mut self.body_timeout,
+            &mut self.write_timeout,
+            &mut self.http2_ping_interval,
+            &mut self.shutdown_timeout,
+        ] {
+            *timeout = TIMEOUT_MAX.min(*timeout);
+        }
     }
 }

@@ -86,8 +86,8 @@ struct Session {
     /// Whether the session has noticed that the server is shutting down. A stub has then been asked to close.
     is_closing: bool,
     keep_alive: Interval,
-    /// Whether a message has arrived, or waiting output has been flushed, since the last tick of `keep_alive`.
-    has_heard: bool,
+    /// Whether the caller has read output that had to wait for it, since the last tick of `keep_alive`.
+    has_read: bool,
     /// Whether the last tick of `keep_alive` has sent a ping.
     has_pinged: bool,
 }
@@ -148,7 +148,7 @@ async fn serve(
         calls: FuturesUnordered::new(),
         batches: FuturesUnordered::new(),
         keep_alive,
-        has_heard: false,
+        has_read: false,
         has_pinged: false,
     };
     match session.run().await {
@@ -269,7 +269,6 @@ impl Session {
         match event {
             Event::Message(message) => {
                 let message = message?.ok_or(Disconnect::Gone)?;
-                self.has_heard = true;
                 if message.is_text() {
                     return self.receive(&message).await;
                 }
@@ -281,8 +280,8 @@ impl Session {
                 if message.is_close() { Err(Disconnect::Gone) } else { Ok(()) }
             }
             Event::Sent(sent) => {
-                // A caller that reads is alive.
-                self.has_heard = true;
+                // Only output that the system could not take at once gets here, so the caller has read some.
+                self.has_read = true;
                 sent
             }
             Event::Replied(reply) => self.reply(reply),
@@ -307,8 +306,9 @@ impl Session {
 
     /// Pings a caller that has been silent for one interval, and gives up on one that has been silent for two.
     fn check_alive(&mut self) -> Result<(), Disconnect> {
-        if self.has_heard {
-            self.has_heard = false;
+        let has_sent = self.socket.take_has_received();
+        let has_read = std::mem::take(&mut self.has_read);
+        if has_sent || has_read {
             self.has_pinged = false;
             return Ok(());
         }

@@ -28,6 +28,8 @@ pub(super) struct Incoming {
     /// What has arrived since the last complete message.
     bytes: usize,
     large: Option<LargeMessage>,
+    /// Set whenever bytes arrive.
+    pub(super) has_received: bool,
 }
 
 /// A message of more than [`SMALL_MESSAGE_BYTES`] that is not complete.
@@ -40,7 +42,7 @@ struct LargeMessage {
 
 impl Incoming {
     pub(super) fn new(socket: Upgraded, state: ServerState, budget: Arc<Budget>) -> Self {
-        Self { socket: TokioIo::new(socket), state, budget, bytes: 0, large: None }
+        Self { socket: TokioIo::new(socket), state, budget, bytes: 0, large: None, has_received: false }
     }
 
     /// Begins to count again, because a message is complete.
@@ -60,6 +62,7 @@ impl Incoming {
     /// Counts bytes that have arrived. A large message needs room in the budget, and fails without it. It has the time
     /// limit of a body, which grows with its size.
     fn count(&mut self, bytes: usize) -> Result<()> {
+        self.has_received = true;
         self.bytes += bytes;
         if self.bytes <= SMALL_MESSAGE_BYTES {
             return Ok(());

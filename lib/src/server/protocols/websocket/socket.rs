@@ -40,8 +40,13 @@ impl Socket {
 
     /// Sends a text that is counted among the unread replies already, or that is small.
     pub(super) fn send_counted(&mut self, text: Bytes) -> Result<(), Disconnect> {
-        self.unsent_bytes += text.len();
-        self.inner.start_send_unpin(Message::text(text))?;
+        self.start_send(text.len(), Message::text(text))
+    }
+
+    /// Queues a message of this size, and flushes as much as the system takes.
+    fn start_send(&mut self, bytes: usize, message: Message) -> Result<(), Disconnect> {
+        self.unsent_bytes += bytes;
+        self.inner.start_send_unpin(message)?;
         // What the system does not take now leaves when the caller reads.
         match self.poll_sent(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(sent) => sent,
@@ -58,8 +63,12 @@ impl Socket {
 
     pub(super) fn ping(&mut self) -> Result<(), Disconnect> {
         // A ping has no payload, but only a count above 0 causes a flush.
-        self.unsent_bytes += 1;
-        Ok(self.inner.start_send_unpin(Message::ping(""))?)
+        self.start_send(1, Message::ping(""))
+    }
+
+    /// Whether any bytes have arrived since the last call. A large message may take long to be complete.
+    pub(super) fn take_has_received(&mut self) -> bool {
+        std::mem::take(&mut self.inner.get_mut().has_received)
     }
 
     /// Waits until all output has been flushed.
