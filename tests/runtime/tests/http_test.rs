@@ -152,6 +152,17 @@ async fn a_call_of_a_batch_ends_at_its_own_deadline() {
     assert_eq!(replies[0]["error"]["data"]["code"], "deadline_exceeded", "{replies}");
 }
 
+#[tokio::test]
+async fn a_malformed_timeout_gets_an_error_of_json_rpc() {
+    let server = start(Limits::default()).await;
+    let body = json!({"jsonrpc": "2.0", "method": "wait", "params": ["x"], "id": 1});
+    let request = reqwest::Client::new().post(&server.url).header("connect-timeout-ms", "soon");
+    let response = soon(request.body(body.to_string()).send()).await.unwrap();
+    let reply: Value = soon(response.json()).await.unwrap();
+    assert_eq!(reply["error"]["code"], -32600, "{reply}");
+    assert!(reply["error"]["message"].as_str().unwrap().contains("connect-timeout-ms"), "{reply}");
+}
+
 /// The headers are sent before any reply. The body must be an array all the same.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_slow_calls_gets_an_array() {

@@ -92,11 +92,14 @@ pub(super) async fn answer(state: &ServerState, body: Bytes, context: RequestCon
     } else {
         answer_single(state, &body, &context).await
     };
-    answer.unwrap_or_else(|error| {
-        let mut out = Vec::new();
-        jsonrpc::write_error(&mut out, &RequestId::null(), &error);
-        Answer::Whole(out.into())
-    })
+    answer.unwrap_or_else(|error| Answer::Whole(refusal(&error)))
+}
+
+/// The body of a response that refuses a request as a whole.
+pub(super) fn refusal(error: &ErrorObject) -> Bytes {
+    let mut out = Vec::new();
+    jsonrpc::write_error(&mut out, &RequestId::null(), error);
+    out.into()
 }
 
 /// Runs a request that is sent alone, and waits for its reply. Fails if the body is not a valid request.

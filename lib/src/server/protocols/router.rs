@@ -25,7 +25,7 @@ use super::text::{self, BodyKind};
 use super::websocket;
 use crate::call::{Call, PEER, ReplyHeaders};
 use crate::error::{Code, RpcError};
-use crate::jsonrpc::is_array;
+use crate::jsonrpc::{self, ErrorObject, is_array};
 use crate::log::Excerpt;
 use crate::server::admission::access;
 use crate::server::admission::content;
@@ -171,7 +171,7 @@ async fn route(
     };
     let body = text::receive(state, source, &head.headers, body, BodyKind { is_gzip, is_peer }).await?;
     if is_root {
-        return Box::pin(json_rpc(state, source, head, body, is_peer)).await;
+        return Ok(Box::pin(json_rpc(state, source, head, body, is_peer)).await);
     }
     let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
     call(state, source, target, Payload::Arguments(arguments), head).await
@@ -215,8 +215,14 @@ async fn json_rpc(
     head: Parts,
     body: Bytes,
     is_peer: bool,
-) -> Result<Response<Body>, Rejection> {
-    let deadline = content::deadline(&head.headers)?;
+) -> Response<Body> {
+    let deadline = match content::deadline(&head.headers) {
+        Ok(deadline) => deadline,
+        Err(error) => {
+            let error = ErrorObject { code: jsonrpc::INVALID_REQUEST, ..error.into() };
+            return json(StatusCode::OK, batch::refusal(&error));
+        }
+    };
     let headers = Arc::new(head.headers);
     let extensions = source.extensions(head.extensions);
     // Only a single call may set headers, because the calls of a batch share one response.
@@ -244,7 +250,7 @@ async fn json_rpc(
     if let Some(headers) = &reply_headers {
         add_headers_and_trailers(&mut response, headers);
     }
-    Ok(response)
+    response
 }
 
 /// Answers `POST /{method}`, and `GET /{method}` with arguments in the query.
