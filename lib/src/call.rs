@@ -4,6 +4,7 @@ mod reply_headers;
 
 use std::any::Any;
 use std::borrow::Cow;
+use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,6 +18,7 @@ use traitwire_schema::MethodDescriptor;
 #[cfg(feature = "grpc")]
 pub(crate) use self::reply_headers::EarlyHeaders;
 pub(crate) use self::reply_headers::ReplyHeaders;
+use crate::log::HeaderNames;
 use crate::stream::StreamSlot;
 
 /// The header with the id of the client, a decimal number.
@@ -54,7 +56,7 @@ pub static PEER: HeaderName = HeaderName::from_static("x-traitwire-peer");
 /// assert_eq!(call.headers["authorization"], "Bearer sesame");
 /// assert_eq!(call.time_left(), None, "this call has no deadline");
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Call {
     /// The wire name of the method.
     pub method: Cow<'static, str>,
@@ -188,6 +190,17 @@ impl Call {
     }
 }
 
+impl fmt::Debug for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call")
+            .field("method", &self.method)
+            .field("arguments", &self.arguments)
+            .field("deadline", &self.deadline)
+            .field("headers", &HeaderNames(&self.headers))
+            .finish_non_exhaustive()
+    }
+}
+
 /// The deadline of a caller that waits for `time`. `None` if it is too far in the future for the clock.
 pub(crate) fn deadline_after(time: Duration) -> Option<Instant> {
     Instant::now().checked_add(time)
@@ -233,7 +246,7 @@ tokio::task_local! {
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct CallContext {
     /// When the caller stops waiting.
     pub deadline: Option<Instant>,
@@ -368,6 +381,15 @@ impl CallContext {
                 call.set_header(TRACEPARENT.clone(), trace.clone());
             }
         });
+    }
+}
+
+impl fmt::Debug for CallContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallContext")
+            .field("deadline", &self.deadline)
+            .field("headers", &HeaderNames(&self.headers))
+            .finish_non_exhaustive()
     }
 }
 

@@ -44,6 +44,15 @@ fn excerpt_end(text: &str) -> usize {
     text.char_indices().nth(EXCERPT_CHARS_MAX).map_or(text.len(), |(offset, _)| offset)
 }
 
+/// Shows only the names of headers in debug output, since any value may be a secret.
+pub(crate) struct HeaderNames<'a>(pub(crate) &'a http::HeaderMap);
+
+impl fmt::Debug for HeaderNames<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.keys()).finish()
+    }
+}
+
 /// The text of an error and of its causes.
 ///
 /// The errors of HTTP clients say only that a request failed. The reason, such as a refused connection, is a cause.

@@ -1,5 +1,6 @@
 //! Per-call options.
 
+use std::fmt;
 use std::time::Duration;
 
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
@@ -7,6 +8,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use crate::call::{CLIENT_ID, Call, is_forwarded};
 use crate::error::RpcError;
 use crate::idempotency::{self, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME};
+use crate::log::HeaderNames;
 use crate::retry::Retry;
 
 /// Per-call options. They take precedence over the settings of the client and the method.
@@ -36,7 +38,7 @@ use crate::retry::Retry;
 /// assert_eq!(reply.map_err(|error| error.code()), Err(Code::Unavailable), "nobody listens on this port");
 /// # }
 /// ```
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 #[must_use]
 pub struct CallOptions {
     pub(crate) timeout: Option<Duration>,
@@ -124,5 +126,15 @@ impl CallOptions {
     pub fn extension<T: Clone + Send + Sync + 'static>(mut self, value: T) -> Self {
         self.extensions.insert(value);
         self
+    }
+}
+
+impl fmt::Debug for CallOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallOptions")
+            .field("timeout", &self.timeout)
+            .field("retry", &self.retry)
+            .field("headers", &HeaderNames(&self.headers))
+            .finish_non_exhaustive()
     }
 }

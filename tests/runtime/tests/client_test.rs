@@ -634,3 +634,23 @@ async fn a_deadline_set_by_a_layer_applies() {
     let error = stub.change(1).await.unwrap_err();
     assert_eq!((error.code(), error.executed()), (Code::DeadlineExceeded, Executed::No));
 }
+
+#[test]
+fn debug_output_shows_no_token() {
+    let name = traitwire::http::header::AUTHORIZATION;
+    let token = traitwire::http::HeaderValue::from_static("Bearer sesame");
+    let builder = || RpcClient::builder("http://127.0.0.1:1").header(name.clone(), token.clone());
+    let options = traitwire::CallOptions::new().header(name.clone(), token.clone());
+    let mut call = traitwire::Call::new("door.open", "{}");
+    call.set_header(name.clone(), token.clone());
+    for shown in [
+        format!("{:?}", builder()),
+        format!("{:?}", builder().websockets(1).build()),
+        format!("{:?}", builder().build().with(options.clone())),
+        format!("{options:?}"),
+        format!("{call:?}"),
+        format!("{:?}", traitwire::CallContext::from(&call)),
+    ] {
+        assert!(!shown.contains("sesame"), "{shown}");
+    }
+}
