@@ -36,6 +36,7 @@ mod codec;
 pub(crate) mod descriptors;
 pub(crate) mod frame;
 pub(crate) mod method;
+mod nulls;
 pub(crate) mod status;
 
 use std::sync::Arc;

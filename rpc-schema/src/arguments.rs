@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::check::check_definition;
 use crate::schema::{Definitions, ROOT, Schema, Type};
 use crate::since::{TooNew, too_new};
-use crate::{MethodDescriptor, Parameters, ViolationKind, variants};
+use crate::{MethodDescriptor, Parameters, ViolationKind, aliases, variants};
 
 /// The names of the fields of a method's message, in the order of declaration. `None` if the message is not an object
 /// with named fields but, for example, an enum, a map or a number; a call by position gives such a message as its only
@@ -38,6 +38,13 @@ impl ArgumentRules {
         let definitions = generator.take_definitions(false);
         let definitions = definitions.iter().map(|(name, schema)| (name.clone(), Schema::parse(schema)));
         Self(definitions.chain([(ROOT.to_owned(), schema)]).collect())
+    }
+
+    /// Gives each field that `arguments` have under an alias the name that the schema has for it. `decodes` says whether
+    /// a text fits the type of the arguments. Returns `false` if aliases may remain, because they do not fit.
+    #[doc(hidden)]
+    pub fn rename_aliases(&self, arguments: &mut Value, decodes: &dyn Fn(&str) -> bool) -> bool {
+        aliases::rename(&self.0[ROOT], &self.0, arguments, decodes)
     }
 
     /// A message about the first rule that the arguments break, or `None` if they are valid. A field that the schema

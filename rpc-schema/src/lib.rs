@@ -35,6 +35,7 @@
 //! - `documents`: [`Catalogue`] and everything that is made from it, and [`example()`].
 //! - `codegen`: the code generator behind the attribute, and the service index for build scripts.
 
+mod aliases;
 #[cfg_attr(not(feature = "documents"), allow(dead_code, reason = "documents use the rest"))]
 mod arguments;
 #[cfg(feature = "documents")]

@@ -228,6 +228,12 @@ impl ObjectValidation {
         !self.pattern_properties.is_empty() || others.into_iter().flatten().any(|schema| !schema.is_false)
     }
 
+    /// The schemas of the members that have no fixed name.
+    pub(crate) fn map_values(&self) -> impl Iterator<Item = &Schema> {
+        let by_pattern = self.pattern_properties.iter().map(|(_, values)| values);
+        by_pattern.chain(self.additional_properties.as_deref())
+    }
+
     pub(crate) fn property(&self, name: &str) -> Option<&Schema> {
         self.properties.iter().find(|(known, _)| known == name).map(|(_, schema)| schema)
     }

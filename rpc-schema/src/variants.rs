@@ -24,7 +24,7 @@ pub(crate) fn in_schema(schema: &Schema, definitions: &Definitions) -> BTreeSet<
                 let spellings = property.aliases.iter().chain([name]);
                 waiting.extend(spellings.map(|spelling| (spelling.as_str(), property)));
             }
-            waiting.extend(items(option).chain(map_values(option)).map(|inner| (field, inner)));
+            waiting.extend(items(option).chain(option.object.map_values()).map(|inner| (field, inner)));
         }
     }
     names
@@ -51,7 +51,8 @@ pub(crate) fn in_value(schema: &Schema, definitions: &Definitions, value: &Value
                 for (key, value) in members {
                     let named: Vec<&Schema> = options.iter().filter_map(|option| property(option, key)).collect();
                     if named.is_empty() {
-                        waiting.push((field, value, options.iter().flat_map(|option| map_values(option)).collect()));
+                        let unnamed = options.iter().flat_map(|option| option.object.map_values());
+                        waiting.push((field, value, unnamed.collect()));
                     } else {
                         waiting.push((key, value, named));
                     }
@@ -105,11 +106,6 @@ fn property<'a>(schema: &'a Schema, key: &str) -> Option<&'a Schema> {
 
 fn items(schema: &Schema) -> impl Iterator<Item = &Schema> {
     schema.array.prefix_items.iter().chain(schema.array.items.as_deref())
-}
-
-fn map_values(schema: &Schema) -> impl Iterator<Item = &Schema> {
-    let by_pattern = schema.object.pattern_properties.iter().map(|(_, values)| values);
-    by_pattern.chain(schema.object.additional_properties.as_deref())
 }
 
 #[cfg(test)]

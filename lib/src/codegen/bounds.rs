@@ -16,7 +16,8 @@ use traitwire_schema::{MethodDescriptor, schema_of};
 use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
-use crate::json::decode::{self, UnknownFields};
+use crate::json::decode::{self, Rewrite, UnknownFields};
+use crate::json::slot;
 use crate::rpc::RpcClient;
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
@@ -36,6 +37,8 @@ pub trait Method<const INDEX: usize> {
     const VALIDATES: bool = false;
     /// The name of the only parameter, if that is the whole message.
     const PARAMETER: Option<&'static str> = None;
+    /// The optional parameters with `#[rpc(default = ..)]`, for which `None` may differ from leaving them out.
+    const OPTIONS_WITH_DEFAULTS: &'static [&'static str] = &[];
 }
 
 /// An error type that can be made from the error of a failed call.
@@ -91,6 +94,7 @@ pub fn state_schema<S: DescribedState>(generator: &mut SchemaGenerator) -> Schem
 
 /// The schema of a method's arguments.
 pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
+    slot::offer::<Rewrite>(generator, decode::rewrite::<M::Arguments>);
     M::Arguments::describe(generator)
 }
 
@@ -98,6 +102,7 @@ pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Sc
 pub fn reply_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
     #[cfg(feature = "testing")]
     super::decoder::offer::<M::Reply>(generator);
+    slot::offer::<Rewrite>(generator, decode::rewrite::<M::Reply>);
     M::Reply::describe(generator)
 }
 
@@ -105,6 +110,7 @@ pub fn reply_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Schema
 pub fn error_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
     #[cfg(feature = "testing")]
     super::decoder::offer::<M::Error>(generator);
+    slot::offer::<Rewrite>(generator, decode::rewrite::<M::Error>);
     M::Error::describe(generator)
 }
 

@@ -2,16 +2,29 @@
 
 use std::sync::{Arc, OnceLock};
 
+use memchr::memmem;
 use traitwire_schema::grpc::{Method, Package, Table};
 use traitwire_schema::{MethodDescriptor, SchemaError, ServiceDescriptor};
 
-use super::codec::Codec;
+use super::codec::{Codec, Mistake, Role};
+use super::nulls::Nulls;
 
 /// A method with the codecs for its messages.
 #[derive(Debug)]
 pub(crate) struct GrpcMethod {
     pub(crate) mapped: Method,
     service: Arc<Service>,
+    /// One for each [`Message`]. They are built when that first has a null.
+    nulls: [OnceLock<Nulls>; 3],
+}
+
+/// One of the messages of a method.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Message {
+    Request,
+    Reply,
+    /// Of its own error type.
+    Error,
 }
 
 #[derive(Debug)]
@@ -46,8 +59,9 @@ impl GrpcMethod {
         packages.iter().flat_map(|package| &package.tables).flat_map(|table| {
             let codec = Codec::new(table.types.clone());
             let service = Arc::new(Service { table: table.clone(), codec, proto_json: OnceLock::new() });
-            let methods = table.methods.iter();
-            methods.map(move |method| Arc::new(Self { mapped: method.clone(), service: Arc::clone(&service) }))
+            table.methods.iter().map(move |method| {
+                Arc::new(Self { mapped: method.clone(), service: Arc::clone(&service), nulls: Default::default() })
+            })
         })
     }
 
@@ -67,6 +81,37 @@ impl GrpcMethod {
     /// The codec between binary messages and the JSON of the service's Rust types.
     pub(crate) fn codec(&self) -> &Codec {
         &self.service.codec
+    }
+
+    /// Appends the binary form of a message, which is given as the JSON of its Rust type.
+    ///
+    /// # Errors
+    /// If the JSON does not fit, or would arrive as another value. Then `out` has a part of it.
+    pub(crate) fn write(&self, message: Message, json: &[u8], out: &mut Vec<u8>) -> Result<(), Mistake> {
+        let descriptor = self.descriptor();
+        let (message_type, schema, role) = match message {
+            Message::Request => (self.mapped.request, descriptor.arguments, Role::Request),
+            Message::Reply => (self.mapped.response, descriptor.reply, Role::Reply),
+            Message::Error => match self.mapped.error.zip(descriptor.error) {
+                Some((message_type, error)) => (message_type, error.schema, Role::Reply),
+                None => return Err(Mistake::invalid("the method has no error type")),
+            },
+        };
+        let begin = out.len();
+        self.codec().to_binary(message_type, json, role, out)?;
+        if memmem::find(json, b"null").is_none() {
+            return Ok(());
+        }
+        let nulls = self.nulls[message as usize].get_or_init(|| Nulls::new(schema));
+        let Some(field) = nulls.first_in_doubt(json) else { return Ok(()) };
+        let arriving = self.codec().to_json(message_type, &out[begin..], role, usize::MAX)?;
+        if nulls.is_any_lost(json, &arriving) {
+            return Err(Mistake::invalid(format_args!(
+                "a null, such as that of `{field}`, would arrive as a missing field: use an enum in place of \
+                 `Option<Option<T>>`"
+            )));
+        }
+        Ok(())
     }
 
     /// The codec between binary messages and the JSON that Protobuf defines.

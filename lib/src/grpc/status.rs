@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use traitwire_schema::Idempotency;
 
 use super::codec::Role;
-use super::method::GrpcMethod;
+use super::method::{self, GrpcMethod};
 use crate::error::{Code, Executed, RpcError, RpcResult};
 
 pub(crate) static STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -153,7 +153,7 @@ fn typed_detail(error: &RpcError, method: &GrpcMethod) -> Option<Any> {
     // Only a method with an error type of its own has this index into the types of its service.
     let type_index = method.mapped.error?;
     let mut binary = Vec::new();
-    method.codec().to_binary(type_index, json.as_bytes(), Role::Reply, &mut binary).ok()?;
+    method.write(method::Message::Error, json.as_bytes(), &mut binary).ok()?;
     let table = method.table();
     Some(any(&format!("{}.{}", table.package, table.types[type_index].name), binary))
 }

@@ -20,9 +20,12 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_schema::{MethodDescriptor, Parameters, TooNew};
 
+pub(crate) use self::rules::Rewrite;
+use self::rules::rules;
 use self::strict::{Exact, Fast, FindingUnknown, Seen, Strict};
 use self::unknown::Search;
 pub use self::unknown::UnknownFields;
+use super::encode;
 use crate::error::{Cause, RpcError, RpcResult};
 use crate::log::brief;
 
@@ -128,8 +131,9 @@ pub(crate) fn refuse_unknown<A: DeserializeOwned>(
 
 /// Refuses arguments that break a rule of their schema.
 pub(crate) fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResult<()> {
-    let arguments = serde_json::from_str(&message(method, json)).map_err(|error| misfit(method, &error))?;
-    match rules::rules(method).violation(&arguments) {
+    let rules = rules(method);
+    let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
+    match rules.schema.violation(&arguments) {
         Some(violation) => Err(misfit(method, &violation)),
         None => Ok(()),
     }
@@ -137,8 +141,9 @@ pub(crate) fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResu
 
 /// Refuses arguments with a variant that needs a version of their replicated service above `version`.
 pub fn check_version(method: &'static MethodDescriptor, json: &str, version: u32) -> RpcResult<()> {
-    let arguments = serde_json::from_str(&message(method, json)).map_err(|error| misfit(method, &error))?;
-    let Some(TooNew { path, since, .. }) = rules::rules(method).too_new(&arguments, version) else { return Ok(()) };
+    let rules = rules(method);
+    let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
+    let Some(TooNew { path, since, .. }) = rules.schema.too_new(&arguments, version) else { return Ok(()) };
     let place = if path.is_empty() { "the argument".to_owned() } else { format!("`{}`", brief(path)) };
     let message = format!(
         "{place} of `{}` has a variant that needs version {since} of the service, and the cluster has version \
@@ -150,13 +155,20 @@ pub fn check_version(method: &'static MethodDescriptor, json: &str, version: u32
 
 /// Names the variants of enums that the arguments of a method can have.
 pub fn variants(method: &'static MethodDescriptor) -> Vec<String> {
-    rules::rules(method).variants().into_iter().collect()
+    rules(method).schema.variants().into_iter().collect()
 }
 
 /// Names those that valid arguments have.
 pub fn variants_in(method: &'static MethodDescriptor, json: &str) -> RpcResult<Vec<String>> {
-    let arguments = serde_json::from_str(&message(method, json)).map_err(|error| misfit(method, &error))?;
-    Ok(rules::rules(method).variants_in(&arguments).into_iter().collect())
+    let rules = rules(method);
+    let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
+    Ok(rules.schema.variants_in(&arguments).into_iter().collect())
+}
+
+/// The [`Rewrite`] of a type. A value that cannot be encoded again gives an empty text.
+pub(crate) fn rewrite<T: DeserializeOwned + Serialize>(json: &str) -> Option<String> {
+    let decoded: T = decode_exact(json, &Seen::default()).ok()?;
+    Some(encode::typed(&decoded).unwrap_or_default())
 }
 
 /// The error for arguments that are wrong as a whole, or whose mistake `why` locates itself.

@@ -21,8 +21,8 @@ use super::items::ItemsBody;
 use crate::call::Call;
 use crate::envelope;
 use crate::error::{RpcError, RpcResult};
-use crate::grpc::method::{self, GrpcMethod};
-use crate::grpc::{Mistake, ReplyMetadata, Role, frame};
+use crate::grpc::method::{self, GrpcMethod, Message};
+use crate::grpc::{Mistake, ReplyMetadata, frame};
 use crate::log::{Excerpt, brief};
 
 /// Sends calls by gRPC over one connection, which is opened again when it has ended. Clones share it.
@@ -184,15 +184,13 @@ fn waits_for_headers(method: &GrpcMethod) -> bool {
 
 /// Appends a request, which is given as JSON, as a gRPC message.
 fn write_plain(method: &GrpcMethod, out: &mut Vec<u8>, json: &[u8]) -> Result<(), Mistake> {
-    envelope::write(out, envelope::MESSAGE, |body| {
-        method.codec().to_binary(method.mapped.request, json, Role::Request, body)
-    })
+    envelope::write(out, envelope::MESSAGE, |body| method.write(Message::Request, json, body))
 }
 
 /// Appends a request, which is given as JSON, as a gRPC message that is compressed with gzip.
 fn write_compressed(method: &GrpcMethod, out: &mut Vec<u8>, json: &[u8]) -> Result<(), Mistake> {
     let mut binary = Vec::new();
-    method.codec().to_binary(method.mapped.request, json, Role::Request, &mut binary)?;
+    method.write(Message::Request, json, &mut binary)?;
     envelope::write(out, envelope::COMPRESSED, |body| body.extend(frame::compress(&binary)));
     Ok(())
 }

@@ -1,10 +1,13 @@
 //! What `cx.timer(key)` returns in a service with timers.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime};
 
-use traitwire::codegen::{Method, encode_message};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use traitwire::codegen::{Method, Parameters, encode_message};
 use traitwire::{MethodDescriptor, ServiceDescriptor};
 use traitwire_raft_client::replicated::call::member;
 
@@ -85,7 +88,11 @@ impl Due<'_> {
     /// If JSON cannot hold the arguments, or serde cannot read them back. The command has no effect then.
     pub fn call<M: Method<INDEX>, const INDEX: usize>(self, method: &MethodDescriptor, arguments: &M::Arguments) {
         self.cx.add_timer_arguments(method.name, arguments);
-        let arguments = encode_message(method, arguments).unwrap_or_else(|error| panic!("{error}"));
+        let mut arguments = encode_message(method, arguments).unwrap_or_else(|error| panic!("{error}"));
+        // The log of an earlier version must replay as it did, and nodes of that release must store the same.
+        if !M::OPTIONS_WITH_DEFAULTS.is_empty() && !self.cx.keeps_none_in_timers() {
+            arguments = without_nulls(method, &arguments, M::OPTIONS_WITH_DEFAULTS);
+        }
         // Every node would exit when the timer is due.
         if self.cx.refuses_unreadable_timers()
             && let Err(error) = serde_json::from_str::<M::Arguments>(&arguments)
@@ -93,5 +100,43 @@ impl Due<'_> {
             panic!("the arguments of the timer `{}` could not be read back: {error}", method.name);
         }
         (self.set)(self.cx, method.name, self.key, self.due_ms, member(method.name, &arguments));
+    }
+}
+
+/// The arguments of a method without those of the parameters `names` that are null. The others keep their text.
+fn without_nulls(method: &MethodDescriptor, arguments: &str, names: &[&str]) -> String {
+    let Parameters::Fields(parameters) = method.parameters else { return arguments.to_owned() };
+    let values: BTreeMap<String, &RawValue> = serde_json::from_str(arguments).expect("parameters make an object");
+    let mut members = Vec::new();
+    for name in parameters {
+        let Some(value) = values.get(*name) else { continue };
+        if value.get() != "null" || !names.contains(name) {
+            members.push(format!("{}:{value}", Value::from(*name)));
+        }
+    }
+    format!("{{{}}}", members.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[traitwire::service]
+    trait Reminders: Send + Sync {
+        async fn remind(
+            &self,
+            who: Option<u8>,
+            #[rpc(default = Some(60))] after: Option<u8>,
+            #[rpc(default = Some(1))] times: Option<u8>,
+        ) -> traitwire::RpcResult<()>;
+    }
+
+    #[test]
+    fn under_version_5_a_timer_has_the_text_of_its_release() {
+        let arguments = RemindersRemindArgs::<Option<u8>> { who: None, after: None, times: Some(2) };
+        let text = encode_message(RemindersStub::REMIND, &arguments).unwrap();
+        assert_eq!(text, r#"{"who":null,"after":null,"times":2}"#);
+        let names = <__RemindersMethods as Method<0>>::OPTIONS_WITH_DEFAULTS;
+        assert_eq!(without_nulls(RemindersStub::REMIND, &text, names), r#"{"who":null,"times":2}"#);
     }
 }

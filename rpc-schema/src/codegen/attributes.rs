@@ -16,7 +16,7 @@ use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::punctuated::Punctuated;
-use syn::{Attribute, Expr, ExprLit, Ident, Lit, LitStr, Token, Type, parse_quote, token};
+use syn::{Attribute, Expr, ExprLit, Ident, Lit, LitStr, Path, Token, Type, parse_quote, token};
 
 use super::diagnostics::Diagnostics;
 use crate::nearest;
@@ -46,6 +46,7 @@ const SERVICE_OPTIONS: &[&str] = &[
     "reserved",
     "unknown_fields",
     "validate",
+    "derive",
     "grpc",
     "numbers",
     "go_package",
@@ -88,6 +89,7 @@ fn usage(option: &str) -> &'static str {
         "crate" => "`crate = \"::traitwire\"`",
         "reserved" => "`reserved(\"old_name\")`",
         "unknown_fields" => "`unknown_fields = \"typos\"`",
+        "derive" => "`derive(PartialEq, Eq)`",
         "version" => "`version = 2`",
         "oldest" => "`oldest = 2`",
         "atomic" => "`atomic`, or `atomic_since = 2` from a later version on",
@@ -253,6 +255,15 @@ impl Setting {
         match (&self.form, &self.values[..]) {
             (Form::Value, [path @ Expr::Path(_)]) => Some(path.clone()),
             _ => self.wrong(diagnostics),
+        }
+    }
+
+    /// The names of traits, as in `derive(PartialEq)`. Reports a missing or empty list, and other values.
+    fn paths(&self, diagnostics: &mut Diagnostics) -> Vec<Path> {
+        let path_of = |value: &Expr| if let Expr::Path(path) = value { Some(path.path.clone()) } else { None };
+        match self.values.iter().map(path_of).collect::<Option<Vec<_>>>() {
+            Some(paths) if self.form == Form::List && !paths.is_empty() => paths,
+            Some(_) | None => self.wrong(diagnostics).unwrap_or_default(),
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let contract = contract::contract(service);
     let for_arc = contract::for_arc(service);
     // The structs of arguments, and the private type through which the runtime knows the types of each method.
-    let arguments = arguments::all(service);
+    let arguments = arguments::all(service, extensions);
     let methods = methods::methods(service, extensions);
     let descriptor = descriptor::service(service, extensions);
     let server = server::server(service);

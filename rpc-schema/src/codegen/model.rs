@@ -78,6 +78,8 @@ pub(crate) struct Extensions {
     /// Which arguments a server refuses although they fit their types.
     pub(crate) argument_checks: ArgumentChecks,
     pub(crate) grpc: Grpc,
+    /// Further traits that the generated structs of arguments derive.
+    pub(crate) derives: Vec<Path>,
 }
 
 /// The options for gRPC.

@@ -1,6 +1,7 @@
 //! Names: which are valid on the wire, and what generated items are called.
 
-use quote::format_ident;
+use proc_macro2::{TokenStream, TokenTree};
+use quote::{ToTokens, format_ident};
 use syn::ext::IdentExt;
 use syn::{Ident, Path};
 
@@ -62,6 +63,23 @@ pub(super) fn context(service: &Ident) -> Ident {
 /// The name of the method that sets a mock's answer: `on_get`.
 pub(super) fn mock_setter(method: &Ident) -> Ident {
     format_ident!("on_{}", method.unraw(), span = method.span())
+}
+
+/// The name for a type parameter: `wish`, with as many `_` as it takes to hide nothing that the author's `code` names.
+pub(super) fn unused(wish: &str, code: &impl ToTokens) -> Ident {
+    let mut name = wish.to_owned();
+    while mentions(code.to_token_stream(), &name) {
+        name.push('_');
+    }
+    format_ident!("{name}")
+}
+
+fn mentions(code: TokenStream, name: &str) -> bool {
+    code.into_iter().any(|token| match token {
+        TokenTree::Ident(ident) => ident.unraw() == name,
+        TokenTree::Group(group) => mentions(group.stream(), name),
+        TokenTree::Punct(_) | TokenTree::Literal(_) => false,
+    })
 }
 
 /// The name of a variant without fields, which is what `Debug` writes.

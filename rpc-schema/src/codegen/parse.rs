@@ -113,6 +113,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     let mut extensions = extensions_of(attributes.versions, style, diagnostics);
     extensions.argument_checks = attributes.argument_checks;
     extensions.grpc = attributes.grpc;
+    extensions.derives = attributes.derives;
     let is_timer = |member: &TraitItem| matches!(member, TraitItem::Fn(method) if has_option(&method.attrs, "timer"));
     extensions.has_timers = style == Style::Replicated && item.items.iter().any(is_timer);
     // The name of the typed context, such as `JobsContext`, through which commands emit events and set timers.

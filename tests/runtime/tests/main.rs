@@ -15,6 +15,7 @@ mod grpc;
 mod http_test;
 mod limits_test;
 mod mcp_test;
+mod meaning_test;
 mod messages_test;
 mod persister_test;
 mod schema_fit_test;

@@ -67,7 +67,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
         if search.refusal.is_none() {
             // The rules of a method describe only the lists in its outermost object.
             let method = if search.depth == 0 { search.method } else { None };
-            let items_have = |list: &str, name: &str| method.is_some_and(|method| rules(method).items_have(list, name));
+            let items_have =
+                |list: &str, name: &str| method.is_some_and(|method| rules(method).schema.items_have(list, name));
             search.refusal = object.refusal(search.policy, items_have);
         }
         visited

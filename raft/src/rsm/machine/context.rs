@@ -43,6 +43,8 @@ pub struct ApplyContext {
     timer_turn: Option<TimerTurn>,
     /// Whether a timer whose arguments cannot be read back makes its command panic.
     refuses_unreadable_timers: bool,
+    /// Whether a timer stores an argument that is `None` although its parameter has another default.
+    keeps_none_in_timers: bool,
     has_read_time: Cell<bool>,
     /// The state of the random number generator.
     random: Cell<u64>,
@@ -115,6 +117,7 @@ impl ApplyContext {
             running_timer: None,
             timer_turn: None,
             refuses_unreadable_timers: true,
+            keeps_none_in_timers: true,
             has_read_time: Cell::new(false),
             random: Cell::new(seed),
             version: Cell::new(1),
@@ -372,6 +375,14 @@ impl ApplyContext {
 
     pub(in crate::rsm) fn set_refuses_unreadable_timers(&mut self, refuses: bool) {
         self.refuses_unreadable_timers = refuses;
+    }
+
+    pub(crate) fn keeps_none_in_timers(&self) -> bool {
+        self.keeps_none_in_timers
+    }
+
+    pub(in crate::rsm) fn set_keeps_none_in_timers(&mut self, keeps: bool) {
+        self.keeps_none_in_timers = keeps;
     }
 
     /// Records that the timer with this key is removed.

@@ -237,6 +237,11 @@ impl RsmVersion {
         self.0 >= 6
     }
 
+    /// A timer that is set with `None` gets that, and not the default of its parameter.
+    pub(crate) fn keeps_none_in_timers(self) -> bool {
+        self.0 >= 6
+    }
+
     /// Newer binaries alone do not outvote the previous release in a check.
     pub(crate) fn upholds_previous_release(self) -> bool {
         self.0 >= 6

@@ -23,6 +23,7 @@ pub(crate) struct ServiceAttributes {
     pub(crate) versions: VersionAttributes,
     pub(crate) argument_checks: ArgumentChecks,
     pub(crate) grpc: Grpc,
+    pub(crate) derives: Vec<Path>,
 }
 
 impl ServiceAttributes {
@@ -38,6 +39,7 @@ impl ServiceAttributes {
             versions: VersionAttributes::default(),
             argument_checks: ArgumentChecks::default(),
             grpc: Grpc::default(),
+            derives: Vec::new(),
         };
         let mut seen = BTreeSet::new();
         for setting in settings(tokens, &mut seen, diagnostics) {
@@ -67,6 +69,7 @@ impl ServiceAttributes {
                         text.and_then(|text| unknown_fields(&text, diagnostics));
                 }
                 "validate" => attributes.argument_checks.validates = setting.flag(diagnostics).is_some(),
+                "derive" => attributes.derives = setting.paths(diagnostics),
                 "grpc" => {
                     attributes.grpc.name = setting.text(diagnostics).and_then(|text| grpc::package(text, diagnostics));
                 }
@@ -98,7 +101,7 @@ impl ServiceAttributes {
         let sets_replication = self.is_replicated || self.versions.any().is_some();
         let sets_policy =
             self.compat != Compat::Backward || self.is_internal || self.argument_checks != ArgumentChecks::default();
-        sets_names || sets_replication || sets_policy
+        sets_names || sets_replication || sets_policy || !self.derives.is_empty()
     }
 }
 

@@ -84,6 +84,7 @@ impl VersionAttributes {
             tools: Vec::new(),
             argument_checks: ArgumentChecks::default(),
             grpc: Grpc::default(),
+            derives: Vec::new(),
         }
     }
 }

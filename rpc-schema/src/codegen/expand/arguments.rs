@@ -3,21 +3,21 @@
 //! A struct has one type parameter for each field, whose default is the field's type. If a type lacks a trait that the
 //! derives require, the compiler reports that once, where the struct is used, and not in every derived function.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{Ident, Type};
+use syn::{Ident, Path, Type};
 
 use crate::codegen::fingerprint::tokens_text;
-use crate::codegen::model::{Method, Parameter, ParameterDefault, Service};
-use crate::codegen::names::is_named;
+use crate::codegen::model::{Extensions, Method, Parameter, ParameterDefault, Service};
+use crate::codegen::names::{is_named, unused};
 
 /// The structs of all methods that need one.
-pub(super) fn all(service: &Service) -> TokenStream {
+pub(super) fn all(service: &Service, extensions: &Extensions) -> TokenStream {
     let structs = service.methods.iter().filter_map(|method| {
         let arguments = method.parameters.arguments.as_ref()?;
-        Some(one(service, method, arguments))
+        Some(one(service, method, arguments, &extensions.derives))
     });
     let structs: TokenStream = structs.collect();
     if structs.is_empty() {
@@ -31,22 +31,23 @@ pub(super) fn all(service: &Service) -> TokenStream {
     }
 }
 
-/// The struct `arguments`, whose fields are the parameters of `method`.
-fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
+/// The struct `arguments`, whose fields are the parameters of `method`. It also gets the author's `derives`.
+fn one(service: &Service, method: &Method, arguments: &Ident, derives: &[Path]) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let cfgs = &method.cfgs;
     // A field gets a type parameter that stands for its real type, as in `T0 = String`. One with `#[rpc(default)]` is
     // declared with its real type instead, because its default value must have that type.
     let generic: Vec<_> = generic_fields(method).collect();
     let types = generic.iter().map(|field| &field.ty);
-    let parameters: Vec<Ident> = (0..generic.len()).map(type_parameter).collect();
+    let signature = method.item.sig.to_token_stream();
+    let parameters: Vec<Ident> = (0..generic.len()).map(|index| unused(&format!("T{index}"), &signature)).collect();
     let mut fields = Vec::new();
     let mut next_generic = 0;
     for parameter in &method.parameters.list {
         let ty = if parameter.default.is_some() {
             parameter.ty.to_token_stream()
         } else {
-            let generic_type = type_parameter(next_generic);
+            let generic_type = &parameters[next_generic];
             next_generic += 1;
             generic_type.to_token_stream()
         };
@@ -69,6 +70,7 @@ fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
             #runtime::codegen::serde::Serialize,
             #runtime::codegen::serde::Deserialize,
             #runtime::codegen::schemars::JsonSchema,
+            #(#derives,)*
         )]
         #[serde(crate = #serde)]
         #[schemars(crate = #schemars, rename = #name)]
@@ -82,10 +84,6 @@ fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
 /// have too.
 fn generic_fields(method: &Method) -> impl Iterator<Item = &Parameter> {
     method.parameters.list.iter().filter(|parameter| parameter.default.is_none())
-}
-
-fn type_parameter(index: usize) -> Ident {
-    format_ident!("T{index}")
 }
 
 /// The declaration of the field for `parameter`, of the type `ty`, with its attributes for serde and schemars.
@@ -104,14 +102,30 @@ fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenSt
         }
     });
     // An optional field that is `None` is not sent, because servers of earlier versions may not know it.
-    let is_option = matches!(&parameter.ty, Type::Path(path) if is_named(&path.path, "Option"));
-    let skip = (default.is_some() && is_option)
-        .then(|| quote! { #[serde(skip_serializing_if = "::core::option::Option::is_none")] });
+    let is_left_out = match &parameter.default {
+        Some(ParameterDefault::OfType) if is_option(parameter) => Some("::core::option::Option::is_none".to_owned()),
+        Some(ParameterDefault::Value(_)) if is_option(parameter) => {
+            Some(format!("{}::{}", service.names.methods, omission_function(method, parameter)))
+        }
+        Some(_) | None => None,
+    };
+    let skip = is_left_out.map(|path| quote! { #[serde(skip_serializing_if = #path)] });
     let schema = &parameter.schema;
     quote! { #docs #rename #default #skip #(#schema)* #visibility #ident: #ty }
 }
 
-/// The functions that return the defaults of parameters.
+fn is_option(parameter: &Parameter) -> bool {
+    matches!(&parameter.ty, Type::Path(path) if is_named(&path.path, "Option"))
+}
+
+/// The wire names of the optional parameters that have `#[rpc(default = ..)]`.
+pub(super) fn options_with_defaults(method: &Method) -> Vec<String> {
+    let has_both =
+        |parameter: &&Parameter| is_option(parameter) && matches!(parameter.default, Some(ParameterDefault::Value(_)));
+    method.parameters.list.iter().filter(has_both).map(Parameter::wire_name).collect()
+}
+
+/// The functions that return the defaults of parameters, and those that say whether an optional one is left out.
 pub(super) fn defaults(service: &Service) -> TokenStream {
     let functions = service.methods.iter().flat_map(|method| {
         let cfgs = &method.cfgs;
@@ -119,7 +133,16 @@ pub(super) fn defaults(service: &Service) -> TokenStream {
             let Some(ParameterDefault::Value(value)) = &parameter.default else { return None };
             let name = default_function(method, parameter);
             let ty = &parameter.ty;
-            Some(quote! { #(#cfgs)* fn #name() -> #ty { #value } })
+            let mut functions = quote! { #(#cfgs)* fn #name() -> #ty { #value } };
+            if is_option(parameter) {
+                // A server would give a missing field its default, so `None` is left out only if that is the default.
+                let omits = omission_function(method, parameter);
+                let given = Ident::new("given", Span::mixed_site());
+                functions.extend(quote! {
+                    #(#cfgs)* fn #omits(#given: &#ty) -> bool { #given.is_none() && Self::#name().is_none() }
+                });
+            }
+            Some(functions)
         })
     });
     let functions: Vec<_> = functions.collect();
@@ -134,6 +157,10 @@ pub(super) fn defaults(service: &Service) -> TokenStream {
 fn default_function(method: &Method, parameter: &Parameter) -> Ident {
     // By the number of the method: two names joined by `_` may be the same for different pairs.
     format_ident!("default_{}_{}", method.index.to_string(), parameter.ident.unraw())
+}
+
+fn omission_function(method: &Method, parameter: &Parameter) -> Ident {
+    format_ident!("omits_{}_{}", method.index.to_string(), parameter.ident.unraw())
 }
 
 /// The type of a method's arguments:

@@ -9,7 +9,7 @@ use quote::{ToTokens, quote};
 use syn::{Ident, ReturnType, TypeParamBound};
 
 use crate::codegen::model::{Method, Service};
-use crate::codegen::names::is_named;
+use crate::codegen::names::{is_named, unused};
 
 /// The trait as it is written, without `#[rpc]`.
 pub(super) fn contract(service: &Service) -> TokenStream {
@@ -147,20 +147,22 @@ pub(super) fn for_arc(service: &Service) -> TokenStream {
         return TokenStream::new();
     }
     let Service { ident: contract, supertraits, .. } = service;
+    let signatures = service.methods.iter().map(|method| &method.item.sig);
+    let inner = unused("T", &quote! { #contract #supertraits #(#signatures)* });
     let methods = service.methods.iter().map(|method| {
         let cfgs = &method.cfgs;
         let ident = method.ident();
         let signature = signature(service, method, &TokenStream::new());
         let parameters = method.parameters.list.iter().map(|parameter| &parameter.ident);
-        quote! { #(#cfgs)* #signature { <T as #contract>::#ident(&**self, #(#parameters),*) } }
+        quote! { #(#cfgs)* #signature { <#inner as #contract>::#ident(&**self, #(#parameters),*) } }
     });
     let quiet = super::quiet();
     quote! {
         #quiet
         #[automatically_derived]
-        impl<T: #contract + ?::core::marker::Sized> #contract for ::std::sync::Arc<T>
+        impl<#inner: #contract + ?::core::marker::Sized> #contract for ::std::sync::Arc<#inner>
         where
-            ::std::sync::Arc<T>: #supertraits,
+            ::std::sync::Arc<#inner>: #supertraits,
         {
             #(#methods)*
         }

@@ -65,6 +65,7 @@ fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
     let Service { ident, visibility, .. } = service;
     let stub = &service.names.stub;
     let calls = &service.names.calls;
+    let state = names::unused("S", &quote! { #ident #event });
     let quiet = super::quiet();
     // The stream is missing if another method has its name.
     let has_stream = service.methods.iter().any(|method| method.stream.is_some() && method.ident() == "events");
@@ -80,7 +81,7 @@ fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
         }
 
         #[automatically_derived]
-        impl<S: #ident + ::traitwire_raft::rsm::Snapshot> ::traitwire_raft::replicated::Emits for #calls<S> {
+        impl<#state: #ident + ::traitwire_raft::rsm::Snapshot> ::traitwire_raft::replicated::Emits for #calls<#state> {
             type Event = #event;
         }
     })

@@ -38,6 +38,9 @@ fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) ->
     let parameter = whole_message(method).map(|name| {
         quote! { const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(#name); }
     });
+    let options = arguments::options_with_defaults(method);
+    let options = (!options.is_empty())
+        .then(|| quote! { const OPTIONS_WITH_DEFAULTS: &'static [&'static str] = &[#(#options),*]; });
     let types = quote! {
         type Arguments = #arguments;
         type Reply = #reply;
@@ -45,6 +48,7 @@ fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) ->
         #unknown_fields
         #validates
         #parameter
+        #options
     };
     // Implements the runtime's trait `name` with `items`. The index of the method tells the implementations apart.
     let implementation = |name: TokenStream, items: TokenStream| {

@@ -3,16 +3,18 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
+use syn::Ident;
 
 use super::methods::{is_borrowed, message, parameters, turbofish, whole_message};
 use super::{arguments, descriptor, effects, methods};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::model::{Extensions, Method, Names, Parameter, Service, Upgrade};
+use crate::codegen::names::unused;
 
 /// All items for an annotated trait whose methods work on a replicated state.
 pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
     let contract = contract(service, extensions);
-    let arguments = arguments::all(service);
+    let arguments = arguments::all(service, extensions);
     let methods = methods::methods(service, extensions);
     let descriptor = descriptor::service(service, extensions);
     // The dispatch by wire name, such as `KvCalls`, and the aliases `KvReplica` and `KvServer` that are built on it.
@@ -95,6 +97,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     // Further functions of the trait `Replicated`. Each is generated only if some method needs it.
     let optional = [frees_space(&extensions.freeing), effects::is_timer(service, extensions), parameter(service)];
     let received = received(service, extensions);
+    let state = state_type(service);
     let result = quote! { ::core::result::Result };
     let text = quote! { ::std::string::String };
     let error = quote! { #runtime::RpcError };
@@ -108,8 +111,10 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
         #quiet
         #[allow(unused_variables)]
         #[automatically_derived]
-        impl<S: #ident + ::traitwire_raft::rsm::Snapshot> ::traitwire_raft::replicated::Replicated for #calls<S> {
-            type State = S;
+        impl<#state: #ident + ::traitwire_raft::rsm::Snapshot> ::traitwire_raft::replicated::Replicated
+            for #calls<#state>
+        {
+            type State = #state;
 
             fn services() -> ::std::vec::Vec<&'static #runtime::codegen::ServiceDescriptor> {
                 ::std::vec![&#descriptor]
@@ -127,7 +132,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
             }
 
             fn run(
-                state: &mut S,
+                state: &mut #state,
                 cx: &::traitwire_raft::rsm::ApplyContext,
                 method: &str,
                 arguments: &str,
@@ -140,7 +145,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
             }
 
             fn answer(
-                state: &S,
+                state: &#state,
                 cx: &::traitwire_raft::rsm::ApplyContext,
                 method: &str,
                 arguments: &str,
@@ -157,6 +162,14 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
             #upgrade
         }
     }
+}
+
+/// The type parameter for the state, wherever the trait or the checks of its parameters are named too.
+fn state_type(service: &Service) -> Ident {
+    let contract = &service.ident;
+    let parameters = service.methods.iter().flat_map(|method| &method.parameters.list);
+    let checks = parameters.filter_map(|parameter| parameter.check.as_ref());
+    unused("S", &quote! { #contract #(#checks)* })
 }
 
 /// Generates the function `received`, by which an idempotency key compares the arguments of commands.
@@ -199,11 +212,12 @@ fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter:
     let ident = &upgrade.item.sig.ident;
     let cfgs = cfgs(&upgrade.item.attrs);
     let context = upgrade.has_context.then(|| quote! { cx, });
-    let call = quote! { <S as #contract>::#ident(state, #context to) };
+    let state = state_type(service);
+    let call = quote! { <#state as #contract>::#ident(state, #context to) };
     let call = effects::with_context(extensions, &upgrade.item.sig, call);
     quote! {
         #(#cfgs)*
-        fn upgrade_service(state: &mut S, cx: &::traitwire_raft::rsm::ApplyContext, service: &str, to: u32) {
+        fn upgrade_service(state: &mut #state, cx: &::traitwire_raft::rsm::ApplyContext, service: &str, to: u32) {
             if service == #descriptor.version_name() {
                 #enter
                 #call;
@@ -295,12 +309,13 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
         quote! { #borrow #value }
     });
     let context = method.parameters.has_context.then(|| quote! { cx, });
-    let call = quote! { <S as #contract>::#ident(state, #context #(#values),*) };
+    let state = state_type(service);
+    let call = quote! { <#state as #contract>::#ident(state, #context #(#values),*) };
     let call = effects::with_context(extensions, &method.item.sig, call);
     // Only a command that can fail needs a savepoint.
     let call = match extensions.atomic_since {
         Some(since) if !is_query(method) && !method.is_infallible => {
-            quote! { ::traitwire_raft::replicated::atomically(state, cx, #since, |state: &mut S| #call) }
+            quote! { ::traitwire_raft::replicated::atomically(state, cx, #since, |state: &mut #state| #call) }
         }
         Some(_) | None => call,
     };

@@ -2,10 +2,12 @@
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
+use syn::Ident;
 
 use super::contract::future;
 use super::methods::{turbofish, with_status};
 use crate::codegen::model::{Method, Service};
+use crate::codegen::names::unused;
 
 /// The adapter with its constructors and the implementation of the runtime's `Server`.
 pub(super) fn server(service: &Service) -> TokenStream {
@@ -55,16 +57,22 @@ fn adapter(service: &Service) -> TokenStream {
     }
 }
 
+/// The type parameter for the implementation, wherever the trait is named too.
+fn inner_type(service: &Service) -> Ident {
+    unused("T", &service.ident)
+}
+
 /// The dispatch: a `match` on the name.
 fn respond(service: &Service) -> TokenStream {
     let Service { ident, runtime, .. } = service;
     let server = &service.names.server;
     let descriptor = &service.names.descriptor;
     let arms = service.methods.iter().map(|method| arm(service, method));
+    let inner = inner_type(service);
     let quiet = super::quiet();
     quote! {
         #quiet
-        impl<T: #ident + ?::core::marker::Sized> #server<T> {
+        impl<#inner: #ident + ?::core::marker::Sized> #server<#inner> {
             #[allow(unused_variables)]
             async fn respond(
                 &self,
@@ -92,10 +100,11 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
     let fields = method.parameters.list.iter().map(|field| &field.ident);
     // A closure that calls the trait. The macro generates a struct of arguments unless the method takes one message.
     let generated_struct = &method.parameters.arguments;
+    let inner = inner_type(service);
     let call = match (generated_struct, fields.len()) {
-        (None, _) => quote! { |arguments| <T as #contract>::#ident(&*self.inner, arguments) },
-        (Some(_), 0) => quote! { |_| <T as #contract>::#ident(&*self.inner) },
-        (Some(_), _) => quote! { |arguments| <T as #contract>::#ident(&*self.inner, #(arguments.#fields),*) },
+        (None, _) => quote! { |arguments| <#inner as #contract>::#ident(&*self.inner, arguments) },
+        (Some(_), 0) => quote! { |_| <#inner as #contract>::#ident(&*self.inner) },
+        (Some(_), _) => quote! { |arguments| <#inner as #contract>::#ident(&*self.inner, #(arguments.#fields),*) },
     };
     let types = turbofish(service, method);
     let stem = if method.stream.is_some() { format_ident!("answer_with_stream") } else { format_ident!("answer") };
@@ -133,11 +142,12 @@ fn implementation(service: &Service) -> TokenStream {
     let server = &service.names.server;
     let descriptor = &service.names.descriptor;
     let text = future(service, &quote! { ::std::string::String });
+    let inner = inner_type(service);
     let bytes = quote! { #runtime::codegen::Bytes };
     let result = future(service, &quote! { ::core::result::Result<#bytes, #runtime::RpcError> });
     quote! {
         #[automatically_derived]
-        impl<T: #ident + ?::core::marker::Sized + 'static> #runtime::Server for #server<T> {
+        impl<#inner: #ident + ?::core::marker::Sized + 'static> #runtime::Server for #server<#inner> {
             fn dispatch<'life0, 'life1, 'async_trait>(
                 &'life0 self,
                 name: &'life1 str,

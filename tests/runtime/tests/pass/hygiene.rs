@@ -140,3 +140,49 @@ async fn without_a_prelude_everything_works() {
     assert_eq!(stub.defaulted("a".to_owned()).await.as_deref(), Ok("a!"));
     assert_eq!(dispatch(&BareServer::new(Plain), "two", r#"{"text":"x","times":3}"#).await, "\"xxx\"");
 }
+
+/// Declares a service whose trait, message, method or parameter has each of these names.
+macro_rules! services_named {
+    ($($module:ident $name:ident)*) => {$(
+        #[allow(dead_code, non_camel_case_types)]
+        mod $module {
+            mod as_a_trait {
+                #[traitwire::service]
+                trait $name: ::core::marker::Send + ::core::marker::Sync {
+                    async fn add(&self, a: u8, #[rpc(default = 1)] b: u8) -> traitwire::RpcResult<u8>;
+                }
+            }
+
+            mod as_a_type {
+                #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+                struct $name(u8);
+
+                #[traitwire::service]
+                trait Named: ::core::marker::Send + ::core::marker::Sync {
+                    async fn whole(&self, message: $name) -> traitwire::RpcResult<$name>;
+                    async fn fields(&self, a: $name, b: $name, #[rpc(default)] c: $name) -> traitwire::RpcResult<u8>;
+                    async fn $module(&self, $module: u8) -> traitwire::RpcResult<u8> {
+                        Ok($module)
+                    }
+                    async fn optional(&self, #[rpc(default = Some(1))] $module: Option<u8>) -> traitwire::RpcResult<()>;
+                }
+            }
+        }
+    )*};
+}
+
+// The type parameters, variables and members of the expansion.
+services_named! {
+    arguments T
+    inner T_
+    name T0
+    given T1
+    respond S
+    handler F
+    method M
+    dispatch Method
+    reply Reply
+    services Arguments
+    call Future
+    options Error
+}

@@ -19,7 +19,7 @@ use super::wire::{CONNECT_ENCODING, Protocol, Wire};
 use crate::call::{EarlyHeaders, ReplyHeaders};
 use crate::envelope;
 use crate::error::{RpcError, RpcResult};
-use crate::grpc::method::GrpcMethod;
+use crate::grpc::method::{GrpcMethod, Message};
 use crate::grpc::{Mistake, Role, frame, status};
 use crate::log::brief;
 use crate::server::admission::budget::without_spare_room;
@@ -233,7 +233,7 @@ impl Replies {
         let method = self.method.as_deref().expect("only a method has replies");
         let message_type = method.mapped.response;
         let begin = out.len();
-        method.codec().to_binary(message_type, json, Role::Reply, out)?;
+        method.write(Message::Reply, json, out)?;
         if self.wire.is_json {
             let json = method.proto_json().to_json(message_type, &out[begin..], Role::Reply, usize::MAX)?;
             out.splice(begin.., json);
