@@ -1,6 +1,7 @@
 //! Why a call failed: [`RpcError`], and whether the failed request may have taken effect.
 
 pub(crate) mod embedded;
+pub(crate) mod handshake;
 mod internal;
 mod service_error;
 mod wire;
@@ -82,6 +83,8 @@ pub(crate) enum Cause {
     Panic,
     /// The arguments do not fit the method, so it has not run.
     Misfit,
+    /// The method has returned it for an earlier call with the same idempotency key.
+    Replay,
 }
 
 /// A part of an error that is not sent. An error still equals the one that its receiver reads.
@@ -199,6 +202,25 @@ impl RpcError {
     /// Whether the request may have taken effect. Requests of read-only methods never do.
     pub fn executed(&self) -> Executed {
         self.inner.executed.unwrap_or(Executed::No)
+    }
+
+    /// Whether this is the stored error of an earlier call or attempt with the same idempotency key. Nothing has run
+    /// again, so it may no longer be true.
+    pub fn is_replayed(&self) -> bool {
+        self.inner.cause.0 == Cause::Replay
+    }
+
+    /// Marks the error as a stored one, if `is_replayed` says so.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replayed_if(self, is_replayed: bool) -> Self {
+        if is_replayed { self.with_cause(Cause::Replay) } else { self }
+    }
+
+    /// Whether a TLS handshake was refused, so that another attempt will fail too unless a certificate changes.
+    #[doc(hidden)]
+    pub fn is_refused_handshake(&self) -> bool {
+        self.code() == Code::Unavailable && handshake::is_refusal(self.message())
     }
 
     /// The details, without the one that says whether the request was executed.

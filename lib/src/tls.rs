@@ -6,6 +6,8 @@ mod client;
 mod connection;
 mod files;
 #[cfg(feature = "server")]
+mod handshake;
+#[cfg(feature = "server")]
 mod listener;
 pub mod pem;
 

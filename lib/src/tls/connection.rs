@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
@@ -19,20 +19,30 @@ static ENDED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 
 /// A connection of a [`TlsListener`](crate::TlsListener).
 ///
-/// When the certificate files change, or the certificate of the caller expires, the next read or write verifies the
-/// caller again. It fails with [`ErrorKind::PermissionDenied`] if the certificate is no longer accepted.
+/// When the certificate files change, or a certificate in the caller's chain expires, the next read or write verifies
+/// the caller again. It fails with [`ErrorKind::PermissionDenied`] if the certificate is no longer accepted.
 pub struct TlsConnection<S> {
     stream: TlsStream<S>,
     tls: Tls,
     /// The files for which the certificate of the caller was found valid.
     accepted_by: Arc<Certificates>,
-    /// When that certificate expires.
+    /// When the next certificate of its chain expires.
     expires: Option<UnixTime>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
-    pub(super) fn new(stream: TlsStream<S>, tls: Tls, accepted_by: Arc<Certificates>) -> Self {
-        Self { expires: caller_expires(&stream), stream, tls, accepted_by }
+    /// Fails if a certificate of the caller has expired. rustls does not check that when it resumes a session, and each
+    /// resumed session can be resumed again.
+    pub(super) fn new(stream: TlsStream<S>, tls: Tls, accepted_by: Arc<Certificates>) -> Result<Self> {
+        let expires = expiries(&stream).min();
+        let mut connection = Self { stream, tls, accepted_by, expires };
+        connection.check()?;
+        Ok(connection)
+    }
+
+    /// The caller's own certificate, if it has presented one.
+    pub(super) fn certificate(&self) -> Option<&CertificateDer<'static>> {
+        self.stream.get_ref().1.peer_certificates()?.first()
     }
 
     pub(super) fn socket(&mut self) -> &mut S {
@@ -46,11 +56,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
         if Arc::ptr_eq(&current, &self.accepted_by) && !is_past(self.expires) {
             return Ok(());
         }
+        let now = UnixTime::now();
         // A caller that has presented no certificate has none that could be refused.
         if let Some(verifier) = &current.callers
             && let Some([certificate, intermediates @ ..]) = self.stream.get_ref().1.peer_certificates()
         {
-            let checked = verifier.verify_client_cert(certificate, intermediates, UnixTime::now());
+            let checked = verifier.verify_client_cert(certificate, intermediates, now);
             if let Err(error) = checked {
                 let message = format!("the certificate of the caller is no longer accepted: {error}");
                 if let Some(suppressed) = ENDED_LOG.permit() {
@@ -60,22 +71,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
             }
         }
         self.accepted_by = current;
+        // The chain is valid without those that have expired by now.
+        self.expires = expiries(&self.stream).filter(|expires| *expires >= now).min();
         Ok(())
     }
 }
 
-/// Refuses a caller whose certificate has expired. rustls does not check that when it resumes a session, and each
-/// resumed session can be resumed again.
-pub(super) fn refuse_expired<S>(stream: TlsStream<S>) -> Result<TlsStream<S>> {
-    if is_past(caller_expires(&stream)) {
-        return Err(Error::new(ErrorKind::PermissionDenied, "the certificate of a resumed session has expired"));
-    }
-    Ok(stream)
-}
-
-/// When the caller's own certificate expires; `None` if it has presented none.
-fn caller_expires<S>(stream: &TlsStream<S>) -> Option<UnixTime> {
-    expires(stream.get_ref().1.peer_certificates()?.first()?)
+/// When each certificate expires that the caller has presented: its own, and those of intermediate CAs.
+fn expiries<S>(stream: &TlsStream<S>) -> impl Iterator<Item = UnixTime> {
+    stream.get_ref().1.peer_certificates().into_iter().flatten().filter_map(expires)
 }
 
 fn is_past(time: Option<UnixTime>) -> bool {

@@ -10,10 +10,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
-use tokio_rustls::TlsAcceptor;
 
-use super::connection::{TlsConnection, refuse_expired};
+use super::connection::TlsConnection;
 use super::files::{Tls, TlsError, uris};
+use super::handshake;
 use crate::log::{LogThrottle, brief};
 use crate::server::sockets::descriptors;
 use crate::server::{ClientCertificate, ConnectionInfo, Listener};
@@ -184,26 +184,16 @@ async fn handshake<S>(tls: Tls, socket: S, mut info: ConnectionInfo) -> io::Resu
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
-    // The connection remembers these files, so that it notices a revocation that arrives during the handshake.
-    let current = tls.current();
-    let config = current.server.clone().ok_or_else(|| io::Error::other("there is no certificate any more"))?;
-    // The outer error is the timeout, and the inner one a failed handshake.
-    let accepted = match timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(socket)).await {
-        // This is how rustls reports plain HTTP, which its own message would not tell an operator.
-        Ok(Err(error)) if error.to_string().contains("InvalidContentType") => {
-            Err(io::Error::other("the caller does not speak TLS: it needs an https:// URL"))
-        }
-        // rustls does not check the expiry of the caller's certificate when it resumes a session.
-        Ok(accepted) => accepted.and_then(refuse_expired),
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake takes too long")),
-    };
+    let accepted = timeout(HANDSHAKE_TIME, handshake::accept(tls, socket)).await;
+    let accepted =
+        accepted.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake takes too long")));
     let caller = info.extensions.get::<ConnectInfo<SocketAddr>>();
-    let stream = accepted.map_err(|error| match caller {
+    let connection = accepted.map_err(|error| match caller {
         Some(ConnectInfo(address)) => io::Error::new(error.kind(), format!("{address}: {error}")),
         None => error,
     })?;
-    if let Some(certificate) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+    if let Some(certificate) = connection.certificate() {
         info.extensions.insert(ClientCertificate::new(uris(certificate)));
     }
-    Ok((TlsConnection::new(stream, tls, current), info))
+    Ok((connection, info))
 }

@@ -16,6 +16,7 @@ use super::lines;
 use super::receive::{connection_error, read_body};
 use crate::call::{Call, FAREWELL, TIMEOUT_MS, TIMEOUT_MS_MAX};
 use crate::error::{Code, RpcError, RpcResult};
+use crate::idempotency::IDEMPOTENT_REPLAYED;
 use crate::log::Excerpt;
 use crate::sync::Mutex;
 
@@ -286,8 +287,9 @@ pub(super) async fn error_from_response(response: Response, max_bytes: usize) ->
     }
     let answered =
         |more: &str| RpcError::new(code_from_status(status), format!("the server answered HTTP {status}{more}"));
+    let is_replayed = response.headers().contains_key(&IDEMPOTENT_REPLAYED);
     match read_body(response, max_bytes).await {
-        Ok(body) => serde_json::from_slice(&body).unwrap_or_else(|_| answered("")),
+        Ok(body) => serde_json::from_slice(&body).unwrap_or_else(|_| answered("")).replayed_if(is_replayed),
         Err(error) => answered(&format!(", and its error cannot be read: {}", error.message())),
     }
 }

@@ -43,13 +43,23 @@ pub(super) fn check_reply_bytes(bytes: usize, max_bytes: usize) -> RpcResult<()>
 pub(super) fn connection_error(error: &reqwest::Error) -> RpcError {
     let call_error = RpcError::unavailable(advised(with_causes(error)));
     // Without a connection, no byte of the request can have reached a server.
-    if error.is_connect() || error.is_builder() { call_error.not_executed() } else { call_error }
+    let is_unsent = error.is_connect() || error.is_builder() || is_refused_by_alert(&call_error);
+    if is_unsent { call_error.not_executed() } else { call_error }
+}
+
+/// Whether the server has refused the handshake after this client took it for complete.
+pub(super) fn is_refused_by_alert(error: &RpcError) -> bool {
+    error.is_refused_handshake() && error.message().contains("fatal alert")
 }
 
 /// What an error means, if its text does not say that.
-const ADVICE: [(&str, &str); 7] = [
+const ADVICE: [(&str, &str); 11] = [
     ("alert: CertificateRequired", "the server needs a certificate of this client (`TlsFiles`, or --cert and --key)"),
     ("alert: CertificateExpired", "the certificate of this client has expired"),
+    ("alert: CertificateRevoked", "the certificate of this client is revoked"),
+    ("alert: UnknownCA", "the server does not trust the CA of this client's certificate"),
+    ("alert: DecryptError", "the server does not trust the CA of this client's certificate"),
+    ("certificate: Revoked", "the certificate of the server is revoked"),
     ("certificate: Expired", "the certificate of the server has expired"),
     ("certificate: UnknownIssuer", "this client does not trust the CA of the server (`TlsFiles`, or --ca)"),
     ("certificate: BadSignature", "this client does not trust the CA of the server (`TlsFiles`, or --ca)"),

@@ -16,8 +16,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// would turn that refusal into an unknown outcome.
 pub const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
+/// A call ends once every attempt for this long was refused in its TLS handshake. By then it has tried several nodes.
+const REFUSED_HANDSHAKES_TIME: Duration = Duration::from_secs(1);
+
 /// How often a command with an idempotency key is repeated. It needs a limit, because the method itself may have
-/// returned `unavailable`, and then every copy gets that stored reply.
+/// returned `unavailable`, and nodes of earlier releases do not say that each copy gets that stored reply.
 const KEYED_REPEATS_MAX: usize = 16;
 
 /// How long a call is repeated while it gets no answer.
@@ -98,13 +101,15 @@ pub struct Pause {
     attempts: u32,
     /// The time that must be left for another attempt.
     least: Duration,
+    /// Since when all attempts were refused in their handshakes.
+    refused_since: Option<Instant>,
 }
 
 impl Pause {
     /// Pauses between calls that are retried at a lower level too. That level gives up once its next pause would pass
     /// the deadline. So this one also gives up if less than the longest pause is left.
     pub fn after_others() -> Self {
-        Self { attempts: 0, least: PAUSE_MAX }
+        Self { least: PAUSE_MAX, ..Self::default() }
     }
 
     /// Waits before the next attempt, or ends the call if that cannot help or comes too late.
@@ -115,6 +120,13 @@ impl Pause {
     ) -> Result<(), GivenUp<D::Missed>> {
         if is_permanent(error.code()) {
             return Err(GivenUp::Invalid(error));
+        }
+        let refused_for = self.note_handshake(&error);
+        // A call without a deadline cannot fail, and waits until an operator has acted.
+        if refused_for >= REFUSED_HANDSHAKES_TIME
+            && let Some(end) = deadline.at()
+        {
+            deadline.check(end, error.clone()).map_err(GivenUp::Missed)?;
         }
         let pause = BACKOFF.delay(self.attempts);
         self.attempts += 1;
@@ -127,6 +139,15 @@ impl Pause {
         deadline.check(Instant::now() + time_needed, error).map_err(GivenUp::Missed)?;
         Box::pin(tokio::time::sleep(pause)).await;
         Ok(())
+    }
+
+    /// Notes the error of an attempt, and returns for how long all handshakes have been refused.
+    fn note_handshake(&mut self, error: &RpcError) -> Duration {
+        if !error.is_refused_handshake() {
+            self.refused_since = None;
+            return Duration::ZERO;
+        }
+        self.refused_since.get_or_insert_with(Instant::now).elapsed()
     }
 }
 
@@ -153,13 +174,14 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
     let mut result = submit().await;
     for _ in 0..KEYED_REPEATS_MAX {
         match result {
+            Err(ref error) if error.is_replayed() => break,
             Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::Unknown => {
                 pause.before_another(error, deadline).await?;
             }
             _ => break,
         }
-        // Whatever the error of this copy says, an earlier one may have taken effect.
-        result = submit().await.map_err(RpcError::maybe_executed);
+        // Whatever the error of this copy says, an earlier one may have taken effect. Only a stored error is theirs too.
+        result = submit().await.map_err(|error| if error.is_replayed() { error } else { error.maybe_executed() });
     }
     result
 }
@@ -167,6 +189,7 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
 /// Separates a node's temporary failure (the outer error) from the result of the call.
 pub(super) fn split_node_failure(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
     match replied {
+        Err(error) if error.is_replayed() => Ok(Err(error)),
         Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
             Err(error.into())
         }
@@ -177,6 +200,22 @@ pub(super) fn split_node_failure(replied: RpcResult<Bytes>) -> Result<RpcResult<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_ends_soon_if_all_its_handshakes_are_refused() {
+        let refused = RpcError::unavailable("invalid peer certificate: UnknownIssuer");
+        let down = RpcError::unavailable("connection refused");
+        for (errors, expected_seconds) in [([&refused, &refused], 1), ([&refused, &down], 9)] {
+            let began = Instant::now();
+            let mut pause = Pause::default();
+            for error in errors.into_iter().cycle() {
+                if pause.before_another(error.clone(), Some(began + Duration::from_secs(10))).await.is_err() {
+                    break;
+                }
+            }
+            assert_eq!(began.elapsed().as_secs(), expected_seconds);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_without_room_is_repeated_only_while_its_refusal_can_arrive() {

@@ -77,6 +77,9 @@ pub fn member(method: &str, value: &str) -> String {
 struct Failed<'a> {
     method: &'a str,
     error: RpcError,
+    /// Set only on the way to a cluster client, and never in what the nodes keep.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    replayed: bool,
 }
 
 /// Writes what a command has returned, as the nodes keep it and pass it on.
@@ -84,7 +87,7 @@ pub fn write_outcome(method: &str, result: RpcResult<String>) -> String {
     match result {
         Ok(reply) => member(method, &reply),
         // An error has string keys, and what it carries was written as JSON before.
-        Err(error) => serde_json::to_string(&Failed { method, error }).unwrap_or_default(),
+        Err(error) => serde_json::to_string(&Failed { method, error, replayed: false }).unwrap_or_default(),
     }
 }
 
@@ -112,6 +115,13 @@ pub fn read_replay(outcome: Box<RawValue>) -> (Box<RawValue>, bool) {
     (outcome, false)
 }
 
+/// Tells a cluster client that an error is the stored one of an idempotency key. A reply stays as it is.
+pub fn mark_replayed_error(outcome: Box<RawValue>) -> Box<RawValue> {
+    let failed = serde_json::from_str::<Failed<'_>>(outcome.get());
+    let marked = failed.and_then(|failed| serde_json::value::to_raw_value(&Failed { replayed: true, ..failed }));
+    marked.unwrap_or(outcome)
+}
+
 /// Reads what a command has returned: the JSON of its reply, or its error.
 pub fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
     // The usual outcome is `{"METHOD":REPLY}`, from which the reply is cut without parsing. An error is
@@ -131,7 +141,7 @@ pub fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
         return Ok(text.slice_ref(reply.as_bytes()));
     }
     match serde_json::from_slice(&text) {
-        Ok(Failed { error, .. }) => Err(error),
+        Ok(Failed { error, replayed, .. }) => Err(error.replayed_if(replayed)),
         // Only another version of the service writes something else. The method has run all the same.
         Err(error) => Err(RpcError::internal(format!("the node's answer cannot be read: {error}"))),
     }

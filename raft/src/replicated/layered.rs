@@ -14,7 +14,7 @@ use traitwire::codegen::WrappedLayers;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, CallContext, IDEMPOTENCY_KEY, RpcError, RpcResult};
 use traitwire_raft_client::replicated::call::{
-    LoggedCall, bytes_of, read_outcome, read_replay, write_outcome, write_replay,
+    LoggedCall, bytes_of, mark_replayed_error, read_outcome, read_replay, write_outcome, write_replay,
 };
 use traitwire_raft_client::replicated::forward_header::FORWARD;
 
@@ -297,8 +297,9 @@ impl<S: Rsm> Rsm for Layered<S> {
         } else {
             return self.inner.submit(args).await;
         };
-        let (reply, is_replay) = read_replay(outcome);
+        let (mut reply, is_replay) = read_replay(outcome);
         if is_replay {
+            reply = mark_replayed_error(reply);
             self.rsm.raft().metrics().replays.inc();
             key_header::mark_replay(&context);
         }

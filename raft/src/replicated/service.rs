@@ -172,7 +172,7 @@ impl ReplicaService {
             self.rsm.raft().metrics().replays.inc();
             key_header::mark_replay(&context);
         }
-        read_outcome(outcome)
+        read_outcome(outcome).map_err(|error| error.replayed_if(is_replay))
     }
 
     /// Refuses the retry of a command without a key or a request id, if an earlier attempt may have taken effect.

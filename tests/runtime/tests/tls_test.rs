@@ -11,8 +11,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use traitwire::{CallContext, ClientCertificate, Code, Executed, HttpServer, RpcClient, RpcResult, Tls, TlsFiles};
 
+use crate::common::soon;
+
 /// How long anything may take before a test fails instead of hanging.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// How long a certificate is valid whose expiry a test waits for.
+const SHORT_LIFE: Duration = Duration::from_secs(6);
 
 #[traitwire::service]
 trait Door: Send + Sync {
@@ -131,7 +136,9 @@ async fn only_valid_certificates_get_in() {
     let nobody = TlsFiles { certificate: None, key: None, requires_certificates: false, ..ada.files() };
     refused(who(Tls::open(nobody).unwrap().http_client(), &url).await, "no certificate");
     let plain = url.replace("https", "http");
-    assert!(who(reqwest::Client::new(), &plain).await.is_err(), "no TLS");
+    let error = who(reqwest::Client::new(), &plain).await.expect_err("no TLS");
+    assert_eq!(error.executed(), Executed::No, "{error}");
+    assert!(error.message().contains("use an https:// URL"), "{error}");
 
     // Servers that the caller refuses.
     refused(who(Program::new(&other.pem, &valid).client(), &url).await, "a server of another authority");
@@ -257,30 +264,53 @@ async fn an_open_connection_ends_when_its_certificate_is_no_longer_accepted() {
     let (url, client) = (node.serve().await, ada.client());
     assert!(who(client.clone(), &url).await.is_ok());
     node.write("ca.pem", &next.pem);
+    until_refused(&client, &url).await;
+}
+
+/// Calls until that fails, which may take as long as a certificate lives.
+async fn until_refused(client: &reqwest::Client, url: &str) {
     let ended = async {
-        while who(client.clone(), &url).await.is_ok() {
+        while who(client.clone(), url).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, ended).await.expect("the connection ends");
+    tokio::time::timeout(SHORT_LIFE + PATIENCE, ended).await.expect("the connection ends");
+}
+
+/// Lets a certificate expire soon.
+fn expire_soon(params: &mut CertificateParams) {
+    params.not_after = date_time_ymd(1970, 1, 1) + std::time::UNIX_EPOCH.elapsed().unwrap() + SHORT_LIFE;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_connection_ends_when_its_certificate_expires() {
-    let authority = Authority::new();
-    let node = Program::new(&authority.pem, &authority.sign("spiffe://test/node/1", |_| {}));
-    let url = node.serve().await;
-    let end = date_time_ymd(1970, 1, 1) + std::time::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(6);
-    let ada =
-        Program::new(&authority.pem, &authority.sign("spiffe://test/client/ada", |params| params.not_after = end));
-    let client = ada.client();
-    assert!(who(client.clone(), &url).await.is_ok());
-    let ended = async {
-        while who(client.clone(), &url).await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+async fn a_caller_is_shut_out_when_any_certificate_of_its_chain_expires() {
+    let root = Authority::from_params(named("root", 1), None);
+    let ending = |name: &str, parent| {
+        let mut params = named(name, 2);
+        expire_soon(&mut params);
+        Authority::from_params(params, parent)
     };
-    tokio::time::timeout(Duration::from_secs(6) + PATIENCE, ended).await.expect("the connection ends");
+    let department = ending("department", Some(&root));
+    let old_root = ending("old", None);
+    let node = Program::new(&format!("{}{}", root.pem, old_root.pem), &root.sign("spiffe://test/node/1", |_| {}));
+    let url = node.serve().await;
+    // The node cannot read its CAs again when one of them expires.
+    std::fs::remove_file(node.path("ca.pem")).unwrap();
+
+    let (certificate, key) = department.sign("spiffe://test/client/bob", |_| {});
+    let callers = [
+        root.sign("spiffe://test/client/ada", expire_soon),
+        (certificate + &department.pem, key),
+        old_root.sign("spiffe://test/client/cy", |_| {}),
+    ];
+    let clients = callers.map(|caller| Program::new(&root.pem, &caller).client());
+    for client in &clients {
+        assert!(who(client.clone(), &url).await.is_ok());
+    }
+    for client in &clients {
+        until_refused(client, &url).await;
+        assert!(who(client.clone(), &url).await.is_err(), "a new connection resumes the session");
+    }
 }
 
 /// A certificate of an authority that another tool has made.
@@ -329,6 +359,32 @@ async fn the_newest_list_counts_for_every_certificate_of_a_chain() {
         assert_eq!(Tls::open(server.files()).unwrap().revoked_count(), revoked);
         assert_eq!(who(ada.client(), &server.serve().await).await.is_ok(), revoked == 0, "{lists}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_client_follows_a_new_authority_and_a_revocation() {
+    let old = Authority::from_params(named("old", 1), None);
+    let new = Authority::from_params(named("new", 2), None);
+    let node = new.sign("spiffe://test/node/1", |params| params.serial_number = Some(7.into()));
+    let url = Program::new(&format!("{}{}", old.pem, new.pem), &node).serve().await;
+    let ada = Program::new(&old.pem, &old.sign("spiffe://test/client/ada", |_| {}));
+    let http = Tls::open(ada.files()).unwrap().renewing_http_client();
+    let door = DoorStub::new(RpcClient::builder(&url).http_client(http).build());
+    let outcome_with = async |text: &str| {
+        loop {
+            let outcome = format!("{:?}", door.who().await);
+            if outcome.contains(text) {
+                return outcome;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    refused(door.who().await, "a server of the next authority");
+    ada.write("ca.pem", &format!("{}{}", old.pem, new.pem));
+    soon(outcome_with("client/ada")).await;
+    ada.write("ca.pem", &format!("{}{}{}", old.pem, new.pem, new.list(1, &[7])));
+    soon(outcome_with("the certificate of the server is revoked")).await;
+    refused(door.who().await, "a revoked server");
 }
 
 #[tokio::test]

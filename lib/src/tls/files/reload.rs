@@ -27,26 +27,31 @@ fn has_same_owner(old: &[String], new: &[String]) -> bool {
 /// Reads the files every second, takes changes into use, and warns before certificates expire. It blocks its thread,
 /// and returns only after the last `Tls` with these files is dropped.
 ///
-/// `last_read` is what the files contained last, whether or not it could be used.
-pub(super) fn watch(shared: &Weak<Shared>, mut last_read: Contents) {
+/// `in_use` is what the files contained at the start.
+pub(super) fn watch(shared: &Weak<Shared>, mut in_use: Contents) {
     let own_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
     let authority_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
     let unreadable_log = LogThrottle::new(UNREADABLE_LOG_INTERVAL);
+    // What the files contained last, whether or not it could be used.
+    let mut last_read = in_use.clone();
     let mut was_readable = true;
     let mut handled_expiry = None;
     loop {
         std::thread::sleep(CHECK_INTERVAL);
         let Some(shared) = shared.upgrade() else { return };
-        // The files are loaded once more for each CA that expires, so that it is no longer trusted.
+        // The contents in use are loaded once more for each CA that expires, so that it is no longer trusted. The files
+        // themselves may be unreadable or unusable just then.
         let passed_expiry = shared.current.read().trusted_until.filter(|end| *end < UnixTime::now());
-        let has_ca_just_expired = passed_expiry.is_some() && passed_expiry != handled_expiry;
-        if has_ca_just_expired {
+        if passed_expiry.is_some() && passed_expiry != handled_expiry {
             handled_expiry = passed_expiry;
+            reload(&shared, &in_use);
         }
         match Contents::read(&shared.files) {
-            Ok(contents) if contents == last_read && !has_ca_just_expired => was_readable = true,
+            Ok(contents) if contents == last_read => was_readable = true,
             Ok(contents) => {
-                reload(&shared, &contents);
+                if reload(&shared, &contents) {
+                    in_use = contents.clone();
+                }
                 last_read = contents;
             }
             // The first failure is not reported as an error: the files may be about to be replaced.
@@ -75,20 +80,23 @@ pub(super) fn watch(shared: &Weak<Shared>, mut last_read: Contents) {
     }
 }
 
-/// Takes new contents into use, or logs why the old ones stay.
-fn reload(shared: &Shared, contents: &Contents) {
+/// Takes new contents into use, or logs why the old ones stay. Returns whether they are in use.
+fn reload(shared: &Shared, contents: &Contents) -> bool {
     match load(shared, contents) {
         Ok(new) if !has_same_owner(&shared.current.read().uris(), &new.uris()) => {
             tracing::error!("the new certificate names another identity, so the old one stays in use");
+            false
         }
         Ok(new) => {
             let authorities = new.authority_count;
             let revoked = new.revoked_count;
             *shared.current.write() = Arc::new(new);
             tracing::info!(authorities, revoked, "the files for TLS have changed, and are in use");
+            true
         }
         Err(error) => {
             tracing::error!("the files for TLS have changed, but the old ones stay in use: {error}");
+            false
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::error::{Code, Executed, RpcError, RpcResult};
 use crate::log::{Excerpt, with_causes};
 use crate::transport::http_client::CONNECT_TIMEOUT;
 use crate::transport::items::ItemsBody;
-use crate::transport::receive::advised;
+use crate::transport::receive::{advised, is_refused_by_alert};
 
 /// How long a server with open calls may be silent before it gets a ping. By default, gRPC servers close connections
 /// that ping more often than every five minutes.
@@ -174,7 +174,10 @@ pub(super) fn stream_error(error: &hyper::Error) -> RpcError {
     let cause = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
     let text = advised(with_causes(error));
     // Only a reason that the server has sent says more about the call than that its connection broke.
-    let Some(remote) = cause.filter(|cause| cause.is_remote()) else { return RpcError::unavailable(text) };
+    let Some(remote) = cause.filter(|cause| cause.is_remote()) else {
+        let broken = RpcError::unavailable(text);
+        return if is_refused_by_alert(&broken) { broken.not_executed() } else { broken };
+    };
     let Some(reason) = remote.reason() else { return RpcError::unavailable(text) };
     // Only streams that a server has not looked at end with a graceful GOAWAY or with REFUSED_STREAM (RFC 9113, 8.7).
     if remote.is_go_away() {

@@ -17,6 +17,7 @@ use crate::envelope;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::grpc::method::GrpcMethod;
 use crate::grpc::{Mistake, ReplyMetadata, Role, frame, status};
+use crate::idempotency::IDEMPOTENT_REPLAYED;
 use crate::log::brief;
 use crate::stream::{Items, StreamItem};
 use crate::transport::http_client::code_from_status;
@@ -30,6 +31,8 @@ pub(super) struct Replies {
     method: Arc<GrpcMethod>,
     max_bytes: usize,
     metadata: Option<ReplyMetadata>,
+    /// Whether the headers say that the outcome is the stored one of an idempotency key.
+    is_replayed: bool,
     /// Ends the caller's own stream.
     _cancel: Option<oneshot::Sender<()>>,
 }
@@ -50,8 +53,10 @@ impl Replies {
         if let Some(metadata) = &metadata {
             metadata.set_headers(&head.headers);
         }
+        let is_replayed = head.headers.contains_key(&IDEMPOTENT_REPLAYED);
+        let received = BytesMut::new();
         let mut replies =
-            Self { body: Some(body), received: BytesMut::new(), method, max_bytes, metadata, _cancel: cancel };
+            Self { body: Some(body), received, method, max_bytes, metadata, is_replayed, _cancel: cancel };
         let content_type = head.headers.get(header::CONTENT_TYPE);
         let is_grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
         if head.headers.contains_key(&status::STATUS) {
@@ -139,7 +144,7 @@ impl Replies {
         // `None` if the trailers have no status, and otherwise the outcome of the call that they report.
         match status::read(trailers, &self.method) {
             None => Err(RpcError::unavailable("the response has no status")),
-            Some(Err(error)) => Err(error),
+            Some(Err(error)) => Err(error.replayed_if(self.is_replayed || trailers.contains_key(&IDEMPOTENT_REPLAYED))),
             Some(Ok(())) if self.received.is_empty() => Ok(()),
             Some(Ok(())) => Err(RpcError::internal("the response ends inside a message")),
         }

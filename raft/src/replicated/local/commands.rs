@@ -37,7 +37,8 @@ impl LocalNode {
             locked.keys.free(now_ms);
             if let Some(outcome) = locked.keys.find(key, now_ms)? {
                 key_header::mark_replay(&context);
-                return read_outcome(RawValue::from_string(outcome).or_internal()?);
+                let stored = read_outcome(RawValue::from_string(outcome).or_internal()?);
+                return stored.map_err(|error| error.replayed_if(true));
             }
             // The key is new, and is refused if its caller has no room for it.
             locked.keys.check_room(caller.as_deref(), limit_for(KEY_BYTES_DEFAULT, frees_space()), now_ms)?;

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use traitwire::cli::SchemaCommand;
-use traitwire::{Code, Executed, HttpServer, RpcClient, RpcError, RpcResult, ServiceDescriptor, ServiceError};
+use traitwire::{
+    CallOptions, Code, Executed, HttpServer, RpcClient, RpcError, RpcResult, ServiceDescriptor, ServiceError,
+};
 use traitwire_raft::rsm::NodeConfig;
 use traitwire_testkit::wait::soon;
 
@@ -35,7 +37,7 @@ fn refusal(is_typed: bool) -> TallyError {
 
 /// A tally.
 #[doc = include_str!("forms.md")]
-#[traitwire::service(replicated)]
+#[traitwire::service(replicated, grpc = "tally.v1")]
 trait Tally {
     #[doc = include_str!("forms.md")]
     fn add(&mut self, by: Amount) -> u64;
@@ -171,4 +173,44 @@ async fn a_node_of_the_same_program_passes_the_probe() {
     let expected = [exit::SUCCESS, exit::INCOMPATIBLE].map(|code| ExitCode::from(u8::try_from(code).unwrap()));
     assert_eq!(codes, expected);
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_stored_error_says_that_it_is_replayed_at_every_client() {
+    let folder = tempfile::tempdir().unwrap();
+    let (listener, url) = listen().await;
+    let node = TallyReplica::open(&NodeConfig::new("tally", 1, folder.path()), 0).unwrap();
+    tokio::spawn(node.serve(listener, std::future::pending()));
+    let cluster = TallyStub::cluster([&url]);
+    soon(cluster.reset()).await.unwrap();
+    for (key, stub) in [
+        ("cluster", cluster),
+        ("http", TallyStub::connect(&url)),
+        ("grpc", TallyStub::connect_grpc(&url)),
+        ("in process", TallyStub::new(RpcClient::in_process(node.services()))),
+        ("without a log", TallyStub::new(TallyServer::local(0_u64).client())),
+    ] {
+        let stub = stub.with(CallOptions::new().idempotency_key(key));
+        for is_replayed in [false, true] {
+            let Err(TallyError::Call(error)) = soon(stub.refuse(false)).await else { panic!("{key}") };
+            assert_eq!(error.code(), Code::NotFound, "{key}");
+            assert_eq!(error.is_replayed(), is_replayed, "{key}");
+        }
+    }
+    node.stop().await;
+}
+
+/// These have the names of type parameters and variables of the expansion, and only have to compile.
+#[allow(dead_code)]
+mod hygiene {
+    #[derive(Clone, Debug, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+    struct T(u8);
+
+    #[traitwire::service(replicated, atomic, events = T)]
+    trait S {
+        fn state(&mut self, cx: &SContext, state: T, method: T, arguments: u8) -> traitwire::RpcResult<T>;
+        fn run(&self, to: T) -> T;
+        #[rpc(timer)]
+        fn answer(&mut self, service: T, #[rpc(default = Some(1))] given: Option<u8>);
+    }
 }
