@@ -2623,11 +2623,11 @@ export class Transport {
   private readonly urls: readonly string[];
   private readonly retryMs: number;
   private node = 0;
+  /** Its headers may have a token, and `console.log` does not show a field with `#`. */
+  readonly #options: ClientOptions;
 
-  constructor(
-    urls: string | readonly string[],
-    private readonly options: ClientOptions = {},
-  ) {
+  constructor(urls: string | readonly string[], options: ClientOptions = {}) {
+    this.#options = options;
     this.urls = (typeof urls === "string" ? [urls] : urls).map((url) => url.replace(/\/+$/, ""));
     if (this.urls.length === 0) throw new TypeError("the list of URLs is empty: name at least one node");
     this.retryMs = options.retryMs ?? (typeof urls === "string" ? 0 : RETRY_MS);
@@ -2635,7 +2635,7 @@ export class Transport {
 
   /** Calls `method`; `facts` are what its description says. */
   async call(method: string, args: unknown, facts: $Facts, options: CallOptions = {}): Promise<unknown> {
-    const call = new $Call(method, facts, options, this.options);
+    const call = new $Call(method, facts, options, this.#options);
     try {
       const body = await bodyOf(args, call);
       const defaultMs = this.retries ? Math.max(this.retryMs, facts.timeoutMs ?? 0) : (facts.timeoutMs ?? Infinity);
@@ -2664,6 +2664,7 @@ export class Transport {
           if (failure.code === "deadline_exceeded") call.timeouts += 1;
           if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
           const error = call.record(failure);
+          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
           if (!this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) throw error;
         } finally {
           attempt.close();
@@ -2684,7 +2685,7 @@ export class Transport {
     facts: $StreamFacts,
     options: CallOptions = {},
   ): AsyncGenerator<unknown, void, undefined> {
-    const call = new $Call(method, facts, options, this.options);
+    const call = new $Call(method, facts, options, this.#options);
     const resumes = facts.resumes || (facts.live === true && this.retries);
     const silenceMs = MISSED_HEARTBEATS_MAX * facts.heartbeatMs;
     const headers: Record<string, string> = { Accept: "application/jsonl" };
@@ -2718,6 +2719,7 @@ export class Transport {
           if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
           if (call.failures === 0) brokenMs = stopwatch();
           const error = call.record(failure);
+          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
           // The server has the deadline of the whole stream, so no other attempt could meet it.
           const isFinal = error.code === "deadline_exceeded" || (hasItems && !resumes);
           const hasTime = brokenMs() < (resumes ? RESUME_MS : this.retryMs);
@@ -2737,12 +2739,12 @@ export class Transport {
 
   /** How long to wait for a silent node, if the call can go to another one afterwards. */
   private patienceMs(call: $Call, facts: $Facts): number | undefined {
-    const ms = (this.options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
+    const ms = (this.#options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
     return this.retries && ms < call.repeatableMs ? ms : undefined;
   }
 
   private post(call: $Call, attempt: $Scope, body: $Body, more: Record<string, string>): Promise<Response> {
-    const send = this.options.fetch ?? ((url, init) => fetch(url, init));
+    const send = this.#options.fetch ?? ((url, init) => fetch(url, init));
     const headers = { ...call.headers(), "Content-Type": body.type, ...more };
     const url = `${this.urls[this.node]}/${call.method}`;
     return attempt.race(send(url, { method: "POST", headers, body: body.text, signal: attempt.signal }));
@@ -2751,8 +2753,8 @@ export class Transport {
   /** What an attempt has thrown, with `code` unless it has one. */
   private failureOf(call: $Call, cause: unknown, code: Code): RpcError {
     if (cause instanceof RpcError) return cause;
-    const executed = this.retries && isUnconnected(cause) ? "no" : call.unanswered;
-    return new RpcError(call.method, code, cause instanceof Error ? cause.message : String(cause), executed);
+    const executed = isUnconnected(cause) || isRefusedHandshake(cause) ? "no" : call.unanswered;
+    return withCause(new RpcError(call.method, code, messageOf(cause), executed), cause);
   }
 
   /** Moves on from `node`, unless a concurrent call has done so. */
@@ -2793,6 +2795,8 @@ class $Call {
   timeouts = 0;
   private executed: Executed = "no";
   private lastFailure: RpcError | undefined;
+  /** The nodes whose last handshake was refused. */
+  private readonly refusingNodes = new Set<number>();
   private automaticKey: Record<string, string> | undefined;
 
   constructor(
@@ -2847,7 +2851,15 @@ class $Call {
     this.check();
     this.lastFailure = failure;
     this.failures += 1;
-    return new RpcError(this.method, failure.code, failure.message, this.executed, failure.details, failure.status);
+    const { code, message, details, status } = failure;
+    return withCause(new RpcError(this.method, code, message, this.executed, details, status), causeOf(failure));
+  }
+
+  /** Notes what an attempt at `node` has thrown. Returns how many nodes have refused their last handshake. */
+  noteHandshake(node: number, cause: unknown): number {
+    if (isRefusedHandshake(cause)) this.refusingNodes.add(node);
+    else this.refusingNodes.delete(node);
+    return this.refusingNodes.size;
   }
 
   /** Whether to try again after `error`. If that relies on the key, the call now ends before the key can expire. */
@@ -2871,7 +2883,7 @@ class $Call {
     if (this.options.signal?.aborted) throw new RpcError(this.method, "canceled", "the caller gave up", this.executed);
     const cause = this.lastFailure === undefined ? "" : `; the last failure: ${this.lastFailure.message}`;
     const message = `no answer within ${Math.floor(this.scope.deadlineMs)} ms${cause}`;
-    throw new RpcError(this.method, "deadline_exceeded", message, this.executed);
+    throw withCause(new RpcError(this.method, "deadline_exceeded", message, this.executed), causeOf(this.lastFailure));
   }
 
   /** How long the service keeps the key of this call, if it keeps one. */
@@ -3104,9 +3116,36 @@ function isTransient(error: RpcError): boolean {
   return error.code === "unavailable" || error.code === "deadline_exceeded" || [502, 503, 504].includes(error.status);
 }
 
+function causeOf(error: unknown): unknown {
+  return isObject(error) ? error["cause"] : undefined;
+}
+
+/** Sets `cause` as the constructor of `Error` does, which only takes one from ES2022 on. */
+function withCause(error: RpcError, cause: unknown): RpcError {
+  if (cause !== undefined) Object.defineProperty(error, "cause", { value: cause, writable: true, configurable: true });
+  return error;
+}
+
+/** The text of what `fetch` has thrown. Node says only "fetch failed", and has the reason in the cause. */
+function messageOf(error: unknown): string {
+  const message = error instanceof Error ? error.message : String(error);
+  const cause = causeOf(error);
+  return cause instanceof Error && cause.message !== "" ? `${message}: ${cause.message.trim()}` : message;
+}
+
+/**
+ * Whether one side has refused the other's TLS handshake, which fails again until someone acts. A node sends its alert
+ * before it reads a request, although with TLS 1.3 the client may have sent one by then.
+ */
+function isRefusedHandshake(error: unknown): boolean {
+  const cause = causeOf(error);
+  const code = isObject(cause) ? String(cause["code"]) : "";
+  return /CERT|^UNABLE_TO_|ALERT_(UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)|WRONG_VERSION_NUMBER/.test(code);
+}
+
 /** Whether `fetch` has failed before it had a connection. Node says so, and browsers do not. */
 function isUnconnected(error: unknown): boolean {
-  const cause = isObject(error) ? error["cause"] : undefined;
+  const cause = causeOf(error);
   if (!isObject(cause)) return false;
   const isEarly = cause["syscall"] === "connect" || cause["syscall"] === "getaddrinfo";
   return isEarly || cause["code"] === "ECONNREFUSED" || cause["code"] === "UND_ERR_CONNECT_TIMEOUT";

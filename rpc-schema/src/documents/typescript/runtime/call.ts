@@ -25,6 +25,8 @@ class $Call {
   timeouts = 0;
   private executed: Executed = "no";
   private lastFailure: RpcError | undefined;
+  /** The nodes whose last handshake was refused. */
+  private readonly refusingNodes = new Set<number>();
   private automaticKey: Record<string, string> | undefined;
 
   constructor(
@@ -79,7 +81,15 @@ class $Call {
     this.check();
     this.lastFailure = failure;
     this.failures += 1;
-    return new RpcError(this.method, failure.code, failure.message, this.executed, failure.details, failure.status);
+    const { code, message, details, status } = failure;
+    return withCause(new RpcError(this.method, code, message, this.executed, details, status), causeOf(failure));
+  }
+
+  /** Notes what an attempt at `node` has thrown. Returns how many nodes have refused their last handshake. */
+  noteHandshake(node: number, cause: unknown): number {
+    if (isRefusedHandshake(cause)) this.refusingNodes.add(node);
+    else this.refusingNodes.delete(node);
+    return this.refusingNodes.size;
   }
 
   /** Whether to try again after `error`. If that relies on the key, the call now ends before the key can expire. */
@@ -103,7 +113,7 @@ class $Call {
     if (this.options.signal?.aborted) throw new RpcError(this.method, "canceled", "the caller gave up", this.executed);
     const cause = this.lastFailure === undefined ? "" : `; the last failure: ${this.lastFailure.message}`;
     const message = `no answer within ${Math.floor(this.scope.deadlineMs)} ms${cause}`;
-    throw new RpcError(this.method, "deadline_exceeded", message, this.executed);
+    throw withCause(new RpcError(this.method, "deadline_exceeded", message, this.executed), causeOf(this.lastFailure));
   }
 
   /** How long the service keeps the key of this call, if it keeps one. */

@@ -86,9 +86,36 @@ function isTransient(error: RpcError): boolean {
   return error.code === "unavailable" || error.code === "deadline_exceeded" || [502, 503, 504].includes(error.status);
 }
 
+function causeOf(error: unknown): unknown {
+  return isObject(error) ? error["cause"] : undefined;
+}
+
+/** Sets `cause` as the constructor of `Error` does, which only takes one from ES2022 on. */
+function withCause(error: RpcError, cause: unknown): RpcError {
+  if (cause !== undefined) Object.defineProperty(error, "cause", { value: cause, writable: true, configurable: true });
+  return error;
+}
+
+/** The text of what `fetch` has thrown. Node says only "fetch failed", and has the reason in the cause. */
+function messageOf(error: unknown): string {
+  const message = error instanceof Error ? error.message : String(error);
+  const cause = causeOf(error);
+  return cause instanceof Error && cause.message !== "" ? `${message}: ${cause.message.trim()}` : message;
+}
+
+/**
+ * Whether one side has refused the other's TLS handshake, which fails again until someone acts. A node sends its alert
+ * before it reads a request, although with TLS 1.3 the client may have sent one by then.
+ */
+function isRefusedHandshake(error: unknown): boolean {
+  const cause = causeOf(error);
+  const code = isObject(cause) ? String(cause["code"]) : "";
+  return /CERT|^UNABLE_TO_|ALERT_(UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)|WRONG_VERSION_NUMBER/.test(code);
+}
+
 /** Whether `fetch` has failed before it had a connection. Node says so, and browsers do not. */
 function isUnconnected(error: unknown): boolean {
-  const cause = isObject(error) ? error["cause"] : undefined;
+  const cause = causeOf(error);
   if (!isObject(cause)) return false;
   const isEarly = cause["syscall"] === "connect" || cause["syscall"] === "getaddrinfo";
   return isEarly || cause["code"] === "ECONNREFUSED" || cause["code"] === "UND_ERR_CONNECT_TIMEOUT";

@@ -56,11 +56,11 @@ export class Transport {
   private readonly urls: readonly string[];
   private readonly retryMs: number;
   private node = 0;
+  /** Its headers may have a token, and `console.log` does not show a field with `#`. */
+  readonly #options: ClientOptions;
 
-  constructor(
-    urls: string | readonly string[],
-    private readonly options: ClientOptions = {},
-  ) {
+  constructor(urls: string | readonly string[], options: ClientOptions = {}) {
+    this.#options = options;
     this.urls = (typeof urls === "string" ? [urls] : urls).map((url) => url.replace(/\/+$/, ""));
     if (this.urls.length === 0) throw new TypeError("the list of URLs is empty: name at least one node");
     this.retryMs = options.retryMs ?? (typeof urls === "string" ? 0 : RETRY_MS);
@@ -68,7 +68,7 @@ export class Transport {
 
   /** Calls `method`; `facts` are what its description says. */
   async call(method: string, args: unknown, facts: $Facts, options: CallOptions = {}): Promise<unknown> {
-    const call = new $Call(method, facts, options, this.options);
+    const call = new $Call(method, facts, options, this.#options);
     try {
       const body = await bodyOf(args, call);
       const defaultMs = this.retries ? Math.max(this.retryMs, facts.timeoutMs ?? 0) : (facts.timeoutMs ?? Infinity);
@@ -97,6 +97,7 @@ export class Transport {
           if (failure.code === "deadline_exceeded") call.timeouts += 1;
           if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
           const error = call.record(failure);
+          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
           if (!this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) throw error;
         } finally {
           attempt.close();
@@ -117,7 +118,7 @@ export class Transport {
     facts: $StreamFacts,
     options: CallOptions = {},
   ): AsyncGenerator<unknown, void, undefined> {
-    const call = new $Call(method, facts, options, this.options);
+    const call = new $Call(method, facts, options, this.#options);
     const resumes = facts.resumes || (facts.live === true && this.retries);
     const silenceMs = MISSED_HEARTBEATS_MAX * facts.heartbeatMs;
     const headers: Record<string, string> = { Accept: "application/jsonl" };
@@ -151,6 +152,7 @@ export class Transport {
           if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
           if (call.failures === 0) brokenMs = stopwatch();
           const error = call.record(failure);
+          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
           // The server has the deadline of the whole stream, so no other attempt could meet it.
           const isFinal = error.code === "deadline_exceeded" || (hasItems && !resumes);
           const hasTime = brokenMs() < (resumes ? RESUME_MS : this.retryMs);
@@ -170,12 +172,12 @@ export class Transport {
 
   /** How long to wait for a silent node, if the call can go to another one afterwards. */
   private patienceMs(call: $Call, facts: $Facts): number | undefined {
-    const ms = (this.options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
+    const ms = (this.#options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
     return this.retries && ms < call.repeatableMs ? ms : undefined;
   }
 
   private post(call: $Call, attempt: $Scope, body: $Body, more: Record<string, string>): Promise<Response> {
-    const send = this.options.fetch ?? ((url, init) => fetch(url, init));
+    const send = this.#options.fetch ?? ((url, init) => fetch(url, init));
     const headers = { ...call.headers(), "Content-Type": body.type, ...more };
     const url = `${this.urls[this.node]}/${call.method}`;
     return attempt.race(send(url, { method: "POST", headers, body: body.text, signal: attempt.signal }));
@@ -184,8 +186,8 @@ export class Transport {
   /** What an attempt has thrown, with `code` unless it has one. */
   private failureOf(call: $Call, cause: unknown, code: Code): RpcError {
     if (cause instanceof RpcError) return cause;
-    const executed = this.retries && isUnconnected(cause) ? "no" : call.unanswered;
-    return new RpcError(call.method, code, cause instanceof Error ? cause.message : String(cause), executed);
+    const executed = isUnconnected(cause) || isRefusedHandshake(cause) ? "no" : call.unanswered;
+    return withCause(new RpcError(call.method, code, messageOf(cause), executed), cause);
   }
 
   /** Moves on from `node`, unless a concurrent call has done so. */
