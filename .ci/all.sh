@@ -20,16 +20,6 @@ with_random_seed() {
     TRAITWIRE_TEST_SEED=$seed PROPTEST_RNG_SEED=$seed timeout "$TESTS_MAX" "$@"
 }
 
-# `install_from_conda PROGRAM VERSION` installs a program into `$cache/PROGRAM-VERSION/bin`, unless it is there already.
-install_from_conda() {
-    local program=$1
-    local version=$2
-    local prefix=$cache/$program-$version
-    [ ! -x "$prefix/bin/$program" ] || return 0
-    hash micromamba 2>/dev/null || return 1
-    timeout 600 micromamba create --yes --quiet --prefix "$prefix" -c conda-forge "$program=$version"
-}
-
 # Known vulnerabilities are left to docs/releasing.md: a new advisory would fail a commit that passed the day before.
 step_licences() {
     local version=0.19.0

@@ -79,3 +79,13 @@ install_typescript() {
     (cd "$folder" && npm ci --no-audit --no-fund)
     cp "$package/package-lock.json" "$folder/installed.json"
 }
+
+# `install_from_conda PROGRAM VERSION` installs a program into `$cache/PROGRAM-VERSION/bin`, unless it is there already.
+install_from_conda() {
+    local program=$1
+    local version=$2
+    local prefix=$cache/$program-$version
+    [ ! -x "$prefix/bin/$program" ] || return 0
+    hash micromamba 2>/dev/null || return 1
+    timeout 600 micromamba create --yes --quiet --prefix "$prefix" -c conda-forge "$program=$version"
+}

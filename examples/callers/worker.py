@@ -3,16 +3,17 @@
 import sys
 import time
 
-from jobs_client import Client, JobError
+from jobs_client import Client, RpcError
 
 with Client(sys.argv[1:]) as client:
     while True:
-        job = client.jobs.take(seconds=60)
-        if job is None:
-            time.sleep(1)
-            continue
         try:
+            job = client.jobs.take(seconds=60)
+            if job is None:
+                time.sleep(1)
+                continue
             client.jobs.finish(number=job["number"], attempt=job["attempt"], result=job["task"].upper())
             print("finished", job["number"], flush=True)
-        except JobError as error:
-            print("too late for", job["number"], error.error, flush=True)
+        except RpcError as error:
+            print(error, file=sys.stderr)
+            time.sleep(1)

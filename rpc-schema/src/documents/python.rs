@@ -1,5 +1,6 @@
 //! Python for a catalogue: the types of all messages, and two clients over `httpx`.
 
+mod bytes;
 mod hint;
 mod method;
 mod names;
@@ -7,21 +8,27 @@ mod text;
 mod types;
 
 use self::method::{Method, Mode};
-use self::text::docstring;
+use self::text::{docstring, list, string};
 use self::types::Types;
 use crate::{Catalogue, ServiceDescriptor};
 
 const IMPORTS: &str = include_str!("python/runtime/imports.py");
 
 /// The part that is the same for all services. The files share one scope. `call.py` decides what may be retried.
-const RUNTIME: [&str; 6] = [
+const RUNTIME: [&str; 9] = [
     include_str!("python/runtime/errors.py"),
     include_str!("python/runtime/settings.py"),
+    include_str!("python/runtime/hiding.py"),
+    include_str!("python/runtime/certificates.py"),
     include_str!("python/runtime/connections.py"),
     include_str!("python/runtime/bodies.py"),
     include_str!("python/runtime/call.py"),
     include_str!("python/runtime/transport.py"),
+    include_str!("python/runtime/async_transport.py"),
 ];
+
+/// The public names of the runtime.
+const EXPORTS: [&str; 7] = ["AsyncClient", "Client", "Code", "Executed", "OMITTED", "Omitted", "RpcError"];
 
 /// These come last, because they inherit the services.
 const CLIENTS: &str = include_str!("python/runtime/clients.py");
@@ -64,6 +71,7 @@ impl Catalogue {
                 methods,
             });
         }
+        let exports = exports(&types, &services);
         let mut blocks = types.into_declarations();
         blocks.push(services.iter().flat_map(|service| &service.methods).map(Method::constant).collect());
         for mode in [Mode::Blocking, Mode::Async] {
@@ -71,12 +79,11 @@ impl Catalogue {
             blocks.push(all_services(&services, mode));
         }
         let generated = blocks.join("\n\n");
-        // Linters report an unused import.
-        let needs_builtins = generated.contains("builtins.");
-        let imports = if needs_builtins { IMPORTS.to_owned() } else { IMPORTS.replace("import builtins\n", "") };
         let runtime = RUNTIME.join("\n\n");
         let about = self.python_docstring();
-        format!("{about}\n{imports}\n{runtime}\n\n# The messages and the services.\n\n\n{generated}\n\n{CLIENTS}")
+        // No layout suits every project's settings, so formatters leave the file alone.
+        let head = format!("# fmt: off\n{about}\n{IMPORTS}\n{exports}");
+        format!("{head}\n{runtime}\n\n# The messages and the services.\n\n\n{generated}\n\n{CLIENTS}")
     }
 
     fn python_docstring(&self) -> String {
@@ -113,6 +120,18 @@ impl Service {
         }
         out
     }
+}
+
+/// The declaration of `__all__`.
+fn exports(types: &Types<'_>, services: &[Service]) -> String {
+    let mut names = Vec::from(EXPORTS);
+    names.extend(types.declared_names());
+    for service in services {
+        names.extend([service.class(Mode::Blocking), service.class(Mode::Async)]);
+    }
+    names.sort_unstable();
+    let quoted: Vec<_> = names.into_iter().map(string).collect();
+    list("", "__all__ = [", &quoted, "]")
 }
 
 /// The base class of a client, with an attribute for each service.

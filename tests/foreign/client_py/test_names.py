@@ -5,8 +5,11 @@ import inspect
 import typing
 
 import httpx
+import pydantic
 import pytest
 import pythonic
+
+import store
 
 # As in tests/schema/tests/common/pythonic.rs.
 TEXT = '"""; raise SystemExit(""" \\N \\x \' \0 \u202e \\"'
@@ -17,6 +20,14 @@ def test_all_types_resolve_at_run_time(name):
     module = importlib.import_module(name)
     classes = [value for value in vars(module).values() if getattr(value, "__module__", "") == name]
     assert any([*map(typing.get_type_hints, filter(inspect.isclass, classes))])
+    public = {value.__name__ for value in classes if inspect.isclass(value) and value.__name__[0] != "_"}
+    assert public <= set(module.__all__)
+    assert all(hasattr(module, exported) for exported in module.__all__)
+
+
+def test_pydantic_takes_the_types_of_replies():
+    reply = {"value": "blue", "version": 1, "err": None}
+    assert pydantic.TypeAdapter(store.GetReply).validate_python(reply) == reply
 
 
 def test_doc_comments_stay_text():

@@ -1,16 +1,14 @@
 """The programs in `releases/` work against today's nodes, with the clients of their release and with today's."""
 
 import os
-import re
 import socket
 import subprocess
 import sys
 import tarfile
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from nodes import new_node
 
 HERE = Path(__file__).parent
 FIXTURES = HERE.parents[1] / "releases/fixtures"
@@ -19,20 +17,6 @@ assert RELEASES, f"no release in {FIXTURES} has Python clients"
 
 BINARIES = {"store": os.environ["PATH_OF_STORE"], "jobs": os.environ["PATH_OF_JOBS"]}
 PATIENCE_SECONDS = 300
-
-
-@contextmanager
-def new_node(binary: str, data: Path) -> Iterator[str]:
-    """Runs an empty node, and yields its URL."""
-    command = [binary, "serve", "--listen=127.0.0.1:0", f"--data={data}"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as node:
-        try:
-            assert node.stdout
-            url = re.search(r"http://[0-9.:]+", node.stdout.readline())
-            assert url, f"{command} does not listen"
-            yield url[0]
-        finally:
-            node.kill()
 
 
 def program_of(release: str) -> Path:

@@ -7,10 +7,12 @@ request, the number of the first one with its idempotency key.
 """
 
 import asyncio
+import datetime
 import inspect
 import json
 import math
 import pickle
+import uuid
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -149,6 +151,20 @@ def test_a_retry_has_all_items_and_nothing_is_sent_if_they_fail(nodes):
     nodes.answers = ["refused", "reply"]
     nodes.call("mail.sum", iter([1, 2]))
     assert [request.content for request in nodes.sent] == [b"1\n2\n"] * 2
+
+
+def test_common_classes_are_converted_and_others_are_named(nodes):
+    nodes.call("counter.add", [uuid.UUID(int=1), datetime.datetime(2027, 1, 2, tzinfo=datetime.timezone.utc)])
+    assert nodes.sent[0].content == b'["00000000-0000-0000-0000-000000000001","2027-01-02T00:00:00+00:00"]'
+    with pytest.raises(TypeError, match="counter.add cannot send a value of the type bytes"):
+        nodes.call("counter.add", b"no field takes bytes")
+
+
+def test_a_long_outage_is_logged_as_a_warning_now_and_then(nodes, caplog):
+    nodes.answers = ["refused"]
+    with pytest.raises(replicated.RpcError):
+        nodes.call("counter.events")
+    assert [record.levelname for record in caplog.records] == ["WARNING"] * 4
 
 
 def test_messages_are_bounded(nodes, monkeypatch):

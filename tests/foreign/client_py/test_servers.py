@@ -101,6 +101,11 @@ def test_a_quiet_stream_outlives_the_time_for_its_beginning():
         events.close()
 
 
+def test_bytes_are_sent_as_their_field_reads_them():
+    with interop.Client(url(interop)) as client:
+        assert client.test_service.streaming_input_call([{"payload": {"body": b"\xff\x00\x01"}}]) == 3
+
+
 def test_streams_go_both_ways():
     async def main():
         async with interop.AsyncClient(url(interop)) as client:

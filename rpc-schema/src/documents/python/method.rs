@@ -1,9 +1,9 @@
 //! One method of a service, in the blocking client and in the async one.
 
 use super::hint::Hint;
-use super::names;
 use super::text::{docstring, list, string};
 use super::types::Types;
+use super::{bytes, names};
 use crate::documents::keys::{keep_seconds, takes_key};
 use crate::documents::names::Names;
 use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
@@ -70,6 +70,8 @@ impl Method {
         let arguments = &messages.arguments.document;
         let mut scope = names::for_members();
         let mut facts = facts(service, method);
+        let bytes_form = bytes::form_in(&catalogue.message_document(&messages.arguments));
+        facts.extend(bytes_form.map(|form| format!("bytes_as={}", string(form))));
         let input = if catalogue.takes_stream(method) {
             facts.push("takes_items=True".to_owned());
             Input::Items(types.of_document(arguments))
@@ -77,7 +79,7 @@ impl Method {
             let parameters = fields.iter().map(|field| Parameter {
                 name: scope.claim(&names::member(&field.name)),
                 key: field.name.clone(),
-                hint: field.hint.clone(),
+                hint: field.parameter_hint(bytes_form.is_some()),
                 is_required: field.is_required,
                 docs: field.docs.clone(),
             });

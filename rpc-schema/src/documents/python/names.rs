@@ -8,7 +8,7 @@ False None True and as assert async await break class continue def del elif else
 import in is lambda nonlocal not or pass raise return try while with yield";
 
 /// The names with a capital letter that the runtime defines or uses. A new one here would rename a type that programs
-/// use.
+/// use, so the runtime writes others with their module, as in `builtins.OSError`.
 const GLOBALS: &str = "\
 Any AsyncClient AsyncGenerator AsyncIterable Callable Client Code Exception Executed Generator Generic IndexError \
 Iterable Iterator Literal Mapping NotRequired OMITTED Omitted RpcError Self Sequence TypeAlias TypeError TypeVar \

@@ -45,7 +45,9 @@ struct TypedDict {
 
 pub(super) struct Field {
     pub(super) name: String,
-    pub(super) hint: Hint,
+    hint: Hint,
+    /// A class whose values the client converts for this field.
+    converted: Option<&'static str>,
     pub(super) is_required: bool,
     pub(super) docs: String,
 }
@@ -197,8 +199,7 @@ impl<'a> Types<'a> {
         if !object.properties.is_empty() {
             return Hint::Any;
         }
-        let by_pattern = object.pattern_properties.iter().map(|(_, values)| values);
-        let schemas = by_pattern.chain(object.additional_properties.as_deref()).filter(|values| !values.is_false);
+        let schemas = object.map_values().filter(|values| !values.is_false);
         Hint::union(schemas.map(|values| self.hint(values, place)))
     }
 
@@ -210,10 +211,16 @@ impl<'a> Types<'a> {
             let place = if name.ends_with(&part) { format!("{name}Fields") } else { format!("{name}{part}") };
             let hint = self.hint(schema, &place);
             let is_required = flat.object.is_required(key);
-            fields.push(Field { name: key.clone(), hint, is_required, docs: self::docs(schema) });
+            let converted = converted_class(&flatten(schema, self.definitions));
+            fields.push(Field { name: key.clone(), hint, converted, is_required, docs: self::docs(schema) });
         }
         let is_closed = flat.object.additional_properties.as_ref().is_some_and(|others| others.is_false);
         self.dicts.insert(name, TypedDict { docs, fields, is_closed });
+    }
+
+    pub(super) fn declared_names(&self) -> impl Iterator<Item = &str> {
+        let aliases = self.aliases.iter().map(|alias| &alias.name);
+        self.dicts.keys().chain(aliases).chain(self.exceptions.values()).map(String::as_str)
     }
 
     /// The source of each type, in an order in which Python can run it.
@@ -269,10 +276,32 @@ impl TypedDict {
 }
 
 impl Field {
+    /// The type of this field as a keyword argument, in a method that may be able to send bytes.
+    pub(super) fn parameter_hint(&self, sends_bytes: bool) -> Hint {
+        match self.converted {
+            Some(class) if sends_bytes || class != "bytes" => Hint::union([self.hint.clone(), Hint::plain(class)]),
+            Some(_) | None => self.hint.clone(),
+        }
+    }
+
     /// `write` may put the type in quotes.
     fn annotation(&self, write: fn(&str) -> String) -> String {
         let hint = write(&self.hint.text());
         if self.is_required { hint } else { format!("NotRequired[{hint}]") }
+    }
+}
+
+/// The class that the runtime's `_encode` turns into a value of this schema.
+fn converted_class(flat: &Schema) -> Option<&'static str> {
+    let has_byte_items = flat.array.items.as_ref().is_some_and(|items| items.format.as_deref() == Some("uint8"));
+    if has_byte_items || flat.string.content_encoding.as_deref() == Some("base64") {
+        return Some("bytes");
+    }
+    match flat.format.as_deref()? {
+        "uuid" => Some("_UUID"),
+        "date" => Some("_Date"),
+        "date-time" | "partial-date-time" => Some("_Datetime"),
+        _ => None,
     }
 }
 

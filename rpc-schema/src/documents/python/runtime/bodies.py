@@ -20,8 +20,20 @@ def _given(fields: dict[str, object]) -> dict[str, object]:
     return {name: value for name, value in fields.items() if not isinstance(value, Omitted)}
 
 
-def _encode(value: object) -> bytes:
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+def _encode(method: _Method[Any], message: object) -> bytes:
+    def as_json(value: object) -> object:
+        if isinstance(value, _UUID):
+            return str(value)
+        if isinstance(value, (_Datetime, _Date)):
+            return value.isoformat()
+        if isinstance(value, (bytes, bytearray)) and method.bytes_as == "base64":
+            return base64.b64encode(value).decode()
+        if isinstance(value, (bytes, bytearray)) and method.bytes_as == "numbers":
+            return list(value)
+        kind = type(value).__name__
+        raise TypeError(f"{method.name} cannot send a value of the type {kind}: convert it to that of its field")
+
+    return json.dumps(message, default=as_json, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
 
 
 def _decode(text: bytes | bytearray) -> Any:

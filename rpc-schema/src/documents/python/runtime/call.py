@@ -15,6 +15,9 @@ _MISSED_HEARTBEATS_MAX = 3
 # The shortest and the longest wait. A socket does not wait at all for 0, and some systems take at most 24 days.
 _WAIT_MIN = 0.001
 _WAIT_MAX = 2_000_000.0
+# A retry is logged as a warning once a call has failed for longer than an election takes, and then only now and then.
+_FIRST_WARNING_TIME = 3.0
+_WARNING_INTERVAL = 15.0
 
 
 class _Deadline:
@@ -63,50 +66,64 @@ class _Call(Generic[_Reply]):
         self.method = method
         self.deadline = _Deadline(default_time if options.timeout is None else options.timeout)
         self.headers = {"content-type": "application/jsonl" if method.takes_items else "application/json"}
-        for headers in (cluster.headers or {}, options.headers or {}):
-            self.headers.update({name.lower(): value for name, value in headers.items()})
+        self.add_headers(cluster.credentials.headers)
+        self.add_headers(options.headers)
         if options.idempotency_key is not None:
             self.headers["idempotency-key"] = _text("idempotency_key", options.idempotency_key)
         self.body = _Buffer(method, "no")
         self.executed: Executed = "no"
         self.last_failure = ""
+        self.last_cause: Exception | None = None
+        self.next_warning: _Deadline | None = None
         self.backoff = _BACKOFF_MIN
         self.patience = self.first_patience()
-        self.untrusted_nodes: set[int] = set()
+        # Those whose last handshake was refused.
+        self.refusing_nodes: set[int] = set()
         # The current attempt.
         self.node = cluster.node
         self.attempt = _Deadline(0)
+        self.request: _Secret[dict[str, Any]] = _Secret({})
+        self.status = 0
+        self.is_replayed = False
         self.received = _Buffer(method, method.unanswered)
+
+    def add_headers(self, headers: Mapping[str, str] | None) -> None:
+        self.headers.update({name.lower(): value for name, value in (headers or {}).items()})
 
     def add_message(self, message: object) -> None:
         """Adds the arguments, or one item of the caller's stream."""
         self.check()
-        self.body.add(_encode(message) + (b"\n" if self.method.takes_items else b""))
+        self.body.add(_encode(self.method, message) + (b"\n" if self.method.takes_items else b""))
 
     def check(self) -> None:
         """Raises an error if the call is past its deadline."""
         if not self.deadline.left() > 0:
             cause = f"; the last failure: {self.last_failure}" if self.last_failure else ""
             message = f"no answer within {self.deadline.seconds:g} s{cause}"
-            raise RpcError(self.method.name, "deadline_exceeded", message, self.executed) from None
+            raise RpcError(self.method.name, "deadline_exceeded", message, self.executed) from self.last_cause
 
-    def begin_attempt(self, seconds: float, server_seconds: float) -> dict[str, Any]:
-        """Returns the arguments for httpx. The client waits `seconds` for the response."""
+    def no_token(self) -> RpcError:
+        return RpcError(self.method.name, "deadline_exceeded", "the `token` function has not returned", self.executed)
+
+    def make_request(self, token: _Secret[object], seconds: float, server_seconds: float) -> None:
+        """Sets `request` to the arguments for httpx. The client waits `seconds` for the response."""
         self.check()
         self.node = self.cluster.node
         self.attempt = _Deadline(min(seconds, self.deadline.left()))
         self.received.data.clear()
-        return {
-            "method": "POST",
-            "url": f"{self.cluster.urls[self.node]}/{self.method.name}",
-            "headers": self.attempt_headers(min(server_seconds, self.deadline.left())),
-            "content": bytes(self.body.data),
-            "extensions": {"timeout": _Timeouts(self.attempt)},
-        }
+        with _HiddenFrames():
+            self.request = _Secret(
+                {
+                    "method": "POST",
+                    "url": f"{self.cluster.urls[self.node]}/{self.method.name}",
+                    "headers": self.attempt_headers(token.value, min(server_seconds, self.deadline.left())),
+                    "content": bytes(self.body.data),
+                    "extensions": {"timeout": _Timeouts(self.attempt)},
+                }
+            )
 
-    def attempt_headers(self, server_seconds: float) -> dict[bytes, bytes]:
+    def attempt_headers(self, token: object, server_seconds: float) -> dict[bytes, bytes]:
         headers = dict(self.headers)
-        token = self.cluster.token() if callable(self.cluster.token) else self.cluster.token
         if token is not None:
             headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
         if server_seconds < _WAIT_MAX:
@@ -126,19 +143,26 @@ class _Call(Generic[_Reply]):
         # As UTF-8, a key is the same as in other languages.
         return {name.encode(): value.encode() for name, value in headers.items()}
 
+    def begin_response(self, response: httpx.Response) -> None:
+        self.status = response.status_code
+        self.is_replayed = response.headers.get("idempotent-replayed") == "true"
+
+    def is_success(self) -> bool:
+        return httpx.codes.is_success(self.status)
+
     def receive(self, chunk: bytes) -> None:
         """Takes a part of a response that is not a stream."""
         if self.received.data and self.attempt.left() <= 0:
             raise httpx.ReadTimeout("the reply arrives too slowly")
         self.received.add(chunk)
 
-    def error(self, response: httpx.Response) -> RpcError:
+    def error(self) -> RpcError:
         try:
             body = _decode(self.received.data)
         except httpx.DecodingError:
             body = None
-        error = _error_in(self.method, body, response.status_code)
-        error.replayed = response.headers.get("idempotent-replayed") == "true"
+        error = _error_in(self.method, body, self.status)
+        error.replayed = self.is_replayed
         return error
 
     def first_patience(self) -> float:
@@ -154,21 +178,23 @@ class _Call(Generic[_Reply]):
         # The other half of the key's lifetime is for the way of the last attempt into the log.
         return min(self.method.keep_keys, float(self.headers.get("idempotency-lifetime", math.inf))) / 2
 
-    def record(self, cause: RpcError | httpx.RequestError, code_of_silence: Code) -> RpcError:
+    def record(self, cause: _Failure, code_of_silence: Code) -> RpcError:
         """Notes the failure of an attempt, and returns it as the error of the whole call."""
         is_silent = isinstance(cause, httpx.TimeoutException)
         if isinstance(cause, RpcError):
             error = cause
+        elif isinstance(cause, _SetupError):
+            error = RpcError(self.method.name, "failed_precondition", str(cause), "no")
         else:
-            node = httpx.URL(self.cluster.urls[self.node]).netloc.decode()
-            message = f"{node}: {str(cause) or type(cause).__name__}"
+            message = _describe(cause, httpx.URL(self.cluster.urls[self.node]))
             executed: Executed = "no" if _is_unsent(cause) else self.method.unanswered
             error = RpcError(self.method.name, code_of_silence if is_silent else "unavailable", message, executed)
         if is_silent or error.code == "deadline_exceeded":
             self.patience *= 2
-        if _is_untrusted(cause):
-            self.untrusted_nodes.add(self.node)
-            error.message += "; check the option `ca`, and that the certificate names this host"
+        if _remedy_for_handshake(cause) is None:
+            self.refusing_nodes.discard(self.node)
+        else:
+            self.refusing_nodes.add(self.node)
         if _is_transient(error):
             self.cluster.leave(self.node)
         if error.executed == "unknown":
@@ -177,12 +203,13 @@ class _Call(Generic[_Reply]):
         if _is_transient(error):
             self.check()
         self.last_failure = error.message
+        self.last_cause = None if cause is error else cause
         error.executed = self.executed
         return error
 
     def allow_retry(self, error: RpcError) -> bool:
         """Whether to try again. If that relies on the key, the call now ends before the key can expire."""
-        if len(self.untrusted_nodes) == len(self.cluster.urls):
+        if len(self.refusing_nodes) == len(self.cluster.urls):
             return False
         if error.executed == "no":
             return _is_transient(error)
@@ -194,7 +221,16 @@ class _Call(Generic[_Reply]):
             self.deadline.expire_in(left)
         return True
 
+    def log_retry(self) -> None:
+        self.next_warning = self.next_warning or _Deadline(_FIRST_WARNING_TIME)
+        level = logging.INFO
+        if self.next_warning.left() <= 0:
+            level = logging.WARNING
+            self.next_warning = _Deadline(_WARNING_INTERVAL)
+        _LOG.log(level, "%s is tried again after %r", self.method.name, self.last_failure)
+
     def next_pause(self) -> float:
+        self.log_retry()
         pause = random.uniform(self.backoff / 2, self.backoff)
         self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
         return max(min(pause, self.deadline.left()), _WAIT_MIN)
@@ -208,6 +244,7 @@ class _SingleCall(_Call[_Reply]):
         # A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
         self.whole_time = (method.timeout if options.timeout is None else None) or math.inf
         self.has_automatic_key = False
+        self.has_turn = False
         self.check()
         if method.keep_keys is not None and "idempotency-key" not in self.headers:
             self.has_automatic_key = True
@@ -215,21 +252,21 @@ class _SingleCall(_Call[_Reply]):
             self.headers["idempotency-key"] = secrets.token_hex(16)
             self.headers.setdefault("idempotency-lifetime", str(lifetime))
 
-    def request(self) -> dict[str, Any]:
+    def begin_attempt(self, token: _Secret[object]) -> None:
         seconds = self.patience if self.patience < self.repeatable_time() else self.whole_time
-        return self.begin_attempt(seconds, seconds)
+        self.make_request(token, seconds, seconds)
 
     def no_turn(self) -> RpcError:
         message = f"other calls have used all of this client's `concurrency` for {self.deadline.seconds:g} s"
         return RpcError(self.method.name, "deadline_exceeded", message, "no")
 
-    def reply(self, response: httpx.Response) -> _Reply:
-        if not response.is_success:
-            raise self.error(response)
+    def reply(self) -> _Reply:
+        if not self.is_success():
+            raise self.error()
         reply: _Reply = _decode(self.received.data)
         return reply
 
-    def pause_after(self, cause: RpcError | httpx.RequestError) -> float:
+    def pause_after(self, cause: _Failure) -> float:
         """Returns the pause before the next attempt, or raises the error of the call."""
         # This is the reply of the command itself, which settles all attempts.
         if isinstance(cause, RpcError) and cause.replayed:
@@ -239,7 +276,7 @@ class _SingleCall(_Call[_Reply]):
             self.has_automatic_key = False
             del self.headers["idempotency-key"], self.headers["idempotency-lifetime"]
         elif not self.allow_retry(error):
-            raise error from None
+            raise error from self.last_cause
         return self.next_pause()
 
 
@@ -255,22 +292,34 @@ class _StreamCall(_Call[_Reply]):
         # Begins at the first failure since the stream last worked.
         self.outage: _Deadline | None = None
 
-    def request(self) -> dict[str, Any]:
-        seconds = self.patience if self.patience < self.repeatable_time() else math.inf
-        return self.begin_attempt(min(seconds, self.silence), math.inf)
+    @contextmanager
+    def counted_in(self, streams: threading.Semaphore) -> Generator[None, None, None]:
+        # A stream may never end, so no other one waits for its place.
+        if not streams.acquire(blocking=False):
+            message = "this client has as many open as its option `streams` allows: close those that you have left"
+            raise RpcError(self.method.name, "resource_exhausted", message, "no")
+        try:
+            yield
+        finally:
+            streams.release()
 
-    def begin_body(self) -> None:
+    def begin_attempt(self, token: _Secret[object]) -> None:
+        seconds = self.patience if self.patience < self.repeatable_time() else math.inf
+        self.make_request(token, min(seconds, self.silence), math.inf)
+
+    def begin_response(self, response: httpx.Response) -> None:
         """Sets the time for each further read. The time that the caller takes between them is not silence."""
+        super().begin_response(response)
         self.attempt.expire_in(min(self.silence, self.deadline.left()))
 
-    def items(self, response: httpx.Response, chunk: bytes) -> Iterator[_Reply]:
+    def items(self, chunk: bytes) -> Iterator[_Reply]:
         """The items that a part of the response completes."""
-        if not response.is_success:
+        if not self.is_success():
             self.receive(chunk)
             return
         for line in _lines(self.received, chunk):
             if "end" in line and "error" in line["end"]:
-                raise _error_in(self.method, line["end"]["error"], response.status_code)
+                raise _error_in(self.method, line["end"]["error"], self.status)
             if "end" in line:
                 self.is_complete = True
                 return
@@ -281,18 +330,19 @@ class _StreamCall(_Call[_Reply]):
             # A quiet stream has recovered too, once its connection lasts.
             if "item" in line or self.attempt.elapsed() >= self.method.heartbeat:
                 self.outage = None
+                self.next_warning = None
                 self.backoff = _BACKOFF_MIN
                 self.patience = self.first_patience()
             if "item" in line:
                 self.has_items = True
                 yield line["item"]
 
-    def early_end(self, response: httpx.Response) -> RpcError | httpx.RequestError:
-        if response.is_success:
+    def early_end(self) -> _Failure:
+        if self.is_success():
             return httpx.ReadError("the connection has ended before the stream")
-        return self.error(response)
+        return self.error()
 
-    def pause_after(self, cause: RpcError | httpx.RequestError) -> float:
+    def pause_after(self, cause: _Failure) -> float:
         """Returns the pause before the next attempt, or raises the error of the stream."""
         if self.outage is None:
             self.outage = _Deadline(max(self.cluster.timeout, _RESUME_TIME if self.method.resumes else 0))
@@ -300,5 +350,5 @@ class _StreamCall(_Call[_Reply]):
         # The server has the deadline of the whole stream, so no other attempt could meet it.
         is_final = error.code == "deadline_exceeded" or (self.has_items and not self.method.resumes)
         if is_final or self.outage.left() <= 0 or not self.allow_retry(error):
-            raise error from None
+            raise error from self.last_cause
         return self.next_pause()

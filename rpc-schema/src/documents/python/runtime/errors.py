@@ -92,10 +92,54 @@ def _lacks_keys(error: RpcError) -> bool:
     return error.code == "failed_precondition" and error.message.startswith("idempotency keys are not available")
 
 
-def _is_unsent(error: httpx.RequestError) -> bool:
-    return isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
+class _SetupError(Exception):
+    """No client of httpx can be made or used."""
 
 
-def _is_untrusted(error: Exception) -> bool:
-    """Whether the certificate of a node was refused. Only the text survives the layers of httpx."""
-    return isinstance(error, httpx.ConnectError) and "CERTIFICATE_VERIFY_FAILED" in str(error)
+# How an attempt fails. With asyncio, httpx lets some errors of TLS through.
+_Failure: TypeAlias = RpcError | httpx.RequestError | ssl.SSLError | _SetupError
+_FAILURES = (RpcError, httpx.RequestError, ssl.SSLError, _SetupError)
+
+# The handshakes that fail again until someone acts, each with its remedy. Only the text survives the layers of httpx.
+# A node sends these alerts before it reads a request, although with TLS 1.3 the client may have sent one by then.
+_REFUSED_HANDSHAKES = {
+    r"CERTIFICATE_VERIFY_FAILED": "check the option `ca`, and that the certificate names this host",
+    r"_ALERT_(\w*CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)": "check the options `cert` and `key`",
+}
+
+
+def _remedy_for_handshake(failure: _Failure) -> str | None:
+    """`None` unless one side has refused the other."""
+    if isinstance(failure, RpcError):
+        return None
+    for pattern, remedy in _REFUSED_HANDSHAKES.items():
+        if re.search(pattern, str(failure)):
+            return remedy
+    if isinstance(failure, httpx.ConnectError) and re.search("WRONG_VERSION_NUMBER|record layer failure", str(failure)):
+        return "this port has no TLS: write the URL with http://"
+    return None
+
+
+def _is_unsent(failure: _Failure) -> bool:
+    unconnected = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
+    return isinstance(failure, unconnected) or _remedy_for_handshake(failure) is not None
+
+
+def _describe(failure: _Failure, url: httpx.URL) -> str:
+    """Says why a request has no response, and what to check."""
+    text = str(failure) or type(failure).__name__
+    for cause in _causes(failure):
+        # With asyncio, httpx says only that all attempts to connect have failed.
+        if isinstance(cause, builtins.ConnectionError) and cause.errno and os.strerror(cause.errno) not in text:
+            text += f" ({os.strerror(cause.errno)})"
+    remedy = _remedy_for_handshake(failure)
+    if remedy is not None:
+        text += f"; {remedy}"
+    elif _is_unsent(failure) and _has_proxy(url):
+        text += f"; the environment names a proxy: check {url.scheme.upper()}_PROXY, ALL_PROXY and NO_PROXY"
+    return f"{url.netloc.decode()}: {text}"
+
+
+def _has_proxy(url: httpx.URL) -> bool:
+    proxies = urllib.request.getproxies()
+    return (url.scheme in proxies or "all" in proxies) and not urllib.request.proxy_bypass(url.host)

@@ -1,10 +1,16 @@
 # This file keeps the syntax of Python 3.10, whichever version a project targets.
-# ruff: noqa: UP035, UP036, UP040, UP043, UP046, RUF100
+# ruff: noqa: RUF022, UP035, UP036, UP040, UP043, UP046, UP047, RUF100
+# The subclasses of `RpcError` narrow the type of its `error`.
+# pyright: reportIncompatibleVariableOverride=false
 from __future__ import annotations
 
 import asyncio
+import base64
 import builtins
+import importlib.util
+import inspect
 import json
+import logging
 import math
 import os
 import random
@@ -14,6 +20,10 @@ import ssl
 import sys
 import threading
 import time
+import types
+import typing
+import urllib.request
+from collections import abc
 from collections.abc import (
     AsyncGenerator,
     AsyncIterable,
@@ -24,14 +34,19 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from datetime import date as _Date
+from datetime import datetime as _Datetime
 from typing import Any, Generic, Literal, TypeAlias, TypeVar, final
+from uuid import UUID as _UUID
 
 import httpx
 
-if sys.version_info >= (3, 11):
+if sys.version_info >= (3, 12):
     from typing import NotRequired, Self, TypedDict
-else:
-    # httpx installs it.
+elif typing.TYPE_CHECKING or importlib.util.find_spec("typing_extensions"):
+    # Before Python 3.12, pydantic accepts only this `TypedDict`. On 3.10, httpx always installs it.
     from typing_extensions import NotRequired, Self, TypedDict
+else:
+    from typing import NotRequired, Self, TypedDict

@@ -3,6 +3,8 @@
 _Reply = TypeVar("_Reply")
 _Path: TypeAlias = str | os.PathLike[str]
 
+_LOG = logging.getLogger(__name__)
+
 
 @dataclass(frozen=True)
 class _Method(Generic[_Reply]):
@@ -14,6 +16,8 @@ class _Method(Generic[_Reply]):
     keep_keys: float | None = None
     error: type[RpcError] = RpcError
     takes_items: bool = False
+    # How the arguments hold bytes in JSON, if all of their fields do that alike.
+    bytes_as: Literal["base64", "numbers"] | None = None
     # For a stream: the longest silence, and whether another connection can continue it.
     heartbeat: float = math.inf
     resumes: bool = False
@@ -24,22 +28,40 @@ class _Method(Generic[_Reply]):
         return "no" if self.read_only else "unknown"
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class _Options:
     timeout: float | None
     headers: Mapping[str, str] | None
     idempotency_key: str | None = None
 
 
-@dataclass
-class _Cluster:
-    urls: list[str]
-    token: str | Callable[[], str] | None
+@dataclass(frozen=True)
+class _Limits:
+    calls: int
+    streams: int
+
+
+@dataclass(frozen=True, repr=False)
+class _Credentials:
+    token: str | Callable[[], object] | None
     headers: Mapping[str, str] | None
-    timeout: float
-    attempt_timeout: float | None
-    # All calls stay with this node until it fails.
-    node: int = 0
+
+
+class _Cluster:
+    def __init__(
+        self, urls: str | Sequence[str], credentials: _Credentials, timeout: float | None, attempt_timeout: float | None
+    ) -> None:
+        self.urls = _checked_urls(urls)
+        self.credentials = credentials
+        self.timeout = math.inf if timeout is None else timeout
+        self.attempt_timeout = attempt_timeout
+        # All calls stay with this node until it fails.
+        self.node = 0
+
+    def current_token(self) -> _Secret[object]:
+        if callable(self.credentials.token):
+            return _Secret(self.credentials.token())
+        return _Secret(self.credentials.token)
 
     def leave(self, node: int) -> None:
         """Moves on from `node`, unless a concurrent call has done so."""

@@ -1,32 +1,34 @@
-# Sending calls to the nodes: blocking, and with asyncio.
+# Sending calls to the nodes, and blocking meanwhile.
 
 
-@dataclass(frozen=True)
 class _Transport:
-    cluster: _Cluster
-    pool: _Pool[httpx.Client]
-    turns: threading.Semaphore
+    def __init__(self, cluster: _Cluster, connector: _Connector[httpx.Client], limits: _Limits) -> None:
+        self.cluster = cluster
+        self.pools = _Local(lambda: _Pool(connector))
+        self.turns = _Local(lambda: threading.Semaphore(limits.calls))
+        self.streams = _Local(lambda: threading.Semaphore(limits.streams))
 
     def call(self, method: _Method[_Reply], messages: Iterable[object], options: _Options) -> _Reply:
         call = _SingleCall(self.cluster, method, options)
         for message in messages:
             call.add_message(message)
-        if not self.turns.acquire(timeout=call.deadline.wait_time()):
+        turns = self.turns.get()
+        if not turns.acquire(timeout=call.deadline.wait_time()):
             raise call.no_turn()
         try:
             return self.send(call)
         finally:
-            self.turns.release()
+            turns.release()
 
     def send(self, call: _SingleCall[_Reply]) -> _Reply:
         while True:
-            request = call.request()
+            call.begin_attempt(self.cluster.current_token())
             try:
-                with self.pool.lend() as http, http.stream(**request) as response:
-                    for chunk in response.iter_bytes():
+                with closing(self.exchange(call)) as chunks:
+                    for chunk in chunks:
                         call.receive(chunk)
-                return call.reply(response)
-            except (RpcError, httpx.RequestError) as cause:
+                return call.reply()
+            except _FAILURES as cause:
                 pause = call.pause_after(cause)
             time.sleep(pause)
 
@@ -36,81 +38,36 @@ class _Transport:
         call = _StreamCall(self.cluster, method, options)
         for message in messages:
             call.add_message(message)
-        while True:
-            request = call.request()
-            try:
-                with self.pool.lend() as http, http.stream(**request) as response:
-                    call.begin_body()
-                    for chunk in response.iter_bytes():
-                        yield from call.items(response, chunk)
-                        if call.is_complete:
-                            return
-                raise call.early_end(response)
-            except (RpcError, httpx.RequestError) as cause:
-                pause = call.pause_after(cause)
-            time.sleep(pause)
-
-
-_Messages: TypeAlias = Iterable[object] | AsyncIterable[object]
-
-
-async def _add_messages(call: _Call[Any], messages: _Messages) -> None:
-    if isinstance(messages, AsyncIterable):
-        async for message in messages:
-            call.add_message(message)
-    else:
-        for message in messages:
-            call.add_message(message)
-
-
-@dataclass(frozen=True)
-class _AsyncTransport:
-    cluster: _Cluster
-    pool: _Pool[httpx.AsyncClient]
-    turns: asyncio.Semaphore
-
-    async def call(self, method: _Method[_Reply], messages: _Messages, options: _Options) -> _Reply:
-        call = _SingleCall(self.cluster, method, options)
-        await _add_messages(call, messages)
-        try:
-            await asyncio.wait_for(self.turns.acquire(), call.deadline.wait_time())
-        except asyncio.exceptions.TimeoutError:
-            raise call.no_turn() from None
-        try:
-            return await self.send(call)
-        finally:
-            self.turns.release()
-
-    async def send(self, call: _SingleCall[_Reply]) -> _Reply:
-        while True:
-            request = call.request()
-            try:
-                with self.pool.lend() as http:
-                    async with http.stream(**request) as response:
-                        async for chunk in response.aiter_bytes():
-                            call.receive(chunk)
-                return call.reply(response)
-            except (RpcError, httpx.RequestError) as cause:
-                pause = call.pause_after(cause)
-            await asyncio.sleep(pause)
-
-    async def stream(
-        self, method: _Method[_Reply], messages: _Messages, options: _Options
-    ) -> AsyncGenerator[_Reply, None]:
-        call = _StreamCall(self.cluster, method, options)
-        await _add_messages(call, messages)
-        while True:
-            request = call.request()
-            try:
-                with self.pool.lend() as http:
-                    async with http.stream(**request) as response:
-                        call.begin_body()
-                        async for chunk in response.aiter_bytes():
-                            for item in call.items(response, chunk):
-                                yield item
+        with call.counted_in(self.streams.get()):
+            while True:
+                call.begin_attempt(self.cluster.current_token())
+                try:
+                    with closing(self.exchange(call)) as chunks:
+                        for chunk in chunks:
+                            yield from call.items(chunk)
                             if call.is_complete:
                                 return
-                raise call.early_end(response)
-            except (RpcError, httpx.RequestError) as cause:
-                pause = call.pause_after(cause)
-            await asyncio.sleep(pause)
+                    raise call.early_end()
+                except _FAILURES as cause:
+                    pause = call.pause_after(cause)
+                time.sleep(pause)
+
+    def exchange(self, call: _Call[Any]) -> Generator[bytes, None, None]:
+        """Sends the request of an attempt, and yields the body of its response."""
+        pool = self.pools.get()
+        lease = pool.lend()
+        try:
+            with _HiddenFrames(), lease.http.stream(**call.request.value) as response:
+                call.begin_response(response)
+                yield from response.iter_bytes()
+            lease.is_reusable = True
+        finally:
+            pool.take_back(lease)
+            for http in pool.retired():
+                http.close()
+
+    def close(self) -> None:
+        pool = self.pools.get()
+        pool.shut()
+        for http in pool.retired():
+            http.close()
