@@ -250,8 +250,8 @@ impl Lock {
         match freed {
             Ok(()) => Released::Freed,
             Err(KVError::Maybe) => {
-                // The put may have been applied without an answer. A higher version may also come from `break_lock`, but
-                // the lock was held when the release began.
+                // The put may have been applied without an answer. A higher version may also come from `break_lock`,
+                // but the lock was held when the release began.
                 let has_changed = self.kv.get(&self.name).await.is_ok_and(|(_, current)| current > version);
                 if has_changed { Released::Freed } else { Released::Lost }
             }

@@ -40,8 +40,8 @@ impl ArgumentRules {
         Self(definitions.chain([(ROOT.to_owned(), schema)]).collect())
     }
 
-    /// Gives each field that `arguments` have under an alias the name that the schema has for it. `decodes` says whether
-    /// a text fits the type of the arguments. Returns `false` if aliases may remain, because they do not fit.
+    /// Gives each field that `arguments` have under an alias the name that the schema has for it. `decodes` says
+    /// whether a text fits the type of the arguments. Returns `false` if aliases may remain, because they do not fit.
     #[doc(hidden)]
     pub fn rename_aliases(&self, arguments: &mut Value, decodes: &dyn Fn(&str) -> bool) -> bool {
         aliases::rename(&self.0[ROOT], &self.0, arguments, decodes)

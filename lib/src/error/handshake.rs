@@ -1,7 +1,7 @@
 //! Recognizes a TLS handshake that has failed. Only the text of rustls survives the layers of an HTTP client.
 
-/// One side has refused the other. A server sends these alerts only before it reads a request, although with TLS 1.3 the
-/// client may have sent one by then.
+/// One side has refused the other. A server sends these alerts only before it reads a request, although with TLS 1.3
+/// the client may have sent one by then.
 const REFUSALS: [&str; 8] = [
     "invalid peer certificate",
     "corrupt message of type InvalidContentType",

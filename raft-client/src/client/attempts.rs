@@ -180,7 +180,7 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
             }
             _ => break,
         }
-        // Whatever the error of this copy says, an earlier one may have taken effect. Only a stored error is theirs too.
+        // Whatever the error of this copy says, an earlier one may have taken effect, unless the error is stored.
         result = submit().await.map_err(|error| if error.is_replayed() { error } else { error.maybe_executed() });
     }
     result

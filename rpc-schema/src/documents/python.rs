@@ -82,7 +82,7 @@ impl Catalogue {
         let runtime = RUNTIME.join("\n\n");
         let about = self.python_docstring();
         // No layout suits every project's settings, so formatters leave the file alone.
-        let head = format!("# fmt: off\n{about}\n{IMPORTS}\n{exports}");
+        let head = format!("{about}\n# fmt: off\n{IMPORTS}\n{exports}");
         format!("{head}\n{runtime}\n\n# The messages and the services.\n\n\n{generated}\n\n{CLIENTS}")
     }
 

@@ -30,7 +30,9 @@ async fn an_admin_sees_the_holders_of_keys_and_drops_those_of_one() {
     assert!(!status_with("bob", &["--json"], "limit_bytes").await.contains("\"ada\""));
 
     let (code, refused) = secured.run("bob", &["debug", "keys", "drop", "ada"]).await;
-    assert!(code == Some(exit::FAILED) && refused.contains("only admins may, and viewers"), "{refused}");
+    assert!(code == Some(exit::FAILED) && refused.ends_with("only admins may\n"), "{refused}");
+    let refused = secured.rpc("bob").try_call::<_, ()>("backup.state.timers", &json!({})).await.unwrap_err();
+    assert!(refused.message().ends_with("only admins may, and viewers"), "{refused}");
     for unclear in [&["debug", "keys", "drop"][..], &["debug", "keys", "drop", "ada", "--anonymous"]] {
         assert_eq!(secured.run("grace", unclear).await.0, Some(exit::USAGE));
     }

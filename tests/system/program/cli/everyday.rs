@@ -48,7 +48,7 @@ async fn a_count_has_one_revision_while_a_key_moves() {
         // The key goes from the first page of a list to the last, and back.
         for [from, to] in [["k/0000", "k/last"], ["k/last", "k/0000"]].into_iter().cycle() {
             let txn = json!({ "then": [{ "delete": { "key": from } }, { "put": { "key": to, "value": "" } }] });
-            let _: serde_json::Value = client.try_call("kv.txn", &txn).await.unwrap();
+            let _: serde_json::Value = client.try_call("txn", &txn).await.unwrap();
         }
     };
     let counts = async {
