@@ -17,7 +17,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
 /// A call ends once every attempt for this long was refused in its TLS handshake. By then it has tried several nodes.
-const REFUSED_HANDSHAKES_TIME: Duration = Duration::from_secs(1);
+const REFUSED_HANDSHAKES_TIME: Duration = Duration::from_millis(400);
 
 /// How often a command with an idempotency key is repeated. It needs a limit, because the method itself may have
 /// returned `unavailable`, and nodes of earlier releases do not say that each copy gets that stored reply.
@@ -205,7 +205,7 @@ mod tests {
     async fn a_call_ends_soon_if_all_its_handshakes_are_refused() {
         let refused = RpcError::unavailable("invalid peer certificate: UnknownIssuer");
         let down = RpcError::unavailable("connection refused");
-        for (errors, expected_seconds) in [([&refused, &refused], 1), ([&refused, &down], 9)] {
+        for (errors, expected_seconds) in [([&refused, &refused], 0), ([&refused, &down], 9)] {
             let began = Instant::now();
             let mut pause = Pause::default();
             for error in errors.into_iter().cycle() {

@@ -151,6 +151,14 @@ def test_a_wrong_proxy_is_named(connect, monkeypatch, caplog):
                 assert_not_executed(put, "check HTTP_PROXY")
 
 
+def test_wrong_options_are_named(connect):
+    assert_not_executed(connect(os.environ["URL_OF_STORE"], token=""), "the `token` is empty")
+    with pytest.raises(TypeError, match="paths of files"):
+        connect("https://127.0.0.1:1", ca=False)
+    with pytest.raises(ssl.SSLError, match="`ca` must be certificates in PEM: old/ca.key"):
+        connect("https://127.0.0.1:1", ca="old/ca.key")
+
+
 def test_no_report_has_the_token(connect):
     url = os.environ["URL_OF_STORE"]
     assert_not_executed(connect(url, token=f"{TOKEN}\0"), "invalid character")
@@ -159,6 +167,7 @@ def test_no_report_has_the_token(connect):
     for kind, fail in [
         (ValueError, lambda: connect("no URL", token=TOKEN, headers={"x-key": TOKEN})),
         (TypeError, connect(url, token=TOKEN.encode())),
+        (AttributeError, connect(url, headers=[("x-key", TOKEN)])),
     ]:
         with pytest.raises(kind) as raised:
             fail()

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
@@ -50,10 +50,13 @@ await assertRefused(new Client([url]), /certificate/);
 await assertRefused(client, /certificate/);
 appendFileSync("old/ca.pem", readFileSync("new/ca.pem"));
 assert.equal((await put(client)).version, 1);
+const both = readFileSync("old/ca.pem");
+writeFileSync("old/ca.pem", "");
+assert.equal((await put(client)).version, 1);
 traitwire("cert revoke new/node-1.pem --dir new");
-appendFileSync("old/ca.pem", readFileSync("new/ca.pem"));
+writeFileSync("old/ca.pem", Buffer.concat([both, readFileSync("new/ca.pem")]));
 await assertRefused(client, /revoked/);
-assert.deepEqual(tokens, ["Bearer sesame"]);
+assert.deepEqual(tokens, ["Bearer sesame", "Bearer sesame"]);
 
 // This node takes only callers with a certificate.
 const options = "--listen 127.0.0.1:0 --data data --ca old/ca.pem --cert old/node-1.pem --key old/node-1.key";
@@ -61,7 +64,7 @@ const node = spawn(program, `serve ${options}`.split(" "), { stdio: ["ignore", "
 try {
   const nodeUrl = /https:[^"]+/.exec(String(await once(node.stdout, "data")))![0];
   await assertRefused(clientOf(nodeUrl), /certificate required/);
-  await assert.rejects(put(new Client([nodeUrl.replace("https", "http")])), { executed: "no", message: /https/ });
+  await assert.rejects(put(clientOf(nodeUrl.replace("https", "http"))), { executed: "no", message: /https/ });
 } finally {
   node.kill("SIGKILL");
 }

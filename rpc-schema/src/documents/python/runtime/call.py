@@ -66,8 +66,9 @@ class _Call(Generic[_Reply]):
         self.method = method
         self.deadline = _Deadline(default_time if options.timeout is None else options.timeout)
         self.headers = {"content-type": "application/jsonl" if method.takes_items else "application/json"}
-        self.add_headers(cluster.credentials.headers)
-        self.add_headers(options.headers)
+        with _HiddenFrames():
+            self.add_headers(cluster.credentials.headers)
+            self.add_headers(options.headers)
         if options.idempotency_key is not None:
             self.headers["idempotency-key"] = _text("idempotency_key", options.idempotency_key)
         self.body = _Buffer(method, "no")
@@ -125,6 +126,8 @@ class _Call(Generic[_Reply]):
     def attempt_headers(self, token: object, server_seconds: float) -> dict[bytes, bytes]:
         headers = dict(self.headers)
         if token is not None:
+            if not _text("token", token).strip() and "authorization" not in headers:
+                raise RpcError(self.method.name, "invalid_argument", "the `token` is empty", self.executed)
             headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
         if server_seconds < _WAIT_MAX:
             headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))

@@ -1,6 +1,6 @@
 # The files of TLS, which are read again when they change.
 
-# The tag of an integer in DER, the encoding of certificates and revocation lists.
+# Tags in DER, the encoding of certificates and revocation lists.
 _DER_INTEGER = 0x02
 _DER_SEQUENCE = 0x30
 
@@ -15,6 +15,9 @@ class _TlsFiles:
         return [path for path in (self.ca, self.cert, self.key) if path is not None]
 
     def check(self, urls: list[str]) -> None:
+        # `open` would take `False` for the descriptor of the standard input.
+        if any(isinstance(path, int) for path in self.paths()):
+            raise TypeError("`ca`, `cert` and `key` are paths of files: the client always checks a node's certificate")
         if self.paths() and not any(url.lower().startswith("https://") for url in urls):
             raise ValueError("`ca`, `cert` and `key` are for TLS: write the URLs with https://")
         if self.key is not None and self.cert is None:
@@ -28,7 +31,10 @@ class _TlsFiles:
         if self.ca is None:
             context = httpx.create_ssl_context()
         else:
-            context = ssl.create_default_context(cafile=self.ca)
+            try:
+                context = ssl.create_default_context(cafile=self.ca)
+            except ssl.SSLError as error:
+                raise ssl.SSLError(error.errno, f"`ca` must be certificates in PEM: {self.ca}") from error
             with open(self.ca, "rb") as file:
                 _refuse_revoked(context, _revoked_in(file.read()))
         if self.cert is not None:

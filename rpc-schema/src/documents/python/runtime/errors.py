@@ -103,6 +103,7 @@ _FAILURES = (RpcError, httpx.RequestError, ssl.SSLError, _SetupError)
 # The handshakes that fail again until someone acts, each with its remedy. Only the text survives the layers of httpx.
 # A node sends these alerts before it reads a request, although with TLS 1.3 the client may have sent one by then.
 _REFUSED_HANDSHAKES = {
+    r"this node is revoked": "give it a new certificate, or take it off the list of URLs",
     r"CERTIFICATE_VERIFY_FAILED": "check the option `ca`, and that the certificate names this host",
     r"_ALERT_(\w*CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)": "check the options `cert` and `key`",
 }
