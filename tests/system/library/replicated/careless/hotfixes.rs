@@ -3,6 +3,7 @@
 mod halfway;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,7 +17,6 @@ use traitwire_testkit::wait::{PATIENCE, soon, until};
 
 use super::{Cluster, open, refusal};
 use crate::common::exit;
-use crate::common::machines::copy_directory;
 use crate::common::process::{new_command, traitwire};
 
 #[traitwire::service(prefix = "till", replicated)]
@@ -88,17 +88,31 @@ impl<const FEE: u64> Till for Books<FEE> {
     }
 }
 
-fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+/// Fails if a file is removed meanwhile.
+fn files_in(directory: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut files = BTreeMap::new();
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
         if path.is_dir() {
-            files.append(&mut files_in(&path));
+            files.append(&mut files_in(&path)?);
         } else {
-            files.insert(path.clone(), std::fs::read(path).unwrap());
+            files.insert(path.clone(), std::fs::read(path)?);
         }
     }
-    files
+    Ok(files)
+}
+
+/// Copies the files of a running node as a kill would leave them. Its threads may be writing and removing some.
+async fn copy_as_killed(from: &Path, to: &Path) {
+    let unchanged = async || {
+        let files = files_in(from).ok()?;
+        if files_in(from).ok()? == files { Some(files) } else { None }
+    };
+    for (path, bytes) in until(PATIENCE, "a moment without a write", unchanged).await {
+        let copy = to.join(path.strip_prefix(from).unwrap());
+        std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        std::fs::write(copy, bytes).unwrap();
+    }
 }
 
 /// The content of the applied marker. `None` while it is being written.
@@ -119,8 +133,7 @@ async fn paid(book: Book) -> [tempfile::TempDir; 2] {
     let recorded = if matches!(book, Book::Field) { "/answered/data/state/index" } else { "/answered/index" };
     let is_recorded = |directory| marker(directory)?.pointer(recorded)?.as_u64().filter(|index| *index >= applied);
     until(PATIENCE, "a record of the payment", async || is_recorded(stopped.path())).await;
-    // This thread runs the node, which stands still meanwhile. Only the marker is written by another.
-    copy_directory(stopped.path(), killed.path());
+    copy_as_killed(stopped.path(), killed.path()).await;
     node.stop().await;
     if is_recorded(killed.path()).is_none() {
         std::fs::copy(stopped.path().join("answers.json"), killed.path().join("answers.json")).unwrap();
@@ -138,12 +151,12 @@ async fn a_hotfix_does_not_start_after_a_kill_or_a_stop() {
             // The first opening tidies up after the kill.
             let said = refusal::<Hotfix>(&config);
             assert!(said.contains(named) && said.contains("raise `version`"), "{book:?}: {said}");
-            let files = files_in(directory.path());
+            let files = files_in(directory.path()).unwrap();
             refusal::<Hotfix>(&config.clone().hold_version());
             if !matches!(book, Book::Timer) {
                 assert!(refusal::<LeavesOutTheWrite>(&config).contains(named), "{book:?}");
             }
-            assert!(files_in(directory.path()) == files, "{book:?}: a refused start has changed the files");
+            assert!(files_in(directory.path()).unwrap() == files, "{book:?}: a refused start has changed the files");
 
             let (node, client) = open::<Rebuilt>(&config);
             assert_eq!(soon(TillStub::new(client).balance(book)).await, Ok(balance), "{book:?}");
