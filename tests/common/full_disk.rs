@@ -112,6 +112,11 @@ pub(crate) fn finish_job(machines: &Machines, taken: &str, result_bytes: usize) 
 
 /// Adds large jobs and many tiny ones, restarts the nodes, and then takes the large ones all at once.
 pub(crate) async fn take_large_jobs_after_a_restart(machines: &mut Machines) -> Vec<Outcome> {
+    add_large_jobs_and_restart(machines).await;
+    burst((0..LARGE_JOBS).map(|_| take_job(machines)).collect()).await
+}
+
+pub(crate) async fn add_large_jobs_and_restart(machines: &mut Machines) {
     for _ in 0..LARGE_JOBS {
         add_job(machines, 1_000_000).insist().await;
     }
@@ -127,7 +132,6 @@ pub(crate) async fn take_large_jobs_after_a_restart(machines: &mut Machines) -> 
         machines.status_when(id, "saved", |status| status.snapshot_index >= applied).await;
     }
     restart_all(machines).await;
-    burst((0..LARGE_JOBS).map(|_| take_job(machines)).collect()).await
 }
 
 /// Sends a call until it succeeds, or has been refused for several seconds. A checkpoint may make room meanwhile.

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use crate::common::burst::Call;
 use crate::common::full_disk::{
-    LARGE_JOBS, MIB, QUEUE_DISK_BYTES, TINY_JOBS, cluster_on_disks, restore_stale_backup, stale_query,
-    take_large_jobs_after_a_restart, unless_refused, work_off,
+    LARGE_JOBS, MIB, QUEUE_DISK_BYTES, TINY_JOBS, add_large_jobs_and_restart, cluster_on_disks, restore_stale_backup,
+    stale_query, unless_refused, work_off,
 };
 use crate::common::machines::{Machines, Program, binary};
 
@@ -29,8 +29,12 @@ async fn upgrade_and_read(machines: &mut Machines) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the programs of the releases, and user namespaces"]
 async fn a_disk_that_a_burst_has_filled_serves_reads_and_a_backup() {
-    let mut machines = cluster_on_disks(1, old_jobs(), QUEUE_DISK_BYTES).await;
-    take_large_jobs_after_a_restart(&mut machines).await;
+    let mut machines = cluster_on_disks(3, old_jobs(), QUEUE_DISK_BYTES).await;
+    add_large_jobs_and_restart(&mut machines).await;
+    // Once the release has applied one of these calls, it knows their size, and refuses the rest.
+    let leader = machines.leader().await;
+    let take = |_| Call::new(&machines, leader, "jobs.take", json!({ "seconds": 86_400 }));
+    super::overloaded::commit_together(&machines, leader, (0..LARGE_JOBS).map(take).collect()).await;
     machines.problem(1, &["No space left"]).await;
     assert_eq!(upgrade_and_read(&mut machines).await, LARGE_JOBS + TINY_JOBS);
 }

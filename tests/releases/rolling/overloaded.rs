@@ -38,7 +38,7 @@ async fn replace(machines: &mut Machines, new: PathBuf) {
 ///
 /// The release refuses keys once the replies that it has stored fill their space. On a busy machine it would store the
 /// first replies before it has read the last calls, and survive.
-async fn commit_together(machines: &Machines, leader: u64, calls: Vec<Call>) -> Vec<Outcome> {
+pub(super) async fn commit_together(machines: &Machines, leader: u64, calls: Vec<Call>) -> Vec<Outcome> {
     let followers: Vec<_> = machines.ids().into_iter().filter(|id| *id != leader).collect();
     let signal_followers = async |signal| {
         for id in &followers {
