@@ -1,4 +1,4 @@
-"""Runs the programs and proxies of docs/other-languages.md against secured clusters, and kills their nodes.
+"""Runs the callers and proxies of the guide against secured clusters, and kills their nodes.
 
 The arguments are a directory for files and logs, and the number of kills. `.ci/callers` puts all tools on the path.
 """
@@ -137,6 +137,8 @@ def main(work: Path, kills: int) -> None:
     opened = time.monotonic()
     for binary in ("traitwire", "counter", "jobs"):
         check_go_packages(work, binary)
+    printed = page.run_typescript_worker(work / "typescript")
+    report("the worker of the TypeScript page", printed == "finished 1\n", printed.strip())
 
     counter, store = Cluster("counter", work / "counter", "--command"), start_store(work / "store")
     page.write_files(counter)

@@ -1,4 +1,4 @@
-"""The files and commands of docs/other-languages.md. Only their addresses are changed."""
+"""The files and commands of the pages on callers and proxies. Only their addresses are changed."""
 
 import re
 import shutil
@@ -7,7 +7,10 @@ from pathlib import Path
 
 from processes import WAIT_SECONDS_MAX, Cluster, free_address, spawn, wait_until
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/other-languages.md"
+ROOT = Path(__file__).resolve().parents[3]
+CLUSTER_PAGES = [ROOT / "docs/other-languages.md", ROOT / "docs/operating/balancers.md"]
+TYPESCRIPT_PAGE = ROOT / "docs/typescript.md"
+BLOCK = re.compile(r"^```(\w+)\n(.*?)^```", re.MULTILINE | re.DOTALL)
 PROXIES = {
     "nginx": ("counter.conf", "nginx -e stderr -p . -c nginx.conf"),
     "haproxy": ("haproxy.cfg", "haproxy -db -n 500 -f haproxy.cfg"),
@@ -26,15 +29,16 @@ http {
 def blocks(cluster: Cluster) -> list[tuple[str, str]]:
     """The language and the text of each code block."""
     addresses = cluster.addresses * 3
-    text = re.sub(r"10\.0\.0\.([123]):7101", lambda it: addresses[int(it[1]) - 1], PAGE.read_text())
-    return re.findall(r"^```(\w+)\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    text = "".join(page.read_text() for page in CLUSTER_PAGES)
+    text = re.sub(r"10\.0\.0\.([123]):7101", lambda found: addresses[int(found[1]) - 1], text)
+    return BLOCK.findall(text)
 
 
 def write_files(cluster: Cluster) -> None:
-    """A block that is not `sh` is a file, whose first line is a comment with its name."""
-    shutil.copytree(PAGE.parents[1] / "examples/callers", cluster.directory, dirs_exist_ok=True)
+    """A block that is neither `sh` nor `text` is a file, whose first line is a comment with its name."""
+    shutil.copytree(ROOT / "examples/callers", cluster.directory, dirs_exist_ok=True)
     for language, text in blocks(cluster):
-        if language != "sh":
+        if language not in ("sh", "text"):
             (cluster.directory / text.split()[1]).write_text(text)
 
 
@@ -54,3 +58,18 @@ def start_proxy(name: str, cluster: Cluster) -> str:
     spawn(command.split(), cluster.directory / f"{name}.log")
     wait_until(f"{name} forwards calls", lambda: cluster.is_ready(address))
     return address
+
+
+def run_typescript_worker(directory: Path) -> str:
+    """Follows the start of the TypeScript page against one node of the job queue. Returns what the worker prints."""
+    directory.mkdir()
+    address = free_address()
+    spawn(["jobs", "serve", f"--listen={address}", "--data=data"], directory / "node.log")
+    is_ready = ["curl", "--fail", "--silent", f"http://{address}/readyz"]
+    wait_until("the node is ready", lambda: subprocess.run(is_ready, capture_output=True, check=False).returncode == 0)
+
+    page_blocks = BLOCK.findall(re.sub(r"127\.0\.0\.1:710\d", address, TYPESCRIPT_PAGE.read_text()))
+    worker = next(text for language, text in page_blocks if language == "ts")
+    (directory / "worker.mts").write_text(worker)
+    script = "".join(text for language, text in page_blocks if language == "sh")
+    return subprocess.check_output(["bash", "-ec", script], cwd=directory, text=True, timeout=4 * WAIT_SECONDS_MAX)

@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde_json::Value;
+
+use super::expansion::blocks;
 use super::reader::{STOP_SERVER, follow_comments};
 use crate::common::process::{example, free_ports};
 use crate::common::script::{local_script, run_script, run_script_within};
 
 /// The pages whose commands are run here, each in a folder of its own.
-const PAGES: [&str; 11] = [
+const PAGES: &[&str] = &[
     "change-a-service.md",
-    "clients.md",
+    "http.md",
     "documents.md",
     "exactly-once.md",
     "compatibility.md",
@@ -25,8 +28,9 @@ const PAGES: [&str; 11] = [
 /// The pages whose programs and commands make a crate of their own.
 const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
 /// Pages with commands that other tests run.
-const ELSEWHERE: [&str; 15] = [
+const ELSEWHERE: &[&str] = &[
     "python.md",
+    "typescript.md",
     "one-group.md",
     "macro.md",
     "grpc.md",
@@ -70,8 +74,15 @@ pub(super) fn assert_contains(out: &str, parts: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients() {
-    assert_contains(&run("clients.md").await, &[r#""version":1"#, r#""jsonrpc":"2.0""#]);
+async fn http() {
+    let out = run("http.md").await;
+    let page = read("docs/http.md");
+    assert_contains(&out, &[blocks(&page, "text")[0], r#""jsonrpc":"2.0""#]);
+
+    let shown: Value = serde_json::from_str(blocks(&page, "json")[0]).unwrap();
+    let error_start = out.find(r#"{"code":"#).expect("one call has failed");
+    let mut values = serde_json::Deserializer::from_str(&out[error_start..]).into_iter::<Value>();
+    assert_eq!(values.next().unwrap().unwrap(), shown, "the page shows the error as it arrives");
 }
 
 #[tokio::test(flavor = "multi_thread")]
