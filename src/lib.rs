@@ -93,6 +93,12 @@ mod guide {
     mod check {}
     #[doc = include_str!("../docs/store.md")]
     mod store {}
+    #[doc = include_str!("../docs/watches.md")]
+    mod watches {}
+    #[doc = include_str!("../docs/lock.md")]
+    mod lock {}
+    #[doc = include_str!("../docs/test-a-service.md")]
+    mod test_a_service {}
     #[doc = include_str!("../docs/one-group.md")]
     mod one_group {}
     #[doc = include_str!("../docs/raft.md")]

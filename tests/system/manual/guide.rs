@@ -19,7 +19,9 @@ const PAGES: &[&str] = &[
     "exactly-once.md",
     "compatibility.md",
     "program.md",
+    "try-the-store.md",
     "store.md",
+    "lock.md",
     "benchmarks.md",
     "operating/run-nodes.md",
     "operating/state.md",
@@ -156,7 +158,18 @@ async fn compatibility() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn store() {
-    assert_contains(&run("store.md").await, &["colour\t2\tred\n", "\ntoken "]);
+    assert_contains(&run("store.md").await, &["colour\t2\tred\n"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn try_the_store() {
+    let page = read("docs/try-the-store.md");
+    assert_contains(&run("try-the-store.md").await, &["leader", blocks(&page, "text")[0]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lock() {
+    assert_contains(&run("lock.md").await, &["token "]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -264,6 +277,7 @@ fn no_page_is_forgotten() {
         let is_run = PAGES.contains(&page) || ELSEWHERE.contains(&page);
         assert_eq!(text.contains("```sh\n"), is_run, "{page}: the commands of a page are run by a test");
         let is_compiled = compiled.contains(&format!("../docs/{page}\")]"));
-        assert_eq!(text.contains("```rust\n"), is_compiled, "{page}: a crate compiles the programs of a page");
+        let has_programs = text.contains("```rust\n") || text.contains("```rust,no_run\n");
+        assert_eq!(has_programs, is_compiled, "{page}: a crate compiles the programs of a page");
     }
 }
