@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use traitwire::RpcResult;
 
 /// Greets people.
-#[traitwire::service(name = "greeter")]
+#[traitwire::service(prefix = "greeter")]
 pub trait Greeter: Send + Sync {
     /// Greets somebody by name.
     #[rpc(read_only, timeout = "1s")]

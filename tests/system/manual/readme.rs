@@ -1,5 +1,5 @@
-//! The generated code and the schema that the README shows are real. The tour runs its commands, and its replicated
-//! service is tested as documentation of the crate.
+//! The call, the generated code and the schema that the README shows are real. The tour runs its commands, and its
+//! replicated service is tested as documentation of the crate.
 
 use serde_json::Value;
 
@@ -23,12 +23,23 @@ fn the_server_and_the_stub_are_shown_as_they_are_generated() {
 async fn the_schema_is_shown_as_the_greeter_serves_it() {
     let mut greeter = Process::start(&mut new_command(example("greeter"))).unwrap();
     let curl = printed_curl(&mut greeter).await;
-    let url = curl.split([' ', '\'']).find_map(|word| word.strip_suffix("/greeter.greet")).unwrap();
+    let url = url_in(&curl);
     let http = crate::common::plain_http().build().unwrap();
     let response = soon(http.get(format!("{url}/_schema/types/Person.json")).send()).await.unwrap();
     let served: Value = soon(response.json()).await.unwrap();
     let shown: Value = serde_json::from_str(blocks(&read("README.md"), "json")[0]).unwrap();
     assert_eq!(shown, served);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_call_gets_the_reply_that_is_shown() {
+    let readme = read("README.md");
+    let (call, reply) = blocks(&readme, "console")[0].split_once('\n').unwrap();
+    let mut greeter = Process::start(&mut new_command(example("greeter"))).unwrap();
+    let curl = printed_curl(&mut greeter).await;
+    let command = call.strip_prefix("$ ").unwrap().replace("$URL", url_in(&curl));
+    let output = soon(new_command("sh").args(["-c", &command]).output()).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), reply, "{output:?}");
 }
 
 /// An example that shows a URL serves it: the `curl` command that it prints works.
@@ -55,4 +66,9 @@ async fn printed_curl(greeter: &mut Process) -> String {
         }
         printed.push(line);
     }
+}
+
+/// The server's URL in that command.
+fn url_in(curl: &str) -> &str {
+    curl.split([' ', '\'']).find_map(|word| word.strip_suffix("/greeter.greet")).unwrap()
 }
