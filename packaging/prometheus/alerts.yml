@@ -1,16 +1,63 @@
-# The page docs/operating/monitor.md says what to do about each alert. The rules take the nodes with the same labels,
-# apart from `instance` and `pod`, for one cluster.
+# The page docs/operating/monitor.md says what to do about each alert, and how to retire a cluster.
+#
+# A cluster is the nodes with the same `job`, `namespace` and `cluster`; the last two labels may be missing. Its alerts
+# keep all labels but `instance` and `pod`, for routing. Those for backups and archives tell clusters apart by all these.
 groups:
   - name: traitwire
     rules:
-      - alert: TraitwireNodeDown
+      # A series ends with its node, and any look back ends too. So the next three rules remember what was there: each
+      # renews its own last value, which also outlasts a day without Prometheus.
+      - record: traitwire:cluster:known
         expr: >-
-          up{job="traitwire"} == 0
-          or (up == 0 and on (job, instance) last_over_time(traitwire_server_id[1d]))
+          (
+            group without (instance, pod) (traitwire_server_id or up{job="traitwire"})
+            or on (job, namespace, cluster) last_over_time(traitwire:cluster:known[1d])
+          )
+          unless on (job, namespace, cluster) traitwire:cluster:retired
+      - record: traitwire:node:known
+        expr: >-
+          group without () (up)
+          and on (job, instance) (last_over_time(traitwire_server_id[1d]) or last_over_time(traitwire:node:known[1d]))
+      - record: traitwire:cluster:archive_time_seconds
+        expr: >-
+          (
+            max without (instance, pod) (max_over_time(traitwire_server_last_archive_time_seconds[7d]) > 0)
+            or on (job, namespace, cluster) last_over_time(traitwire:cluster:archive_time_seconds[1d])
+          )
+          and on (job, namespace, cluster) traitwire:cluster:known
+          unless on (job, namespace, cluster) traitwire:archive:retired
+      # The starts of nodes in 15 minutes: under the same labels, or under new ones, as of a pod with a new address.
+      - record: traitwire:cluster:starts15m
+        expr: >-
+          sum by (job, namespace, cluster) (
+            (
+              changes(process_start_time_seconds[15m])
+              + (min_over_time(process_start_time_seconds[15m]) > bool time() - 15 * 60)
+            )
+            and on (job, instance) last_over_time(traitwire_server_id[15m])
+          )
+
+      - alert: TraitwireClusterDown
+        expr: traitwire:cluster:known unless on (job, namespace, cluster) traitwire_server_has_leader == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Cluster {{ $labels.job }} is down: its nodes do not answer, or have no leader"
+      - alert: TraitwireNodeDown
+        expr: up{job="traitwire"} == 0 or (up == 0 and on (job, instance) traitwire:node:known)
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.instance }} does not answer"
+      # A node that runs on without a target could raise none of its alerts.
+      - alert: TraitwireNodeNotScraped
+        expr: >-
+          max by (job, namespace, cluster) (traitwire_server_reachable_voters)
+          - count by (job, namespace, cluster) (traitwire_server_id) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus lacks the metrics of {{ $value }} of the running voters of {{ $labels.job }}"
       - alert: TraitwireVoterUnreachable
         expr: traitwire_server_reachable_voters < traitwire_server_voters
         for: 1m
@@ -23,8 +70,16 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Node {{ $labels.instance }} knows no leader: reads and writes fail"
+      # A leader that restarts hands over, so each start excuses one change. But at most two starts for each voter do, as
+      # in two rolling restarts, or leaders that keep crashing would excuse themselves.
       - alert: TraitwireManyLeaderChanges
-        expr: increase(traitwire_server_leader_changes_seen_total[15m]) > 4
+        expr: >-
+          round(increase(traitwire_server_leader_changes_seen_total[15m])) > 4
+          unless (
+            round(increase(traitwire_server_leader_changes_seen_total[15m]))
+            <= on (job, namespace, cluster) group_left () (4 + traitwire:cluster:starts15m)
+            <= 4 + 2 * max_over_time(traitwire_server_voters[15m])
+          )
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.instance }} has seen {{ $value }} leaders in 15 minutes"
@@ -33,7 +88,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} is {{ $value }} s behind its leader"
+          summary: "Node {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its leader"
       - alert: TraitwireCannotTakePart
         expr: traitwire_server_cannot_take_part == 1
         for: 1m
@@ -75,25 +130,35 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The timers of node {{ $labels.instance }} are {{ $value | humanizeDuration }} late"
-      # A node forgets the time when it restarts, so the rule looks back. It spares a cluster in its first day.
+      # A node forgets the time when it restarts, so the rule looks back. Without any time, it takes 0. It spares a cluster
+      # in its first day. The ids of the nodes tell its age if these rules are younger than that.
       - alert: TraitwireNoRecentBackup
         expr: >-
-          time() - max without (instance, pod) (max_over_time(traitwire_server_last_backup_time_seconds[25h]))
-          > 25 * 3600
-          and max without (instance, pod) (last_over_time(traitwire_server_id[1d] offset 25h))
+          time() - (
+            max without (instance, pod) (max_over_time(traitwire_server_last_backup_time_seconds[25h]))
+            or 0 * traitwire:cluster:known
+          ) > 25 * 3600
+          and (
+            last_over_time(traitwire:cluster:known[1d] offset 25h)
+            or max without (instance, pod) (last_over_time(traitwire_server_id[1d] offset 25h))
+          )
+          and on (job, namespace, cluster) traitwire:cluster:known
         labels: { severity: warning }
         annotations:
           summary: "No backup of {{ $labels.job }} has been saved for 25 hours"
-      # It spares a cluster that has had no archive for a week.
       - alert: TraitwireArchiveLags
-        expr: >-
-          time() - max without (instance, pod) (max_over_time(traitwire_server_last_archive_time_seconds[7d]) > 0)
-          > 300 < 7 * 86400
+        expr: time() - traitwire:cluster:archive_time_seconds > 300
         labels: { severity: warning }
         annotations:
           summary: "The archive of {{ $labels.job }} may lack the calls of the last {{ $value | humanizeDuration }}"
+      # A new series, as of a pod that finds damage while it starts, shows no increase.
       - alert: TraitwireDamage
-        expr: increase(traitwire_server_damage_found_total[1h]) > 0
+        expr: >-
+          increase(traitwire_server_damage_found_total[1h]) > 0
+          or (
+            max_over_time(traitwire_server_damage_found_total[1h]) > 0
+            unless last_over_time(traitwire_server_damage_found_total[1d] offset 1h)
+          )
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.instance }} has found a damaged file: check its disk"
@@ -121,14 +186,14 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of node {{ $labels.instance }} takes {{ $value }} s for a sync"
+          summary: "The disk of node {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a sync"
       - alert: TraitwireCommandsFail
         expr: >-
           rate(traitwire_server_proposals_failed_total[5m]) > 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} commands per second fail at node {{ $labels.instance }}"
+          summary: '{{ $value | printf "%.0f" }} commands per second fail at node {{ $labels.instance }}'
       - alert: TraitwireCertificateExpires
         expr: >-
           min by (instance) ({__name__=~"traitwire_(certificate|authority)_expiry_time_seconds"})
