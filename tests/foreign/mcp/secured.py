@@ -36,12 +36,14 @@ WRITER_IDLE_SECONDS = 0.02
 KILLS_FOR_A_RETRY = 5
 # What a reader does, or takes long enough for, at these places of the page.
 READER = {
-    "# in a second terminal": "> exports &\nuntil grep -qs JOBS_KEY exports; do sleep 0.2; done; . ./exports",
+    "# in a second terminal": "> exports &\nuntil grep -qs QUEUE_KEY exports; do sleep 0.2; done; . ./exports",
     "# for assistants that run on Node.js": """
-for url in ${JOBS_ENDPOINTS//,/ }; do
-    until curl -fs --cacert "$JOBS_CA" --oauth2-bearer "$TOKEN" -d '{}' "$url/jobs.open"; do sleep 0.5; done
+for url in ${QUEUE_ENDPOINTS//,/ }; do
+    until curl -fs --cacert "$QUEUE_CA" --oauth2-bearer "$TOKEN" -d '{}' "$url/jobs.open"; do sleep 0.5; done
 done""",
 }
+# The page has its reader copy the example `jobs` onto the path.
+INSTALL_QUEUE = 'install -D "$(type -P jobs)" bin/queue\nPATH=$PWD/bin:$PATH\n'
 # Follows the commands of the page: a client on Node.js uses their configuration and environment, as an assistant would.
 ASSISTANT = """
 if grep "$TOKEN" .mcp.json; then exit 1; fi
@@ -117,7 +119,7 @@ def check_page(work: Path) -> str:
         script = script.replace(comment, commands)
     (work / "work.py").write_text(python)
     log = work / "page.log"
-    shell = spawn(["bash", "-ec", script + ASSISTANT], log, start_new_session=True)
+    shell = spawn(["bash", "-ec", INSTALL_QUEUE + script + ASSISTANT], log, start_new_session=True)
     try:
         assert shell.wait(WAIT_SECONDS_MAX) == 0, log.read_text()
     finally:

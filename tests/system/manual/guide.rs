@@ -69,6 +69,17 @@ async fn run(page: &str) -> String {
     out
 }
 
+/// Links these examples into `directory`, where `cargo build` would put them. Returns the command that adds them to the
+/// path.
+fn link_examples(names: &[&str], directory: &Path) -> String {
+    let examples = directory.join("target/debug/examples");
+    std::fs::create_dir_all(&examples).unwrap();
+    for name in names {
+        std::os::unix::fs::symlink(example(name), examples.join(name)).unwrap();
+    }
+    format!("PATH={}:$PATH\n", examples.display())
+}
+
 pub(super) fn assert_contains(out: &str, parts: &[&str]) {
     for part in parts {
         assert!(out.contains(part), "{part} is not in\n{out}");
@@ -124,8 +135,7 @@ async fn state() {
 async fn undo_a_mistake() {
     let port = free_ports(3);
     let directory = tempfile::tempdir().unwrap();
-    let programs = ["jobs", "counter", "counter_v2"].map(|name| example(name).parent().unwrap().display().to_string());
-    let path = format!("PATH={}:$PATH\n", programs.join(":"));
+    let path = link_examples(&["jobs", "counter", "counter_v2"], directory.path());
     let commands = local_script(&follow_comments(&read("docs/operating/undo-a-mistake.md")), port);
     let script = path + &commands + STOP_SERVER;
     // The page goes through two incidents, each with a cluster of its own.
