@@ -29,9 +29,7 @@ pub(super) fn extras() -> Extras {
         // Some commands also accept the URLs of etcd in `--endpoints`.
         foreign: Some(ETCD),
         console: Some(Console {
-            main: include_str!("node/keys.html"),
-            side: include_str!("node/locks.html"),
-            dialogs: include_str!("node/dialogs.html"),
+            html: concat!(include_str!("node/keys.html"), include_str!("node/dialogs.html")),
             script: include_str!("node/keys.js"),
         }),
         // Environment variables that belong to no option. `lock` sets this one for its command.

@@ -57,12 +57,12 @@ pub struct Foreign {
     pub refusal: &'static str,
 }
 
-/// The part of the console that is about the service.
+/// The pages of the console that an application has beside those of the cluster and the data.
 #[derive(Clone, Copy)]
 pub struct Console {
-    pub main: &'static str,
-    pub side: &'static str,
-    pub dialogs: &'static str,
+    /// Their elements and dialogs.
+    pub html: &'static str,
+    /// Runs after the shared scripts, and calls their `start` with the list of all pages.
     pub script: &'static str,
 }
 

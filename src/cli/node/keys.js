@@ -1,9 +1,8 @@
 
-// The keys as folders, their editor, and the leases and locks.
+// The page of the keys: their folders, their editor, and the leases and locks.
 
 /** How many more rows "More" shows, and how many keys one call reads for them. */
 const ROWS_PER_PAGE = 50;
-const VALUE_SHOWN = 120;
 /** How many pages of 1,000 keys are searched for locks, and how many locks and leases are shown. */
 const LOCK_PAGES_MAX = 10;
 const HELD_SHOWN = 50;
@@ -16,11 +15,11 @@ const LOCK_MARK = "traitwire-lock:";
 const visible = (text) => text.search(HIDDEN) >= 0 || text !== text.trim() || text === "" ? escapeAll(text) : text;
 
 /** The link to a `key` or a `prefix`. It is a fragment, which no server or proxy logs. */
-const linkTo = (kind, name) => `#${kind}=${encodeURIComponent(name.toWellFormed())}`.replaceAll("%2F", "/");
-const folderLink = (text, prefix) => element("a", { href: linkTo("prefix", prefix), textContent: text, className: "folder" });
+const keysLink = (kind, name) => `#${kind}=${encodeURIComponent(name.toWellFormed())}`.replaceAll("%2F", "/");
+const folderLink = (text, prefix) => element("a", { href: keysLink("prefix", prefix), textContent: text, className: "folder" });
 
 function keyLink(text, entry) {
-  const link = element("a", { href: linkTo("key", entry.key), textContent: text });
+  const link = element("a", { href: keysLink("key", entry.key), textContent: text });
   link.addEventListener("click", (event) => {
     if (event.ctrlKey || event.metaKey || event.shiftKey) return;
     // The list behind the editor stays as it is.
@@ -54,14 +53,13 @@ async function readRows(prefix, count) {
 }
 
 function row({ entry, folder }, from) {
-  const cell = (...children) => element("td", {}, ...children);
+  const cell = (...children) => element("td", { className: "long" }, ...children);
   if (folder !== undefined) {
     return element("tr", {}, cell(folderLink(visible(folder.slice(from)), folder)), cell(), cell());
   }
   const name = cell(keyLink(visible(entry.key.slice(from) || entry.key), entry));
-  if (entry.lease) name.append(element("span", { className: "mark", textContent: isLock(entry) ? "lock" : "lease" }));
-  const value = visible(entry.value.slice(0, VALUE_SHOWN)) + (entry.value.length > VALUE_SHOWN ? "…" : "");
-  return element("tr", {}, name, cell(value), cell(String(entry.version)));
+  if (entry.lease) name.append(mark(isLock(entry) ? "lock" : "lease"));
+  return element("tr", {}, name, cell(visible(shortened(entry.value))), cell(String(entry.version)));
 }
 
 const isLock = (entry) => entry.value.startsWith(LOCK_MARK);
@@ -105,8 +103,7 @@ async function openLink() {
   const { hash } = location;
   // Unlike in a query, a plus does not stand for a space.
   const { key, prefix = folderOf(key ?? "") } = Object.fromEntries(new URLSearchParams(hash.slice(1).replaceAll("+", "%2B")));
-  edited = null;
-  for (const dialog of [$("#confirm"), $("#editor")]) dialog.close();
+  closeEditor();
   $("#link-state").textContent = "";
   openPrefix(prefix);
   if (!key) return;
@@ -170,20 +167,36 @@ async function listHeld() {
   }
 }
 
-async function followKeys() {
-  await openLink();
-  for (;;) {
-    await listHeld();
-    await pause(LOOK_EVERY_MS);
-    while (document.hidden) await pause(RETRY_MS);
-    await list();
-  }
-}
-
 // The editor. It changes only what it shows.
 
 /** The entry in the editor, which is null for a new key, and how its value is shown and read again. */
 let edited = null;
+
+/** Whether this caller may change nothing, so that the editor only shows. */
+let isViewer = false;
+
+/** No method tells a caller its role. A node refuses a viewer's command before it finds these arguments invalid. */
+async function findRole() {
+  const sent = token;
+  // Without a token or a certificate, a caller has no role.
+  const hasRole = Boolean(token) || location.protocol === "https:";
+  const refusal = hasRole ? await call("txn", { if: "nothing" }).catch((error) => error) : {};
+  if (sent !== token) return;
+  isViewer = refusal.code === "permission_denied";
+  $("#new").hidden = isViewer;
+  if ($("#editor").open) showEditorButtons();
+}
+
+function showEditorButtons() {
+  const { entry } = edited;
+  $("#remove").hidden = entry === null || isViewer;
+  $("#save").hidden = $("#value").readOnly = isViewer || (entry !== null && isLock(entry));
+}
+
+function closeEditor() {
+  edited = null;
+  for (const dialog of [$("#confirm"), $("#editor")]) dialog.close();
+}
 
 /** A text area turns every line end into LF, and hides other control characters. */
 function formOf(value) {
@@ -241,7 +254,7 @@ function edit(entry) {
   $("#format-label").hidden = json === null;
   $("#format").checked = true;
   if (entry !== null) {
-    $("#link").href = linkTo("key", entry.key);
+    $("#link").href = keysLink("key", entry.key);
     history.replaceState(null, "", $("#link").href);
   }
   const isHeld = entry !== null && isLock(entry);
@@ -253,8 +266,8 @@ function edit(entry) {
     isHeld ? "It is a lock that somebody holds: deleting it takes the lock away." : form.remark,
   ].join(" ");
   $("#key-label").hidden = $("#key").hidden = entry !== null;
-  $("#remove").hidden = $("#link").hidden = entry === null;
-  $("#save").hidden = $("#value").readOnly = isHeld;
+  $("#link").hidden = entry === null;
+  showEditorButtons();
   $("#key").value = $("#prefix").value;
   $("#value").value = form.text;
   $("#value").setSelectionRange(0, 0);
@@ -281,14 +294,13 @@ async function change(operation) {
 function setUpKeys() {
   $("#search").addEventListener("submit", (event) => {
     event.preventDefault();
-    history.pushState(null, "", linkTo("prefix", $("#prefix").value));
-    openLink();
+    go(keysLink("prefix", $("#prefix").value));
   });
-  addEventListener("hashchange", openLink);
+  findRole();
   $("#format").addEventListener("change", switchForm);
   $("#editor").addEventListener("close", () => {
     const isLinked = edited?.entry && location.href === $("#link").href;
-    if (isLinked && !$("#editor").open) history.replaceState(null, "", linkTo("prefix", view.prefix));
+    if (isLinked && !$("#editor").open) history.replaceState(null, "", keysLink("prefix", view.prefix));
   });
   $("#more").addEventListener("click", () => { view = { ...view, rows: view.rows + ROWS_PER_PAGE, shown: null }; list(); });
   $("#new").addEventListener("click", () => edit(null));
@@ -309,7 +321,22 @@ function setUpKeys() {
   });
 }
 
+/** @type {Page} */
+const keysPage = {
+  name: "keys",
+  title: "Keys",
+  claims: (parameters) => (parameters.has("key") || parameters.has("prefix")) && !parameters.has("table"),
+  setUp: setUpKeys,
+  async open() {
+    await Promise.all([openLink(), listHeld()]);
+  },
+  async refresh() {
+    await Promise.all([list(), listHeld()]);
+  },
+  leave: closeEditor,
+  onToken: findRole,
+};
+
 TILES.splice(4, 0, ["Keys", (now) => sum(now, "traitwire_kv_keys"), number]);
-start(() => $("#editor").open ? list() : openLink());
-setUpKeys();
-followKeys();
+// The store has neither timers nor events of that kind.
+start([clusterPage, keysPage, dataPage]);

@@ -12,23 +12,33 @@ use crate::program_name::{DEFAULT_NAME, program_name};
 use crate::replicated::event_streams_of;
 
 const PAGE: &str = include_str!("console/page.html");
-const STYLE: &str = include_str!("console/page.css");
+const DATA_PAGE: &str = include_str!("console/data.html");
+const STYLE: &str = concat!(include_str!("console/page.css"), include_str!("console/lists.css"));
+/// What the consoles of all applications share. The files have one scope, and none calls the node before `start`.
 const SCRIPT: &str = concat!(
     include_str!("console/page.js"),
+    include_str!("console/pages.js"),
     include_str!("console/cluster.js"),
     include_str!("console/metrics.js"),
-    include_str!("console/backup.js")
+    include_str!("console/backup.js"),
+    include_str!("console/state.js"),
+    include_str!("console/values.js"),
+    include_str!("console/grid.js"),
+    include_str!("console/details.js"),
+    include_str!("console/data.js"),
+    include_str!("console/scan.js"),
+    include_str!("console/filter.js"),
+    include_str!("console/save.js"),
+    include_str!("console/idempotency.js"),
 );
 
-/// The part for a service that brings none of its own.
+/// The pages for a service that brings none of its own: its timers and its events.
 const ANY_SERVICE: Console = Console {
-    main: include_str!("console/service.html"),
-    side: "",
-    dialogs: include_str!("console/row.html"),
+    html: include_str!("console/service.html"),
     script: concat!(
-        include_str!("console/values.js"),
-        include_str!("console/data.js"),
-        include_str!("console/service.js")
+        include_str!("console/timers.js"),
+        include_str!("console/events.js"),
+        include_str!("console/service.js"),
     ),
 };
 
@@ -40,7 +50,7 @@ pub(super) fn title() -> &'static str {
 /// Fills the placeholders of the page with the application's own parts, or else with those for any service, and serves
 /// the result at `/`.
 pub(super) fn add(server: HttpServer) -> HttpServer {
-    let Console { main, side, dialogs, script } = application().extras.console.unwrap_or(ANY_SERVICE);
+    let Console { html, script } = application().extras.console.unwrap_or(ANY_SERVICE);
     let script = [SCRIPT, script].concat();
     // These are the names of the methods that stream events. Method names need no escaping for HTML.
     let streams = event_streams_of(application().services.iter().copied()).collect::<Vec<_>>().join(" ");
@@ -49,9 +59,8 @@ pub(super) fn add(server: HttpServer) -> HttpServer {
         .replace("{TITLE}", &escape(title()))
         .replace("{PAGES}", &pages)
         .replace("{STREAMS}", &streams)
-        .replace("{MAIN}", main)
-        .replace("{SIDE}", side)
-        .replace("{DIALOGS}", dialogs)
+        .replace("{DATA}", DATA_PAGE)
+        .replace("{OWN}", html)
         .replace("{STYLE}", STYLE)
         .replace("{SCRIPT}", &script);
     server.page("", page, policy(&script))

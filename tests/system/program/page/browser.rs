@@ -106,6 +106,12 @@ impl Browser {
         self.send(Method::POST, "/goog/cdp/execute", command).await;
     }
 
+    /// Fails if the page can be scrolled sideways. Its parts may.
+    pub(crate) async fn assert_fits_width(&self, what: &str) {
+        let excess = "const { scrollWidth, clientWidth } = document.documentElement; return scrollWidth - clientWidth";
+        assert_eq!(self.run(excess).await, 0, "`{what}` is wider than the screen");
+    }
+
     /// Runs the body of a function in the page, and returns what it returns.
     pub(crate) async fn run(&self, script: &str) -> Value {
         self.send(Method::POST, "/execute/sync", json!({ "script": script, "args": [] })).await

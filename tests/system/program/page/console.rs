@@ -1,4 +1,4 @@
-//! The page at `/` of a node, as an operator uses it, and as `docs/operating/monitor.md` describes it.
+//! The page at `/` of a node, as `docs/operating/console.md` and `monitor.md` describe it.
 
 use std::sync::Arc;
 
@@ -43,11 +43,12 @@ async fn queue(browser: Arc<Browser>) {
     browser.click("button").await;
     browser.until(&format!("{} && {}", shows("#open", "1"), shows("#events", "Job 1: added"))).await;
 
-    browser.open(&url).await;
-    browser.until(&format!("{} && {}", shows("#title", "jobs"), shows("#tail", r#"{"added":1}"#))).await;
+    browser.open(&format!("{url}/#page=events")).await;
+    browser.until(&format!("{} && {}", shows("#title", "jobs"), shows("#events", r#"{"added":1}"#))).await;
     let client = RpcClient::new(url, 0);
     let _: Value = client.try_call("jobs.take", &json!({ "seconds": 600 })).await.unwrap();
-    browser.until(&shows("#tail", r#"{"taken":1}"#)).await;
+    browser.until(&shows("#events", r#"{"taken":1}"#)).await;
+    browser.click("#cluster-tab").await;
     browser.until(&format!("{} && {}", shows("#tiles", "Pending timers1"), shows("#methods", "jobs.take"))).await;
 
     let pause = json!({ "method": "jobs.add", "reason": "<b>a bad deploy</b>" });
@@ -63,6 +64,7 @@ async fn cluster(browser: Arc<Browser>) {
     browser.until(&shows("#health", "All 3 nodes serve")).await;
     browser.until(HAS_FIGURES).await;
 
+    browser.click("#keys-tab").await;
     browser.click("#new").await;
     browser.fill("#key", "colour").await;
     browser.fill("#value", "<b>blue</b>").await;
@@ -83,11 +85,12 @@ async fn cluster(browser: Arc<Browser>) {
     browser.until(&shows("#space", "and a quota of")).await;
     editor(&browser, &machines.client(machines.ids())).await;
     links(&browser, &machines.client(machines.ids()), &machines.url(leader)).await;
+    data_of_the_store(&browser, &machines.url(leader)).await;
 
     let follower = machines.ids().into_iter().find(|id| *id != leader).unwrap();
     machines.kill(follower).await;
     browser.until(&shows("#health", "1 of 3 nodes cannot be reached")).await;
-    browser.until(&shows("#events", &format!("Node {follower} cannot be reached"))).await;
+    browser.until(&shows("#changes", &format!("Node {follower} cannot be reached"))).await;
     assert_eq!(browser.console().await, Vec::<String>::new());
 
     machines.kill(leader).await;
@@ -114,11 +117,22 @@ async fn links(browser: &Browser, kv: &ClusterKvClient, url: &str) {
     browser.fill("#value", &formatted.replace("{}", "1.0")).await;
     browser.click("#save").await;
     browser
-        .until(&format!("location.hash === '#prefix=app/' && document.querySelector('td a')?.hash === '{link}'"))
+        .until(&format!("location.hash === '#prefix=app/' && document.querySelector('#keys a')?.hash === '{link}'"))
         .await;
     assert_eq!(kv.try_get(key, PATIENCE).await.unwrap().0, r#"{"id":18446744073709551615,"1":["a, b",1.0]}"#);
     browser.open(&format!("{url}/#key=app/a")).await;
     browser.until(&shows("#link-state", "The key app/a does not exist")).await;
+}
+
+/// The filter finds keys by the JSON in their values, and both pages of the store fit a phone.
+async fn data_of_the_store(browser: &Browser, url: &str) {
+    browser.resize(390, 844).await;
+    browser.open(&format!("{url}/#prefix=app/")).await;
+    browser.until("document.querySelector('#keys a')?.checkVisibility()").await;
+    browser.assert_fits_width("the keys").await;
+    browser.open(&format!("{url}/#table=Kv.keys&prefix=app/&where=value.id+%3D+18446744073709551615")).await;
+    browser.until(&format!("{} && {}", shows("#scan-state", "1 found in 1 row."), shows("#rows", "app/a+b"))).await;
+    browser.assert_fits_width("the data").await;
 }
 
 /// The editor changes only what it shows.
@@ -168,25 +182,35 @@ async fn tokens(browser: Arc<Browser>) {
     browser.fill("#token-input", &token).await;
     browser.click("#token-dialog button.primary").await;
     browser.until(&shows("#health", "All 3 nodes serve")).await;
-    browser.until(&shows("#keys-state", "`ada` may not read")).await;
     browser.until(HAS_FIGURES).await;
     assert_eq!(browser.run(height).await, without_figures, "figures that arrive late move the buttons below them");
+    browser.until("document.querySelector('#backup').hidden && document.querySelector('#data-tab').hidden").await;
+    browser.click("#keys-tab").await;
+    browser.until(&shows("#keys-state", "`ada` may not read")).await;
     browser.fill("#prefix", "config/").await;
     browser.click("#search button").await;
     browser.until(&shows("#keys-state", "No keys")).await;
 
-    browser.click("#backup").await;
-    browser.until(&shows("#backup-state", "No backup")).await;
-
-    let token = secured.add_token("auditor", &["--viewer"]).await;
-    browser.click("#token").await;
-    browser.fill("#token-input", &token).await;
-    browser.click("#token-dialog button.primary").await;
-    browser.until(&shows("#keys-state", "No keys")).await;
+    let log_in = async |name: &str, permissions: &[&str]| {
+        let token = secured.add_token(name, permissions).await;
+        browser.click("#token").await;
+        browser.fill("#token-input", &token).await;
+        browser.click("#token-dialog button.primary").await;
+        browser.until("!document.querySelector('#token-dialog').open").await;
+    };
+    log_in("deploy", &["--write", "config/"]).await;
     browser.click("#new").await;
-    browser.fill("#key", "colour").await;
+    browser.fill("#key", "config/colour").await;
     browser.click("#save").await;
-    browser.until(&shows("#editor-state", "a viewer may only look")).await;
+    browser.until(&shows("#keys tbody", "colour")).await;
+
+    // A viewer is offered nothing that changes a key.
+    log_in("auditor", &["--viewer"]).await;
+    browser.until("document.querySelector('#new').hidden && !document.querySelector('#data-tab').hidden").await;
+    browser.click("#keys td a").await;
+    let buttons = "return [...document.querySelectorAll('#editor button:not([hidden])')].map(({ id }) => id)";
+    assert_eq!(browser.run(buttons).await, json!(["close"]));
+    browser.until("document.querySelector('#value').readOnly").await;
     browser.click("#close").await;
 
     // The page of the API has the same token, and its examples work as they are printed.

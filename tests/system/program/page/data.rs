@@ -1,12 +1,19 @@
-//! The data of a service in the console, as `docs/operating/state.md` describes it.
+//! The data, timers and events of a service in the console, as `docs/operating/console.md` describes them.
 
 use std::sync::Arc;
 
 use serde_json::json;
 
 use super::console::shows;
-use super::{Browser, ESCAPE, with_browser};
-use crate::program::state::queue;
+use super::{ARROW_DOWN, Browser, ENTER, ESCAPE, with_browser};
+use crate::program::state::{Example, queue};
+
+/// An expression for whether the first cell of a list has this text.
+pub(super) fn begins_with(list: &str, text: impl ToString) -> String {
+    format!("document.querySelector('{list} td')?.textContent === {}", json!(text.to_string()))
+}
+
+const NO_DIALOG: &str = "!document.querySelector('dialog[open]')";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a browser"]
@@ -16,66 +23,176 @@ async fn the_console_shows_why_a_job_is_stuck() {
 
 async fn stuck_job(browser: Arc<Browser>) {
     let mut jobs = queue(1).await;
-    for number in 4..=30 {
-        jobs.call("jobs.add", json!({ "task": format!("task {number}") })).await;
+    jobs.call("jobs.add", json!({ "task": r#"{"to":"ada","id":18446744073709551615}"# })).await;
+    for number in 5..=60 {
+        jobs.call("jobs.add", json!({ "task": format!("task {number} {}", "and so on ".repeat(50)) })).await;
     }
     browser.open(&jobs.machines.url(1)).await;
-    browser.until(&format!("{} && {}", shows("#fields", "jobs.open30"), shows("#rows thead", "attemptworker"))).await;
+    browser.until(&shows("#health", "The node serves")).await;
+    browser.until("document.querySelector('nav a[href=\"./queue\"]')").await;
+    browser.click("#data-tab").await;
+    browser.until(&format!("{} && {}", shows("#fields", "jobs.open60"), shows("#rows thead", "attemptworker"))).await;
     browser.until(&shows("#rows", r#""<img src=x onerror=alert(1)>\u001b[2J\u009b\u202e\n""#)).await;
     browser.until("!document.querySelector('main img') && document.querySelector('#rows .mark')").await;
-    browser
-        .until(&format!("{} && {}", shows("#timers", "in 10 min"), shows("#timers", r#"jobs.give_back {"number":1}"#)))
-        .await;
-    browser.until(&format!("{} && document.querySelector('#tail time')", shows("#tail", r#"{"added":30}"#))).await;
-    browser.until("document.querySelector('nav a[href=\"./queue\"]')").await;
 
-    browser.click("#rows td a").await;
-    browser
-        .until(&format!("{} && {}", shows("#row-value", "\"attempt\": 1"), shows("#row-timer", "jobs.give_back")))
-        .await;
-    browser.press(ESCAPE).await;
-    browser.until("!location.hash.includes('row')").await;
-    browser.click("#rows tr:nth-child(3) td a").await;
-    browser.until(&shows("#row-state", "only its beginning")).await;
-    browser.press(ESCAPE).await;
+    details(&browser).await;
     pages(&browser).await;
-
-    browser.resize(390, 844).await;
-    browser.run("document.querySelector('#token').hidden = false").await;
-    let sizes = "return [innerWidth, document.documentElement.scrollWidth <= innerWidth, \
-        document.querySelector('.bar').offsetHeight < 70]";
-    assert_eq!(browser.run(sizes).await, json!([390, true, true]), "the page fits a phone, and its bar one line");
+    idempotency_keys(&browser).await;
+    released_addresses(&browser, &jobs.machines.url(1)).await;
+    sizes(&browser, &jobs.machines.url(1)).await;
 
     // The browser notes each answer that is an error, and nothing else has gone wrong.
-    assert!(browser.console().await.iter().all(|line| line.contains("backup.state.rows - Failed to load")));
-    // The reloaded page has figures only after its second sample, and without figures it marks none as old.
-    browser.until(&shows("#tiles", "/s")).await;
+    for line in browser.console().await {
+        assert!(line.contains("backup.state.rows - Failed to load"), "{line}");
+    }
+    // A page has figures only after its second sample, and without figures it marks none as old.
+    browser.open(&format!("{}/#table=jobs.open", jobs.machines.url(1))).await;
+    browser.until(&format!("{} && {}", shows("#tiles", "/s"), begins_with("#rows", 1))).await;
     jobs.machines.kill(1).await;
-    browser
-        .until(&format!("{} && {}", shows("#figures-age", "are old"), shows("#data-state", "cannot be read now")))
-        .await;
+    browser.until(&shows("#state-note", "cannot be read now")).await;
+    browser.until(&shows("#figures-age", "are old")).await;
     browser.until("document.querySelector('#rows td').checkVisibility()").await;
+    browser.until("document.querySelector('#cluster-tab.bad')").await;
+}
+
+/// The details of rows, by mouse and by keyboard.
+async fn details(browser: &Browser) {
+    browser.click("#rows td:last-child").await;
+    browser.until(&shows("#row-value", "\"attempt\": 1")).await;
+    browser.until(&shows("#row-facts", "jobs.give_back")).await;
+    browser.press(ESCAPE).await;
+    browser.until("!location.hash.includes('row') && document.activeElement.textContent === '1'").await;
+
+    browser.press(&format!("{ARROW_DOWN}{ARROW_DOWN}{ENTER}")).await;
+    browser.until(&shows("#row-state", "only its beginning")).await;
+    browser.run("history.back()").await;
+    browser.until(&format!("{NO_DIALOG} && location.hash === '#page=data'")).await;
 }
 
 async fn pages(browser: &Browser) {
-    let first_key_is = |key: u32| format!("document.querySelector('#rows td')?.textContent === '{key}'");
     // The large third row fills the first page.
-    for (button, first_key) in [("#rows-next", 4), ("#rows-next", 24), ("#rows-previous", 4), ("#rows-previous", 1)] {
+    for (button, first_key) in [("#rows-next", 4), ("#rows-next", 54), ("#rows-previous", 4), ("#rows-first", 1)] {
         browser.click(button).await;
-        browser.until(&first_key_is(first_key)).await;
+        browser.until(&begins_with("#rows", first_key)).await;
     }
+    browser.run("history.back()").await;
+    browser.until(&begins_with("#rows", 4)).await;
+
+    // JSON within a text has no backslashes, and all its digits.
+    browser.until(&shows("#rows", r#"{"to":"ada","id":18446744073709551615}"#)).await;
+    browser.click("#rows td a").await;
+    browser.until(&shows("#row-value", "{\n    \"to\": \"ada\",\n    \"id\": 18446744073709551615\n  }")).await;
+    browser.click("#row-unfold").await;
+    browser.until(&shows("#row-value", r#""{\"to\":\"ada\""#)).await;
+    browser.press(ESCAPE).await;
+    browser.until("!location.hash.includes('row')").await;
+
     browser.fill("#jump-key", "seventeen").await;
     browser.click("#jump button").await;
     browser.until(&shows("#rows-state", "`seventeen` is not a key of `jobs.open`")).await;
     browser.fill("#jump-key", "17").await;
     browser.click("#jump button").await;
-    browser.until(&first_key_is(17)).await;
+    browser.until(&begins_with("#rows", 17)).await;
 
-    // The address keeps the place, and the node the events.
+    // The address keeps the place, and so does the tab.
     browser.run("document.body.dataset.old = true; location.reload()").await;
-    browser.until(&format!("!document.body.dataset.old && {}", first_key_is(17))).await;
-    browser.until(&shows("#tail", r#"{"added":30}"#)).await;
-    browser.fill("#timer-key", "2").await;
-    browser.click("#find-timer button").await;
-    browser.until(&shows("#timers-state", "No timer has this key")).await;
+    browser.until(&format!("!document.body.dataset.old && {}", begins_with("#rows", 17))).await;
+    browser.click("#timers-tab").await;
+    browser.until(&format!("{} && {}", shows("#timers", "in 10 min"), shows("#timers", r#"{"number":1}"#))).await;
+    browser.click("#data-tab").await;
+    browser.until("location.hash === '#table=jobs.open&from=17'").await;
+}
+
+async fn idempotency_keys(browser: &Browser) {
+    browser.click("#fields a[href='#idempotency=']").await;
+    browser.until(&shows("#uses-state", "Enter the idempotency key")).await;
+    browser.fill("#use-key", &format!("first job{ENTER}")).await;
+    browser.until(&format!("{} && {}", begins_with("#uses", "jobs.add"), shows("#uses td:last-child", "1"))).await;
+    browser.fill("#use-key", &format!("second job{ENTER}")).await;
+    browser.until(&shows("#uses-state", "No command has used this key")).await;
+}
+
+/// Each form of address that release 0.1.5 has written.
+async fn released_addresses(browser: &Browser, url: &str) {
+    let is_seen = |selector: &str, text: &str| {
+        format!("document.querySelector('{selector}').checkVisibility() && {}", shows(selector, text))
+    };
+    for (fragment, expected) in [
+        ("table=jobs.free", begins_with("#rows", 2)),
+        ("table=jobs.open&from=17&reverse=1", is_seen("#rows tbody", "16task 16")),
+        ("table=jobs.open&prefix=17", is_seen("#jump", "Prefix") + "&& document.querySelector('#jump-key').value"),
+        ("table=jobs.open&row=1", is_seen("#row-value", "print")),
+        ("table=jobs.open&timer=1&row=1", is_seen("#row-value", "print")),
+        ("field=jobs.added", is_seen("#row-value", "60")),
+        ("timer=1", is_seen("#timers", "jobs.give_back")),
+        ("table=jobs.open&timer=2", is_seen("#timers-state", "No timer has this key")),
+    ] {
+        browser.open("about:blank").await;
+        browser.open(&format!("{url}/#{fragment}")).await;
+        browser.until(&expected).await;
+    }
+}
+
+async fn sizes(browser: &Browser, url: &str) {
+    browser.resize(1440, 900).await;
+    browser.open(&format!("{url}/#table=jobs.open&from=4")).await;
+    browser.until(&begins_with("#rows", 4)).await;
+    let in_sight = "const rows = [...document.querySelectorAll('#rows tbody tr')];
+        const boxes = rows.map((row) => row.getBoundingClientRect());
+        return boxes.filter(({ bottom, right }) => bottom <= innerHeight && right <= innerWidth).length";
+    let rows = browser.run(in_sight).await;
+    assert!(rows.as_u64() >= Some(20), "the first screen has only {rows} whole rows");
+
+    browser.resize(390, 844).await;
+    browser.run("document.querySelector('#token').hidden = false").await;
+    for (fragment, selector) in [
+        ("page=cluster", "#members li"),
+        ("page=timers", "#timers td"),
+        ("page=events", "#events td"),
+        ("idempotency=first+job", "#uses td"),
+        ("table=jobs.open&where=task+contains+and+so+on+and+so+on+and+so+on+and+so+on+and+so+on", "#save-csv"),
+        ("table=jobs.open&row=5", "#row-value"),
+    ] {
+        browser.open(&format!("{url}/#{fragment}")).await;
+        browser.until(&format!("document.querySelector('{selector}')?.checkVisibility()")).await;
+        browser.assert_fits_width(fragment).await;
+    }
+    let unnamed = "const fields = [...document.querySelectorAll('input, select')];
+        return fields.filter((field) => !field.labels.length && !field.ariaLabel).map(({ id }) => id)";
+    assert_eq!(browser.run(unnamed).await, json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
+async fn timers_and_events_have_more_than_one_page() {
+    with_browser(timers_and_events).await;
+}
+
+async fn timers_and_events(browser: Arc<Browser>) {
+    let jobs = Example::start("jobs", 1).await;
+    for number in 1..=60 {
+        jobs.call("jobs.add", json!({ "task": "print" })).await;
+        jobs.call("jobs.take", json!({ "seconds": 3600 + number })).await;
+    }
+    browser.open(&format!("{}/#page=timers", jobs.machines.url(1))).await;
+    browser.until(&format!("{} && {}", begins_with("#timers", 1), shows("#timers-facts", "60 pending"))).await;
+    browser.click("#timers-next").await;
+    browser.until(&format!("{} && document.querySelector('#timers-next').disabled", begins_with("#timers", 51))).await;
+    browser.click("#timers td a").await;
+    browser.until(&shows("#row-value", "\"number\": 51")).await;
+    browser.press(ESCAPE).await;
+    browser.until(NO_DIALOG).await;
+    browser.click("#only-failed").await;
+    browser.until(&shows("#timers-state", "No failed timers")).await;
+
+    let newest_is = |event: &str| format!("document.querySelector('#events td:last-child')?.textContent === '{event}'");
+    browser.click("#events-tab").await;
+    browser.until(&newest_is(r#"{"taken":60}"#)).await;
+    for event in [r#"{"taken":35}"#, r#"{"taken":10}"#] {
+        browser.click("#events-next").await;
+        browser.until(&newest_is(event)).await;
+    }
+    browser.run("history.back()").await;
+    browser.until(&newest_is(r#"{"taken":35}"#)).await;
+    assert_eq!(browser.console().await, Vec::<String>::new());
 }

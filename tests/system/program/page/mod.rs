@@ -5,6 +5,7 @@ mod balanced;
 mod browser;
 mod console;
 mod data;
+mod filter;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 const TAB: &str = "\u{e004}";
 const ENTER: &str = "\u{e007}";
 const ESCAPE: &str = "\u{e00c}";
+const ARROW_DOWN: &str = "\u{e015}";
 
 /// Which methods and types the page shows.
 const SHOWN: &str = "const articles = [...document.querySelectorAll('article')];

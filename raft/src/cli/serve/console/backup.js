@@ -2,8 +2,6 @@
 // Downloads a backup. The browser holds it until it is complete, so an incomplete one never becomes a file.
 
 const BACKUP_BYTES_MAX = 2 ** 30;
-/** How long the browser has to begin saving the file. */
-const SAVE_MS = 60000;
 
 function fromBase64(text) {
   const letters = atob(text);
@@ -27,9 +25,7 @@ async function downloadBackup() {
       say(`${size(bytes)} so far…`);
     });
     const { header, state_check: check } = begun;
-    const href = URL.createObjectURL(new Blob(pieces, { type: "application/octet-stream" }));
-    element("a", { href, download: `${header.cluster}-${header.revision}.backup` }).click();
-    setTimeout(() => URL.revokeObjectURL(href), SAVE_MS);
+    saveFile(`${header.cluster}-${header.revision}.backup`, "application/octet-stream", pieces);
     const done = `Downloaded revision ${header.revision} from node ${header.node}, ${size(bytes)}.`;
     if (check && check.agreement !== "agreed") say(`${done} No majority shares the state of that node.`, "quiet bad");
     else say(done);

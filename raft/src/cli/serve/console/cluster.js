@@ -7,6 +7,7 @@ const PROBE_MS = 1500;
 const PROBLEM_MS = 30000;
 /** How many requests in a row must fail behind a load balancer, which may still send some to a dead node. */
 const BALANCED_TRIES = 4;
+const CHANGES_MAX = 100;
 
 let cluster = null;
 /** The nodes that have answered at this URL, by id: the problem of each, and when it has said so. */
@@ -93,33 +94,25 @@ function compare(before, now) {
 function report(text) {
   const now = new Date();
   const time = element("time", { dateTime: now.toISOString(), textContent: now.toLocaleTimeString() });
-  $("#events").prepend(element("li", {}, time, text));
-  while ($("#events").children.length > EVENTS_MAX) $("#events").lastChild.remove();
-  $("#no-events").hidden = true;
-}
-
-/** Screen readers repeat a status whenever it is set. */
-function announce(status, className, textContent) {
-  if (status.textContent !== textContent) Object.assign(status, { className, textContent });
+  $("#changes").prepend(element("li", {}, time, text));
+  while ($("#changes").children.length > CHANGES_MAX) $("#changes").lastChild.remove();
+  $("#no-changes").hidden = true;
 }
 
 function showHealth(className, text) {
   announce($("#health"), `health ${className}`, text);
-  document.title = `${className === "good" ? "" : "! "}${cluster?.cluster ?? TITLE}`;
-}
-
-/** Replaces the children of an element unless they look the same, so that links keep the focus. */
-function update(parent, children) {
-  if (children.map((it) => it.outerHTML).join("") !== parent.innerHTML) parent.replaceChildren(...children);
+  // The other pages show only that there is something to look at.
+  Object.assign($("#cluster-tab"), { className, title: text });
+  showTitle();
 }
 
 /** Shows what is known now. What a node has said before it fell silent is not. */
-function show() {
+function showCluster() {
   const probed = (it) => ({ ...it, reachable: !outage.reasons.has(it.id), reason: outage.reasons.get(it.id) });
   const members = (cluster?.members ?? []).map((it) => outage ? probed(it) : it);
   const link = ({ url }) => element("li", {}, element("a", { href: url, textContent: url }));
   update($("#members"), answers ? members.map(memberCard) : lastMembers.filter(({ id, url }) => url && id !== ownId()).map(link));
-  $("#backup").hidden = isAlone;
+  $("#backup").hidden = isAlone || isStateClosed();
   if (!answers) {
     showLive("bad", "No connection");
     showHealth("bad", `${isBalanced() ? "No node answers at this URL" : "This node does not answer"}, so the state of the cluster is unknown`);
@@ -138,9 +131,6 @@ function show() {
     $("#title").textContent = ownId() === null ? cluster.cluster : `${cluster.cluster}, node ${ownId()}`;
   }
 }
-
-/** Whether a call was refused because its caller is unknown, or may not make it. */
-const isRefusal = ({ code }) => code === "unauthenticated" || code === "permission_denied";
 
 function showLive(className, text) {
   announce($("#live"), `live ${className}`, text);
@@ -162,7 +152,7 @@ async function followStatus() {
     for (let tries = isBalanced() ? BALANCED_TRIES : 1; tries > 0 && !hasAnswered; tries--) hasAnswered = await readStatus();
     if (answers !== hasAnswered) report(hasAnswered ? "The connection is back" : "The connection is lost");
     answers = hasAnswered;
-    show();
+    showCluster();
     await pauseAbout(RETRY_MS);
   }
 }
@@ -174,7 +164,7 @@ async function followOutage() {
       const found = await call("rsm.overview", { id: cluster.node, probe_ms: PROBE_MS }).catch(() => null);
       if (found && cluster?.leader === null) {
         outage = { node: found.status.id, reasons: new Map(found.unreachable.map(({ id, reason }) => [id, reason])) };
-        show();
+        showCluster();
       }
     }
     await pause(RETRY_MS);
@@ -191,7 +181,7 @@ async function followCluster() {
         lastMembers = list.members;
         if (list.leader !== null) outage = null;
         needsToken = false;
-        show();
+        showCluster();
       });
     } catch (error) {
       // A server without replication has no members.
@@ -201,7 +191,21 @@ async function followCluster() {
       if (needsToken) $("#token").hidden = false;
     }
     cluster = outage = null;
-    show();
+    showCluster();
     await pause(RETRY_MS);
   }
 }
+
+/** @type {Page} It follows the cluster also while another page is open, so that its curves and changes have no gaps. */
+const clusterPage = {
+  name: "cluster",
+  title: "Cluster",
+  claims: () => false,
+  setUp() {
+    $("#backup").addEventListener("click", downloadBackup);
+    followCluster();
+    followStatus();
+    followOutage();
+    followMetrics();
+  },
+};

@@ -1,182 +1,257 @@
 
-// The tables, rows and timers of the service. The address holds what is open, as in `#table=jobs.open&row=17`.
+// The page of the data: the tables and fields at the side, the rows of one table, and the details of one row.
 
-const PAGE_ROWS = 20;
-const PAGE_TIMERS = 10;
-/** How much of a value the node sends for a list, and for the dialog of one row. */
+/** How much of a value the node sends for a list. */
 const LISTED_BYTES = 4096;
-const OPENED_BYTES = 256 * 1024;
 /** Values with more fields than this share one column. */
-const COLUMNS_MAX = 8;
+const COLUMNS_MAX = 40;
 
-const place = () => new URLSearchParams(location.hash.slice(1));
-
-/** The address with these parameters changed. `null` removes one. */
-function linkTo(changes, parameters = place()) {
-  for (const [name, value] of Object.entries(changes)) {
-    if (value === null) parameters.delete(name);
-    else parameters.set(name, value);
-  }
-  return `#${parameters}`;
-}
-
-let fields = [];
+/** @param {Field} field */
 const hasRows = ({ kind }) => kind !== "value";
-/** The table or the map whose rows are shown: the one in the address, or else the first. */
-const openTable = () => place().get("table") ?? fields.find(hasRows)?.name;
 
-function fieldRow(field) {
-  const { name, kind, rows, bytes, preview = "" } = field;
-  const href = hasRows(field) ? linkTo({ table: name }, new URLSearchParams()) : linkTo({ field: name });
-  const link = element("a", { href, textContent: escapeHidden(name) });
-  if (name === openTable()) link.setAttribute("aria-current", "true");
-  const amount = (textContent) => element("td", { className: "amount", textContent });
-  return element("tr", {}, cell(link), amount(rows?.toLocaleString("en") ?? ""),
-    amount(bytes === undefined ? "" : size(bytes)),
-    kind === "value" ? cell(escapeHidden(preview)) : cell(element("span", { className: "aside", textContent: kind })));
+/**
+ * The table or the map in the address, which may leave out the service, or else the first one.
+ * @returns {Field | undefined}
+ */
+function openTable() {
+  const tables = outline.fields.filter(hasRows);
+  const name = address().get("table");
+  if (name === null) return tables[0];
+  const withPath = tables.filter((table) => table.name.slice(table.name.indexOf(".") + 1) === name);
+  // The outline does not list every table, so the node decides whether another one exists.
+  return tables.find((table) => table.name === name) ?? (withPath.length === 1 ? withPath[0] : { name, kind: "table" });
 }
 
-/** Shows the fields of the state, and returns a sentence about the rest of it. */
-async function showFields() {
-  const reply = await readState("tables");
-  fields = reply.fields;
-  update($("#fields tbody"), fields.map(fieldRow));
-  $("#fields").hidden = fields.length === 0;
-  $("#browser").hidden = openTable() === undefined;
-  const timers = reply.timers.reduce((total, { pending, failed }) => total + pending + failed, 0);
-  return `Revision ${reply.revision}, with ${counted(timers, "timer")} and ${counted(reply.idempotency_keys, "idempotency key")}.`
-    + (fields.length === 0 ? " The state has no fields that serde saves." : "")
-    + (reply.more ? " It has more fields than these." : "");
+/** @typedef {{table: string, from?: string, prefix?: string, reverse: boolean}} RowRange */
+
+/** @returns {RowRange} The rows that the address names, apart from its filter and its page. */
+function selection() {
+  const { from, prefix, reverse } = Object.fromEntries(address());
+  return { table: openTable().name, from, prefix, reverse: reverse !== undefined };
 }
 
-/** The fields of these rows, if each can have a column. Otherwise `null`. */
+/** @param {Changes} changes Shows other rows of the open table, from their first page. */
+const select = (changes) => go(linkTo({ page: null, table: openTable().name, cursor: null, ...changes }));
+
+function showFields() {
+  const item = (href, name, fact, isOpen) => {
+    const link = element(
+      "a",
+      { href, title: name, ariaCurrent: isOpen ? "true" : null },
+      element("span", { textContent: oneLine(name) }),
+      element("span", { className: "aside", textContent: oneLine(fact) }),
+    );
+    return element("li", {}, link);
+  };
+  const group = (title, items) =>
+    items.length === 0 ? [] : [element("h2", { textContent: title }), element("ul", {}, ...items)];
+  const openName = isFindingKey() ? undefined : openTable()?.name;
+  const tableItem = ({ name, rows }) =>
+    item(newLink({ table: name }), name, rows?.toLocaleString("en") ?? "", name === openName);
+  const valueItem = ({ name, preview = "" }) => item(linkTo({ field: name }), name, preview, false);
+  const keys = item(
+    newLink({ idempotency: "" }),
+    "Idempotency keys",
+    outline.idempotency_keys.toLocaleString("en"),
+    isFindingKey(),
+  );
+  update($("#fields"), [
+    ...group("Tables", outline.fields.filter(hasRows).map(tableItem)),
+    ...group("Values", outline.fields.filter((field) => !hasRows(field)).map(valueItem)),
+    ...group("Calls", [keys]),
+  ]);
+  $("#revision").textContent =
+    `Revision ${brief(outline.revision)}.${outline.more ? " The state has more fields than these." : ""}`;
+}
+
+/** @param {Row} row */
+const isWhole = (row) => row.cut === undefined && row.error === undefined;
+
+/**
+ * The fields of these rows, if each can have a column. Otherwise `null`.
+ * @param {Row[]} rows
+ */
 function columnsOf(rows) {
-  const values = rows.filter(({ cut, error }) => cut === undefined && error === undefined).map(({ value }) => value);
+  const values = rows.filter(isWhole).map(({ value }) => value);
   // The rows of a set have no value.
   if (rows.length === values.length && values.every((value) => value === null)) return [];
-  if (values.length === 0 || !values.every(isRecord)) return null;
+  if (values.length === 0 || !values.every((value) => kindOf(value) === "record")) return null;
   const names = [...new Set(values.flatMap(Object.keys))];
   return names.length <= COLUMNS_MAX && names.length > 0 ? names : null;
 }
 
+/**
+ * @param {Row} row
+ * @param {string[] | null} columns
+ */
 function valueCells({ value, cut, error }, columns) {
-  const wide = (...children) => [element("td", { colSpan: columns?.length || 1 }, ...children)];
-  if (error !== undefined) return wide(element("span", { className: "bad", textContent: escapeHidden(error) }));
-  if (cut !== undefined) return wide(shortened(escapeHidden(cut)), element("span", { className: "mark", textContent: "cut" }));
-  if (columns === null) return wide(brief(value));
-  return columns.map((name) => cell(Object.hasOwn(value, name) ? brief(value[name]) : ""));
+  if (error !== undefined) return [element("span", { className: "bad", textContent: oneLine(error) })];
+  if (cut !== undefined) return [element("span", {}, mark("cut"), " ", oneLine(cut))];
+  if (columns === null) return [briefElement(value)];
+  return columns.map((name) => (Object.hasOwn(value, name) ? briefElement(value[name]) : ""));
 }
 
-const rowPages = new Pager("rows", () => showRows());
-/** Counts the reads of each list, so that a late answer does not replace a newer one. */
-const reads = { rows: 0, timers: 0, row: 0 };
+/** @param {string} link The address of a row or a field. Closing its dialog then goes back in the history. */
+const openOverList = (link) => go(link, { ...history.state, isOverList: true });
 
-async function showRows() {
-  const table = openTable();
-  if (table === undefined) return;
-  const read = ++reads.rows;
-  const { from, prefix, reverse } = Object.fromEntries(place());
-  const wanted = { table, from, prefix, reverse: reverse !== undefined, cursor: rowPages.cursor };
-  const page = await readState("rows", { ...wanted, limit: PAGE_ROWS, value_bytes: LISTED_BYTES }).catch((error) => error);
-  if (read !== reads.rows) return;
-  const { rows = [], next = null } = page;
+/** @param {Row[]} rows */
+function showRows(rows) {
   const columns = columnsOf(rows);
-  const keyCell = ({ key }) => cell(element("a", { href: linkTo({ table, row: JSON.stringify(key) }), textContent: brief(key) }));
-  $("#rows-title").textContent = escapeHidden(table);
-  $("#reverse").hidden = fields.find(({ name }) => name === table)?.kind === "map";
-  $("#rows").hidden = rows.length === 0;
-  update($("#rows thead tr"), ["Key", ...columns ?? ["Value"]].map((name) => element("th", { textContent: shortened(escapeHidden(name)) })));
-  update($("#rows tbody"), rows.map((row) => element("tr", {}, keyCell(row), ...valueCells(row, columns))));
-  rowPages.setNext(next);
-  if (page instanceof Error) announce($("#rows-state"), "bad", escapeHidden(page.message));
-  else announce($("#rows-state"), "", rows.length === 0 && next === null ? "No rows." : "");
+  const line = (row) => {
+    const cells = [brief(row.key), ...valueCells(row, columns)];
+    if (row.key === null && row.error !== undefined) return { cells };
+    const href = linkTo({ page: null, table: openTable().name, row: JSON.stringify(row.key) });
+    return { cells, href, open: () => openOverList(href) };
+  };
+  showGrid($("#rows"), ["Key", ...(columns ?? ["Value"])], rows.map(line));
 }
 
-const callText = ({ method, arguments: given }) => `${escapeHidden(method)} ${brief(given)}`;
+const rowPager = new Pager("rows");
+/** The selection that the form shows. It is written only when this changes, so that what is being typed stays. */
+let selectionInForm = "";
 
-const timerPages = new Pager("timers", () => showTimers());
-
-async function showTimers() {
-  const read = ++reads.timers;
-  const wanted = { key: place().get("timer"), cursor: timerPages.cursor, limit: PAGE_TIMERS };
-  const page = await readState("timers", wanted).catch((error) => error);
-  if (read !== reads.timers) return;
-  const { timers = [], next = null, now } = page;
-  const timerRow = (timer) => element("tr", {}, element("td", { className: "due" }, ...dueParts(timer, now)),
-    cell(shortened(escapeHidden(timer.key))), cell(callText(timer)));
-  $("#timers").hidden = timers.length === 0;
-  update($("#timers tbody"), timers.map(timerRow));
-  timerPages.setNext(next);
-  if (page instanceof Error) announce($("#timers-state"), "bad", escapeHidden(page.message));
-  else announce($("#timers-state"), "", timers.length > 0 ? "" : wanted.key === null ? "No timers." : "No timer has this key.");
+/** @param {Field} table */
+function showTableHead({ name, kind, rows, bytes }) {
+  $("#rows-title").textContent = oneLine(name);
+  $("#rows-facts").textContent =
+    (rows === undefined ? "" : counted(rows, "row")) + (bytes === undefined ? "" : `, ${size(bytes)}`);
+  $("#reverse").hidden = kind === "map";
+  if (selectionInForm === JSON.stringify(selection())) return;
+  selectionInForm = JSON.stringify(selection());
+  const { from, prefix, reverse } = selection();
+  $("#jump-mode").value = prefix === undefined ? "from" : "prefix";
+  $("#jump-key").value = prefix ?? from ?? "";
+  $("#reverse input").checked = reverse;
 }
 
-/** Says what the dialog shows of a row: a class and a sentence. */
-function rowState(row) {
-  if (row === null) return ["bad", "There is no such row."];
-  if (row.error !== undefined) return ["bad", escapeHidden(row.error)];
-  if (row.cut !== undefined) return ["", "This is only its beginning. The commands `state get` and `state export` print all of it."];
-  return ["", ""];
+async function showTable() {
+  const table = openTable();
+  $("#table-view").classList.toggle("bare", table === undefined);
+  if (table === undefined) {
+    showGrid($("#rows"), [], []);
+    return explainEmpty(
+      "rows",
+      undefined,
+      outline.fields.length === 0 ? "The state has no fields that serde saves." : "The state has no tables.",
+    );
+  }
+  showTableHead(table);
+  showConditions();
+  if (conditions().length > 0) return showFiltered();
+  const page = await readAddressed("rows", {
+    ...selection(),
+    cursor: address().get("cursor"),
+    limit: PAGE_ITEMS,
+    value_bytes: LISTED_BYTES,
+  });
+  if (page === null) return;
+  const { rows = [], next = null, mistake } = page;
+  showRows(rows);
+  suggestFields(table.name, rows);
+  rowPager.show(next);
+  explainEmpty("rows", mistake, next === null ? "No rows." : "No rows so far. The next page may have some.");
+}
+
+/** Whether the dialog shows what the address names, so that closing it changes the address. */
+let isRowOpen = false;
+
+function closeRow() {
+  isRowOpen = false;
+  closeDetails();
 }
 
 /** Shows the row or the field that the address names, with the timers that have the same key as the row. */
 async function showOpenedRow() {
-  const { row: key, field } = Object.fromEntries(place());
-  const read = ++reads.row;
-  if (key === undefined && field === undefined) return $("#row-dialog").close();
-  const wanted = field === undefined ? { table: openTable(), key } : { table: field };
-  const reply = await readState("get", { ...wanted, value_bytes: OPENED_BYTES }).catch((error) => error);
-  // A timer's key is a text, so that of a row loses its quotes.
-  const timerKey = typeof reply.row?.key === "string" ? reply.row.key : key;
-  const { timers = [], now } = key === undefined ? {} : await readState("timers", { key: timerKey }).catch(() => ({}));
-  if (read !== reads.row) return;
+  const { row: key, field } = Object.fromEntries(address());
+  if (key === undefined && field === undefined) return;
+  const wanted = field === undefined ? { table: openTable()?.name ?? "", key } : { table: field };
+  const wasOpen = isRowOpen;
+  const reply = await readAddressed("get", { ...wanted, value_bytes: OPENED_BYTES });
+  if (reply === null) return;
   const { row = null } = reply;
-  const [className, sentence] = reply instanceof Error ? ["bad", escapeHidden(reply.message)] : rowState(row);
-  const text = row === null || row.error !== undefined ? "" : row.cut ?? JSON.stringify(row.value, null, 2);
-  $("#row-title").textContent = shortened(escapeHidden([wanted.table, wanted.key].join(" ").trim()));
-  announce($("#row-state"), `quiet ${className}`, sentence);
-  announce($("#row-value"), "", visible(text));
-  const timerLine = (timer) => element("span", { className: "fact" }, "A timer with this key calls ",
-    element("code", { textContent: callText(timer) }), ": ", ...dueParts(timer, now));
-  update($("#row-timer"), timers.map(timerLine));
-  if (!$("#row-dialog").open) $("#row-dialog").showModal();
+  // A timer's key is a text, so that of a row loses its quotes.
+  const timerKey = typeof row?.key === "string" ? row.key : key;
+  const found = key === undefined ? {} : await readAddressed("timers", { key: timerKey });
+  // An answer that was on its way must not open the dialog again.
+  if (found === null || (wasOpen && !$("#row-dialog").open)) return;
+  const timerFact = (timer) =>
+    element(
+      "p",
+      { className: "quiet" },
+      "A timer with this key calls ",
+      element("code", { textContent: `${oneLine(timer.method)} ${brief(timer.arguments)}` }),
+      ": ",
+      dueDate(timer),
+      " ",
+      dueState(timer, found.now),
+    );
+  const mistake = reply.mistake ?? (row === null ? "There is no such row." : row.error && escapeHidden(row.error));
+  isRowOpen = true;
+  showDetails({
+    title: [wanted.table, wanted.key].join(" ").trim(),
+    value: row !== null && isWhole(row) ? row.value : undefined,
+    cut: row?.cut,
+    mistake,
+    facts: (found.timers ?? []).map(timerFact),
+  });
 }
 
-/** What decides the pages of a list. If that changes, the list begins again. */
-const listed = { rows: null, timers: null };
-
-/** Puts what the address says into the forms. */
-function followAddress() {
-  const { from, prefix, reverse, timer } = Object.fromEntries(place());
-  const rows = JSON.stringify([openTable(), from, prefix, reverse]);
-  if (listed.rows !== rows) {
-    rowPages.rewind();
-    $("#jump-mode").value = prefix === undefined ? "from" : "prefix";
-    $("#jump-key").value = prefix ?? from ?? "";
-    $("#reverse input").checked = reverse !== undefined;
-  }
-  if (listed.timers !== timer) {
-    timerPages.rewind();
-    $("#timer-key").value = timer ?? "";
-  }
-  Object.assign(listed, { rows, timers: timer });
+function showData() {
+  return showState(() => {
+    showFields();
+    $("#table-view").hidden = isFindingKey();
+    $("#idempotency-view").hidden = !isFindingKey();
+    return Promise.all([isFindingKey() ? showUses() : showTable(), showOpenedRow()]);
+  });
 }
 
-function setUpForms() {
+function setUpData() {
+  setUpGrid($("#rows"));
+  setUpFilter();
+  setUpSaving();
+  setUpIdempotency();
   const jump = (event) => {
     event.preventDefault();
     const key = { [$("#jump-mode").value]: $("#jump-key").value || null };
-    location.hash = linkTo({ table: openTable(), from: null, prefix: null, ...key, reverse: $("#reverse input").checked ? "1" : null });
+    select({ from: null, prefix: null, ...key, reverse: $("#reverse input").checked ? "1" : null });
   };
   $("#jump").addEventListener("submit", jump);
   $("#reverse input").addEventListener("change", jump);
-  $("#find-timer").addEventListener("submit", (event) => {
+  $("#fields").addEventListener("click", (event) => {
+    const link = event.target.closest("a");
+    const isField = link !== null && new URLSearchParams(link.hash.slice(1)).has("field");
+    if (!isField || event.ctrlKey || event.metaKey || event.shiftKey) return;
     event.preventDefault();
-    location.hash = linkTo({ timer: $("#timer-key").value || null });
+    openOverList(link.hash);
   });
   $("#row-dialog").addEventListener("close", () => {
-    // An answer that is still on its way must not open the dialog again.
-    reads.row++;
-    history.replaceState(null, "", linkTo({ row: null, field: null }));
+    if (!isRowOpen || $("#row-dialog").open) return;
+    if (history.state?.isOverList) return history.back();
+    isRowOpen = false;
+    history.replaceState(null, "", linkTo({ page: address().has("table") ? null : "data", row: null, field: null }));
   });
 }
+
+/** @type {Page} */
+const dataPage = {
+  name: "data",
+  title: "Data",
+  claims(parameters) {
+    const has = (...names) => names.some((name) => parameters.has(name));
+    // A released address may name both a table and a timer. Choosing a table has dropped the timer, so that came last.
+    return has("row", "field") || (has("table", "from", "prefix", "reverse", "where", "idempotency") && !has("timer"));
+  },
+  setUp: setUpData,
+  open() {
+    if (!address().has("row") && !address().has("field")) closeRow();
+    if (conditions().length === 0) scan?.stop();
+    return showData();
+  },
+  refresh: showData,
+  leave() {
+    closeRow();
+    scan?.stop();
+  },
+  onToken: dropScan,
+  isClosed: isStateClosed,
+};

@@ -1,7 +1,7 @@
 
 "use strict";
 
-// All texts become text nodes, never HTML.
+// What all pages share: elements, calls, the theme and the token. All texts become text nodes, never HTML.
 
 const $ = (selector) => document.querySelector(selector);
 
@@ -15,13 +15,34 @@ const RETRY_MS = 1000;
 const SILENT_MS = 15000;
 /** A node that takes longer for its status counts as gone. */
 const STATUS_MS = 2500;
-const EVENTS_MAX = 100;
+/** How long the browser has to begin saving a file. */
+const SAVE_MS = 60000;
 const TITLE = document.title;
 
 function element(name, properties = {}, ...children) {
   const made = Object.assign(document.createElement(name), properties);
   made.append(...children);
   return made;
+}
+
+/** Sets the class and the text of a status. Screen readers repeat one whenever it is set, so only if it changes. */
+function announce(status, className, textContent) {
+  if (status.textContent !== textContent) Object.assign(status, { className, textContent });
+}
+
+/** Replaces the children of an element unless they look the same. The link with the focus keeps it. */
+function update(parent, children) {
+  if (children.map((child) => child.outerHTML).join("") === parent.innerHTML) return;
+  const focused = parent.contains(document.activeElement) ? document.activeElement.getAttribute("href") : null;
+  parent.replaceChildren(...children);
+  [...parent.querySelectorAll("a")].find((link) => link.getAttribute("href") === focused)?.focus({ preventScroll: true });
+}
+
+/** Has the browser save a file. */
+function saveFile(name, type, pieces) {
+  const href = URL.createObjectURL(new Blob(pieces, { type }));
+  element("a", { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), SAVE_MS);
 }
 
 /** Characters that a page would hide, or that would reorder the text around them. */
@@ -59,10 +80,13 @@ async function request(method, body, { headers: own = {}, signal = AbortSignal.t
   throw failure;
 }
 
+/** Whether a call was refused because its caller is unknown, or may not make it. */
+const isRefusal = ({ code }) => code === "unauthenticated" || code === "permission_denied";
+
 const call = async (method, body) => (await request(method, body)).json();
 
 /** Calls `take` with each item of a stream, until it ends. Throws unless it is complete. */
-async function follow(method, take, message = {}) {
+async function follow(method, take, message = {}, parse = JSON.parse) {
   const silence = new AbortController();
   const listen = () => setTimeout(() => silence.abort(), SILENT_MS);
   let timer = listen();
@@ -78,7 +102,7 @@ async function follow(method, take, message = {}) {
       const lines = (rest + value).split("\n");
       rest = lines.pop();
       for (const line of lines) {
-        const { item, end } = JSON.parse(line);
+        const { item, end } = parse(line);
         if (end?.error) throw Object.assign(new Error(end.error.message), { code: end.error.code });
         if (end) return;
         if (item !== undefined) take(item);
@@ -90,7 +114,7 @@ async function follow(method, take, message = {}) {
   }
 }
 
-// The page.
+// The bar.
 
 function setUpTheme() {
   const system = matchMedia("(prefers-color-scheme: dark)");
@@ -124,15 +148,4 @@ function setUpToken(onToken) {
     onToken();
   });
   $("#token").hidden = !token;
-}
-
-/** Starts the page. The part for the service calls this, with what it does when there is a new token. */
-function start(onToken = () => {}) {
-  setUpTheme();
-  setUpToken(onToken);
-  $("#backup").addEventListener("click", downloadBackup);
-  followCluster();
-  followStatus();
-  followOutage();
-  followMetrics();
 }
