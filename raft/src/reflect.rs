@@ -3,10 +3,14 @@
 //! `Serialize` drives its serializer through the whole value. [`Reflect`] stops after one level, and hands each child
 //! over as a trait object. So the code that uses it is not generic, and can skip a large field at no cost.
 
+mod by_hand;
 pub(crate) mod json;
 mod serializer;
+pub(crate) mod sort_key;
 
 use serde::Serialize;
+
+pub use self::by_hand::{Sorted, SortedMap, Struct, VisitEntry};
 
 /// A unit struct with this name stands for a table, which `rows::serde_context` hands over separately.
 pub(crate) const TABLE_MARKER: &str = "$traitwire::Table";
@@ -18,6 +22,11 @@ pub trait Reflect {
     /// # Errors
     /// If the visitor or the value's own code stops.
     fn reflect(&self, visitor: &mut dyn Visitor) -> Result<(), Stop>;
+
+    /// The value as a map that can be read from any key on, if it is one.
+    fn as_sorted_map(&self) -> Option<&dyn SortedMap> {
+        None
+    }
 }
 
 impl<T: Serialize + ?Sized> Reflect for T {

@@ -1,28 +1,30 @@
 //! The store as the `state` commands show it: a map of its keys, and one of its leases.
 
+use std::ops::Bound;
+
 use serde::{Serialize, Serializer};
 use traitwire::Version;
+use traitwire_raft::reflect::{Reflect, Sorted, SortedMap, Stop, Struct, VisitEntry};
 
 use super::KvState;
 
-#[derive(Serialize)]
-pub(super) struct Reflected<'a> {
-    keys: Keys<'a>,
-    leases: Leases<'a>,
-}
-
-impl<'a> Reflected<'a> {
-    pub(super) fn new(state: &'a KvState) -> Self {
-        Self { keys: Keys(state), leases: Leases(state) }
-    }
+pub(super) fn show_state(state: &KvState, show: &mut dyn FnMut(&dyn Reflect)) {
+    show(&Struct(&[("keys", &Sorted(Keys(state))), ("leases", &Leases(state))]));
 }
 
 struct Keys<'a>(&'a KvState);
 
-impl Serialize for Keys<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+impl SortedMap for Keys<'_> {
+    fn count(&self) -> usize {
+        self.0.names.len()
+    }
+
+    fn visit_from(&self, first: &str, visit: &mut VisitEntry<'_>) -> Result<(), Stop> {
         let state = self.0;
-        serializer.collect_map(state.names.iter().map(|key| (key.as_str(), Entry { state, key })))
+        for key in state.names.range::<str, _>((Bound::Included(first), Bound::Unbounded)) {
+            visit(key, &Entry { state, key })?;
+        }
+        Ok(())
     }
 }
 

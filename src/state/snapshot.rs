@@ -13,7 +13,7 @@ use traitwire_raft::backup::REVISION_JUMP_MIN;
 use traitwire_raft::reflect::Reflect;
 use traitwire_raft::rsm::{Digest, Snapshot};
 
-use super::reflected::Reflected;
+use super::reflected::show_state;
 use super::{KEY_OVERHEAD_BYTES, KvState, has_escapes};
 use crate::store::Found;
 
@@ -128,7 +128,7 @@ impl Snapshot for KvState {
     }
 
     fn reflect_state(&self, show: &mut dyn FnMut(&dyn Reflect)) {
-        show(&Reflected::new(self));
+        show_state(self, show);
     }
 
     /// No argument makes a command panic, so a store in memory needs no second copy.

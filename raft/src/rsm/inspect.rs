@@ -12,6 +12,7 @@ pub(crate) mod export;
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the simulator uses a part of this"))]
 pub(crate) mod facts;
 mod fields;
+mod filter;
 mod idempotency;
 mod maps;
 mod outline;
@@ -30,6 +31,7 @@ use serde_json::value::RawValue;
 use traitwire::{RpcError, RpcResult};
 
 use self::fields::Roots;
+use self::filter::Filter;
 use self::rows::{Page, Selection};
 use super::log::calendar::system_ms;
 use super::state::AppliedState;
@@ -106,20 +108,46 @@ impl DynRsm {
 struct EncodedPage {
     revision: Index,
     page: Page,
+    filter: Filter,
+    /// The longest JSON of a value that the filter tests.
+    read_bytes_max: usize,
+    /// The longest JSON of a value in the reply.
     value_bytes_max: usize,
 }
 
 impl EncodedPage {
     fn read(state: &AppliedState, name: &str, selection: Selection<'_>, value_bytes: Option<u32>) -> RpcResult<Self> {
+        let filter = match selection {
+            Selection::Range(args) => Filter::parse(&args.conditions)?,
+            Selection::Whole | Selection::Key(_) => Filter::default(),
+        };
+        let affordable_bytes = value_bytes_max(None, memory_limit());
         let value_bytes_max = value_bytes_max(value_bytes, memory_limit());
-        let page = with_limits(|| rows::read(&Roots::new(&*state.machine), name, selection, value_bytes_max))?;
-        Ok(Self { revision: state.position.index, page, value_bytes_max })
+        // A filter tests the whole value, however little of it the caller wants to see.
+        let read_bytes_max = if filter.is_empty() { value_bytes_max } else { affordable_bytes };
+        let page = with_limits(|| rows::read(&Roots::new(&*state.machine), name, selection, read_bytes_max))?;
+        Ok(Self { revision: state.position.index, page, filter, read_bytes_max, value_bytes_max })
     }
 
     fn decode(self) -> StateRowsReply {
         let Page { name: table, rows, next } = self.page;
-        StateRowsReply { revision: self.revision, table, rows: rows.into_json(self.value_bytes_max), next }
+        let rows = rows.into_json(self.read_bytes_max);
+        let scanned = if self.filter.is_empty() { None } else { u32::try_from(rows.len()).ok() };
+        let kept = rows.into_iter().filter_map(|row| self.filter.keep(row));
+        let rows = kept.map(|row| cut_after(self.value_bytes_max, row)).collect();
+        StateRowsReply { revision: self.revision, table, rows, next, scanned }
     }
+}
+
+/// Cuts the value of a row, if its JSON has more than `bytes_max`.
+fn cut_after(bytes_max: usize, row: StateRow) -> StateRow {
+    let json = row.cut.as_deref().unwrap_or(row.value.get());
+    let has_no_value = row.cut.is_none() && row.error.is_some();
+    if json.len() <= bytes_max || has_no_value {
+        return row;
+    }
+    let cut = json[..json.floor_char_boundary(bytes_max)].to_owned();
+    StateRow { value: Box::<RawValue>::default(), cut: Some(cut), ..row }
 }
 
 fn selection_for(args: &StateGetArgs) -> Selection<'_> {

@@ -140,7 +140,7 @@ pub struct StateRow {
 pub struct StateRowsArgs {
     /// The name of a table or a map.
     pub table: String,
-    /// The key at which to begin. In a map, it must exist.
+    /// The key at which to begin. In a map of a service, it must exist.
     #[serde(default)]
     pub from: Option<String>,
     /// Only keys that begin like this: with a text, or with the first parts of a tuple or a struct.
@@ -159,6 +159,13 @@ pub struct StateRowsArgs {
     /// A value with more bytes of JSON is cut. By default, it is cut only if the node has no room for it.
     #[serde(default)]
     pub value_bytes: Option<u32>,
+    /// Only the rows for which all of these hold, such as `attempts > 2` or `payload.to contains example.org`.
+    ///
+    /// A condition has a field, one of `=`, `!=`, `<`, `<=`, `>`, `>=` and `contains`, and a value. The field is a path
+    /// into the row's value, or it begins with `$key` or `$value`. The value is JSON, and a text needs no quotes.
+    /// `limit` counts the rows that are tested, so a page can be empty and still have a `next`.
+    #[serde(default, rename = "where", skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<String>,
 }
 
 /// A page of rows.
@@ -173,6 +180,9 @@ pub struct StateRowsReply {
     pub rows: Vec<StateRow>,
     /// The `cursor` of the next page. Null after the last row.
     pub next: Option<String>,
+    /// How many rows were tested for this page, if the call has `where`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scanned: Option<u32>,
 }
 
 /// Which timers to read.

@@ -317,3 +317,34 @@ async fn the_store_shows_its_keys_too() {
     let exported = store(&["state", "export"]).await;
     assert!(exported.iter().any(|line| line["key"] == "colour" && line["value"]["version"] == 1), "{exported:?}");
 }
+
+/// The store has more keys than one call may walk through.
+#[tokio::test(flavor = "multi_thread")]
+async fn any_key_of_a_large_store_is_found_and_listed() {
+    let machines = Machines::bootstrapped(1).await;
+    let url = machines.url(1);
+    let store = async |arguments: &[&str], input: &str| {
+        let arguments = [arguments, &["--endpoints", &url]].concat();
+        let ran = run(env!("CARGO_BIN_EXE_traitwire").into(), &arguments, input.as_bytes()).await;
+        assert_eq!(ran.code, exit::SUCCESS, "{ran:?}");
+        ran
+    };
+    let entry = |number: u32| json!({ "key": format!("k{number:06}"), "value": number.to_string() }).to_string();
+    let entries: Vec<String> = (0..101_000).map(entry).collect();
+    store(&["kv", "import", "-"], &entries.join("\n")).await;
+
+    assert_eq!(store(&["state", "get", "keys", "k100999"], "").await.lines()[0]["value"], "100999");
+    let rows = store(&["state", "list", "keys", "--prefix", "k10099"], "").await.lines();
+    assert_eq!(rows.len(), 10);
+    assert_eq!(rows[9]["key"], "k100999");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_tests_the_whole_value_and_the_reply_has_its_beginning() {
+    let jobs = queue(1).await;
+    let arguments = json!({ "table": "open", "where": ["task contains xxx", "attempt < 1"], "value_bytes": 20 });
+    let page = jobs.call("backup.state.rows", arguments).await;
+    assert_eq!(page["scanned"], 3);
+    assert_eq!(page["rows"].as_array().unwrap().len(), 1, "{page}");
+    assert_eq!(page["rows"][0]["cut"].as_str().unwrap().len(), 20, "{page}");
+}

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -162,6 +162,107 @@ fn pages_follow_each_other_in_any_range() {
 }
 
 #[test]
+fn a_key_in_quotes_is_another_key_than_its_contents() {
+    let map = BTreeMap::from([("q".to_owned(), 1), (r#""q""#.to_owned(), 2), (r#""r""#.to_owned(), 3)]);
+    for (typed, expected) in [("q", Some("1")), (r#""q""#, Some("1")), (r#""\"q\"""#, Some("2")), (r#""r""#, None)] {
+        let (rows, _) = read(&roots(&map), "shop", Selection::Key(typed)).unwrap();
+        assert_eq!(rows.first().map(|row| row.value.get()), expected, "{typed}");
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Busy {
+    sorted: BTreeMap<u16, String>,
+    hashed: HashMap<u16, String>,
+    table: Table<u16, String>,
+}
+
+impl Busy {
+    /// Removes the key if it is there, and else inserts it.
+    fn toggle(&mut self, key: u16, value: &str) {
+        if self.sorted.remove(&key).is_some() {
+            self.hashed.remove(&key);
+            self.table.remove(&key);
+        } else {
+            self.sorted.insert(key, value.to_owned());
+            self.hashed.insert(key, value.to_owned());
+            self.table.insert(key, value.to_owned());
+        }
+        // Another node has another order.
+        self.hashed = self.hashed.drain().collect();
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(48))]
+
+    #[test]
+    fn a_listing_has_each_untouched_row_once_whatever_happens_to_the_others(
+        name in "sorted|hashed|table",
+        initial in proptest::collection::btree_set(0..100_u16, 0..60),
+        changes in proptest::collection::vec(proptest::collection::vec(0..100_u16, 0..6), 0..20),
+        limit in 1..12_u32,
+    ) {
+        let mut busy = Busy::default();
+        for key in &initial {
+            busy.toggle(*key, "");
+        }
+        let mut untouched: BTreeSet<u16> = initial;
+        let mut changes = changes.into_iter();
+        let mut args = StateRowsArgs { table: name, limit: Some(limit), ..StateRowsArgs::default() };
+        let mut listed: Vec<u16> = Vec::new();
+        loop {
+            let (rows, next) = read(&roots(&busy), &args.table, Selection::Range(&args)).unwrap();
+            listed.extend(rows.iter().map(|row| row.key.get().parse::<u16>().unwrap()));
+            if next.is_none() {
+                break;
+            }
+            args.cursor = next;
+            for key in changes.next().unwrap_or_default() {
+                busy.toggle(key, "");
+                untouched.remove(&key);
+            }
+        }
+        proptest::prop_assert!(listed.is_sorted_by(|left, right| left < right), "{listed:?}");
+        listed.retain(|key| untouched.contains(key));
+        proptest::prop_assert_eq!(listed, Vec::from_iter(untouched));
+    }
+}
+
+#[test]
+fn large_values_of_an_unordered_map_fill_pages_without_gaps() {
+    // A page has room for eight of these.
+    let value = "x".repeat(PAGE_BYTES / 8);
+    let map: HashMap<u16, String> = (0..24).map(|key| (key, value.clone())).collect();
+    let mut args = StateRowsArgs { table: "shop".to_owned(), ..StateRowsArgs::default() };
+    let mut pages = Vec::new();
+    while pages.is_empty() || args.cursor.is_some() {
+        let page = rows::read(&roots(&map), "shop", Selection::Range(&args), usize::MAX).unwrap();
+        let keys: Vec<String> = page.rows.into_json(0).iter().map(|row| row.key.get().to_owned()).collect();
+        pages.push(keys);
+        args.cursor = page.next;
+    }
+    assert_eq!(pages.concat(), Vec::from_iter((0..24).map(|key| key.to_string())));
+    assert!(pages.len() <= 6, "{pages:?}");
+}
+
+#[test]
+fn the_listing_of_a_map_that_was_too_large_ends_with_an_error() {
+    let mut map: BTreeMap<usize, ()> = (0..=PLAIN_BUDGET.steps).map(|key| (key, ())).collect();
+    let mut args = StateRowsArgs { table: "shop".to_owned(), ..StateRowsArgs::default() };
+    let (rows, next) = read(&roots(&map), "shop", Selection::Range(&args)).unwrap();
+    assert_eq!(rows.len(), 50);
+
+    map.retain(|key, ()| *key < 60);
+    args.cursor = next;
+    let (rows, next) = read(&roots(&map), "shop", Selection::Range(&args)).unwrap();
+    assert_eq!(rows.len(), 10);
+
+    args.cursor = next;
+    assert_eq!(read(&roots(&map), "shop", Selection::Range(&args)).unwrap_err().code(), Code::OutOfRange);
+}
+
+#[test]
 fn each_mistake_gets_a_message_that_names_it() {
     let shop = shop();
     for (arguments, expected) in [
@@ -172,6 +273,7 @@ fn each_mistake_gets_a_message_that_names_it() {
         (json!({ "table": "orders", "cursor": "?" }), "`cursor` is not"),
         (json!({ "table": "seats", "prefix": "b" }), "`shop.seats` cannot be listed by the prefix `b`"),
         (json!({ "table": "seats", "prefix": "b" }), r#"from a whole key instead, such as {"row":"a","hall":1}"#),
+        (json!({ "table": "stock", "cursor": "50" }), "`cursor` is not"),
         (json!({ "table": "stock", "reverse": true }), "cannot be reversed"),
         (json!({ "table": "stock", "from": "b" }), "`shop.stock` has no key `b`"),
     ] {

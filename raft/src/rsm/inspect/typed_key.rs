@@ -11,10 +11,15 @@ use traitwire::log::Excerpt;
 use crate::reflect::json::quoted;
 
 /// The JSON that a typed key may stand for: itself if it is JSON, and then itself as a text.
+///
+/// A text in quotes has one reading only. Else the JSON of the key `q` would also name the key `"q"`.
 pub(super) fn readings(typed: &str) -> Vec<String> {
     let mut readings = Vec::new();
     if let Ok(json) = serde_json::from_str::<&RawValue>(typed) {
         readings.push(without_spaces(json.get()));
+        if json.get().starts_with('"') {
+            return readings;
+        }
     }
     readings.push(quoted(typed));
     readings
@@ -124,6 +129,7 @@ mod tests {
         let large = u128::MAX.to_string();
         for (typed, expected) in [
             ("ada", vec![r#""ada""#.to_owned()]),
+            (r#""ada""#, vec![r#""ada""#.to_owned()]),
             ("17", vec!["17".to_owned(), r#""17""#.to_owned()]),
             ("[1, 2]", vec!["[1,2]".to_owned(), r#""[1, 2]""#.to_owned()]),
             (&large, vec![large.clone(), quoted(&large)]),
