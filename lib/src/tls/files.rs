@@ -42,8 +42,8 @@ pub struct TlsFiles {
 /// The certificates of an application, for its servers and its clients.
 ///
 /// The files are read again when they change, so certificates, keys and CAs can be renewed without a restart.
-/// If the new files cannot be used, the old certificates stay in use, and the log says why. Open connections stay open,
-/// except those of callers whose certificates are no longer accepted.
+/// If the new files cannot be used, the old certificates stay in use, and the log and [`Tls::reload_error`] say why.
+/// Open connections stay open, except those of callers whose certificates are no longer accepted.
 ///
 /// ```no_run
 /// use std::path::PathBuf;
@@ -89,6 +89,8 @@ struct Shared {
     files: TlsFiles,
     purpose: Purpose,
     current: RwLock<Arc<Certificates>>,
+    /// Why `current` is not what the files contain.
+    reload_error: RwLock<Option<String>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -202,7 +204,8 @@ impl Tls {
         if purpose == Purpose::Peer {
             current.check_own(&files)?;
         }
-        let shared = Arc::new(Shared { files, purpose, current: RwLock::new(Arc::new(current)) });
+        let current = RwLock::new(Arc::new(current));
+        let shared = Arc::new(Shared { files, purpose, current, reload_error: RwLock::new(None) });
         let watched = Arc::downgrade(&shared);
         // Reading may block, even for long if the disk hangs, and no task may wait for that.
         let thread = std::thread::Builder::new().name("certificates".to_owned());
@@ -233,6 +236,12 @@ impl Tls {
     /// How many certificates the lists of the CAs revoke.
     pub fn revoked_count(&self) -> usize {
         self.current().revoked_count
+    }
+
+    /// Why the files, as they are now, cannot be used. Earlier certificates are in use then, a new revocation has no
+    /// effect, and the next start may fail. `None` while all is well.
+    pub fn reload_error(&self) -> Option<String> {
+        self.0.reload_error.read().clone()
     }
 
     /// What the files contain now, or the last version that could be used.

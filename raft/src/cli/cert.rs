@@ -19,7 +19,7 @@ use serde_json::json;
 use self::authority::Authority;
 use super::arguments::{List, ListOf, items};
 use super::failure::Failure;
-use super::files::{cannot_write, replace};
+use super::files::{EditLock, cannot_write, replace};
 use super::output::print_line;
 use crate::Caller;
 use crate::access::caller::Viewer;
@@ -199,6 +199,7 @@ impl Cert {
                 common.print_created(&files)?;
             }
             Self::Revoke(Revoke { certificate, common }) => {
+                let _lock = Authority::lock(&common.dir)?;
                 // `list` is the path of the file that now lists the certificate as revoked.
                 let list = Authority::read(&common.dir)?.revoke(&certificate)?;
                 common.print_revoked(&certificate, &list)?;
@@ -236,13 +237,14 @@ impl Files {
 /// Creates a CA in a directory that has none.
 pub(super) fn create_authority(directory: &Path, cluster: &str, days: u32) -> Result<Files, Failure> {
     let files = Files::for_authority(directory);
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| cannot_write(directory, &error))?;
+    let _lock = EditLock::take(&files.certificate)?;
     for path in [&files.certificate, &files.key] {
         if path.exists() {
             let path = path.display();
             return Err(Failure::new(format!("{path} exists: create another CA in a directory of its own (--dir)")));
         }
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| cannot_write(directory, &error))?;
     let mut params = params(format!("{AUTHORITY_PREFIX}{cluster}"), days);
     // A list of revoked certificates applies to all CAs with the name of its issuer. If a successor had the
     // same name, all its certificates would be refused, because it has not signed the list.
@@ -319,6 +321,8 @@ fn issue(
     let certificate = params.signed_by(&key, &authority.issuer).map_err(Failure::new)?;
     // Fails if the certificate does not name its issuer exactly as the CA does, because nobody would accept it.
     authority.check_issued(certificate.der())?;
+    // Two commands at once could leave the key of one beside the certificate of the other.
+    let _lock = EditLock::take(&files.certificate)?;
     write(&files, &certificate.pem(), &key)?;
     Ok(files)
 }

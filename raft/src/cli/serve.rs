@@ -10,6 +10,7 @@ mod options;
 mod own_id;
 mod own_url;
 mod permissions;
+mod safeguards;
 mod security;
 mod settings;
 mod socket;
@@ -61,8 +62,9 @@ const BACKLOG: u32 = 1024;
 /// error; the environment variable RUST_LOG filters it, for example RUST_LOG=warn.
 ///
 /// SIGTERM, SIGINT, SIGQUIT and SIGHUP stop the node: it hands the leadership over, answers pending calls, and exits
-/// with code 0. A second signal n stops it at once with code 128 + n, which loses nothing that was acknowledged. Under
-/// `nohup`, the node ignores SIGHUP.
+/// with code 0. A second signal n stops it at once with code 128 + n, which loses nothing that was acknowledged. While
+/// --keep-quorum holds the node, it ignores a second SIGTERM. Under `nohup`, it ignores SIGHUP. No signal is needed to
+/// reload certificates or tokens.
 ///
 /// Every option has an environment variable: TRAITWIRE_ELECTION_TIMEOUT is --election-timeout. With
 /// OTEL_EXPORTER_OTLP_ENDPOINT, the node sends a span for each call to a collector of OpenTelemetry.
@@ -172,8 +174,10 @@ impl Serve {
         }
         // `allow` applies `--allow-origin`, `--allow-host` and `--mcp`. The console is the web page at `/`.
         server = console::add(self.options.configure(server).threads(self.options.threads()));
-        server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
-        server = server.metrics(|registry| metrics::register(registry, tls.clone()));
+        let token_status = tokens.as_ref().map(TokenFile::status);
+        let raft = node.as_ref().map(|node| node.raft.clone());
+        server = safeguards::watch(server, tls.clone(), token_status.clone(), raft);
+        server = server.metrics(|registry| metrics::register(registry, tls.clone(), token_status));
         // Each `outer_layer` goes around the earlier ones. So tokens are recognized before `RequireCaller` runs, and a
         // span also covers a call that is refused.
         let info = document_info();

@@ -16,13 +16,17 @@ pub(super) use self::file::{Entry, Hash, MethodPermissions, Tokens, hash};
 use super::application::application;
 use super::cert::name;
 use super::failure::Failure;
-use super::files::replace;
+use super::files::{EditLock, replace};
 use super::output::{cell, note, print_line};
 
 /// What tokens begin with, so that one in the wrong place can be recognized.
 pub(super) const PREFIX: &str = "tw_";
 /// The random bytes of a token.
 const SECRET_BYTES: usize = 32;
+
+/// Why `--method` refuses a method that the token could not call.
+const NOT_FOR_CLIENTS: &str = "this method is for operators or nodes, and cannot be allowed by its name: use --viewer \
+                               to look at data and take backups, or --admin";
 
 /// Manage the bearer tokens of callers that have no certificate.
 ///
@@ -93,7 +97,7 @@ pub(super) struct List {
 /// Give a caller a second token with the same name and permissions, and print it.
 ///
 /// Both tokens work, and share the caller's idempotency keys and all else that it owns. Copy the file to every node,
-/// give the caller the new token, and then run `token remove NAME --old`.
+/// give the caller the new token, and run `token remove NAME --old` once no node logs calls with the old one.
 ///
 /// Exit codes: 0 added; 1 the name has no token or two already, or the file cannot be written; 2 wrong usage.
 #[derive(Args)]
@@ -135,6 +139,9 @@ struct TokenFile {
 fn method(name: &str) -> Result<String, String> {
     let methods = || application().services.iter().flat_map(|service| service.methods);
     if let Some(method) = methods().find(|method| method.answers_to(name)) {
+        if !MethodPermissions::can_grant(method.name, &application().services) {
+            return Err(NOT_FOR_CLIENTS.to_owned());
+        }
         return Ok(method.name.to_owned());
     }
     Err(match nearest(name, methods().map(|method| method.name)) {
@@ -186,6 +193,7 @@ impl TokenFile {
 impl Rotate {
     fn run(self) -> Result<(), Failure> {
         let Self { name, file, json } = self;
+        let _lock = EditLock::take(&file.path)?;
         let mut tokens = Tokens::read(&file.path)?;
         if tokens.count(&name) > 1 {
             return Err(Failure::new(format!(
@@ -206,6 +214,7 @@ impl Rotate {
 impl Remove {
     fn run(self) -> Result<(), Failure> {
         let Self { name, old, new, file } = self;
+        let _lock = EditLock::take(&file.path)?;
         let mut tokens = Tokens::read(&file.path)?;
         let ends_rotation = old || new;
         match tokens.count(&name) {
@@ -230,6 +239,7 @@ impl Add {
         if names_keys && application().extras.key_permissions.is_none() {
             return Err(Failure::usage("this binary has no keys: use --query, --command or --method"));
         }
+        let _lock = EditLock::take(&file.path)?;
         let mut tokens = Tokens::read_or_default(&file.path)?;
         if tokens.count(&name) > 0 {
             let path = file.path.display();
@@ -270,6 +280,7 @@ impl NewToken {
 /// Makes sure that the file `secret` holds a token that the token file `file` lists. If it does not, this creates an
 /// admin token for `name`, which replaces any earlier one of that name, and writes both files.
 pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(), Failure> {
+    let _lock = EditLock::take(file)?;
     let mut tokens = Tokens::read_or_default(file)?;
     let is_known = |token: String| tokens.tokens.iter().any(|entry| entry.sha256 == to_hex(&hash(token.trim())));
     // A file that cannot be read counts like an unknown token.

@@ -96,7 +96,7 @@ def resize(operator: Operator) -> None:
     bad_days.scale_by_mistake(operator)
     first = operator.pods(3)[0]
     operator.follow_while_writing("Grow")
-    assert "the old one stays in use" not in first.log.read_text(), "a certificate for more nodes was refused"
+    assert "names another identity" not in first.log.read_text(), "a certificate for more nodes was refused"
     operator.check(5)
     operator.follow_while_writing("Shrink")
 

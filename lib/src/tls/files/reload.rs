@@ -14,8 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A certificate that expires within this time is reported, at most once in `EXPIRY_LOG_INTERVAL`.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * DAY_SECS);
 const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(DAY_SECS);
-/// How often files that cannot be read are reported.
-const UNREADABLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the same files that cannot be used are reported.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const DAY_SECS: u64 = 24 * 60 * 60;
 
 /// Whether the URIs of a new certificate name the same identity as those of the old one: the first is the same, and
@@ -31,40 +31,22 @@ fn has_same_owner(old: &[String], new: &[String]) -> bool {
 pub(super) fn watch(shared: &Weak<Shared>, mut in_use: Contents) {
     let own_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
     let authority_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
-    let unreadable_log = LogThrottle::new(UNREADABLE_LOG_INTERVAL);
-    // What the files contained last, whether or not it could be used.
-    let mut last_read = in_use.clone();
-    let mut was_readable = true;
-    let mut handled_expiry = None;
+    let failure_log = LogThrottle::new(FAILURE_LOG_INTERVAL);
+    // What the files contained last, whether or not it could be used. `None` if they could not be read.
+    let mut last_read = Some(in_use.clone());
     loop {
         std::thread::sleep(CHECK_INTERVAL);
         let Some(shared) = shared.upgrade() else { return };
-        // The contents in use are loaded once more for each CA that expires, so that it is no longer trusted. The files
-        // themselves may be unreadable or unusable just then.
-        let passed_expiry = shared.current.read().trusted_until.filter(|end| *end < UnixTime::now());
-        if passed_expiry.is_some() && passed_expiry != handled_expiry {
-            handled_expiry = passed_expiry;
-            reload(&shared, &in_use);
+        let read = Contents::read(&shared.files);
+        let has_changed = read.as_ref().ok() != last_read.as_ref();
+        last_read = read.as_ref().ok().cloned();
+        let failure = refresh(&shared, read, &mut in_use).err();
+        if let Some(failure) = &failure
+            && (failure_log.permit().is_some() || has_changed)
+        {
+            tracing::error!("the files for TLS cannot be reloaded, so the old ones stay in use: {failure}");
         }
-        match Contents::read(&shared.files) {
-            Ok(contents) if contents == last_read => was_readable = true,
-            Ok(contents) => {
-                if reload(&shared, &contents) {
-                    in_use = contents.clone();
-                }
-                last_read = contents;
-            }
-            // The first failure is not reported as an error: the files may be about to be replaced.
-            Err(error) if was_readable => {
-                was_readable = false;
-                tracing::debug!("the old certificates stay in use: {error}");
-            }
-            Err(error) => {
-                if let Some(suppressed) = unreadable_log.permit() {
-                    tracing::error!(suppressed, "the old certificates stay in use until the next start: {error}");
-                }
-            }
-        }
+        *shared.reload_error.write() = failure;
         let Certificates { expires, authorities_expire, .. } = **shared.current.read();
         // `days_left` is `None` while the expiry is far off, and `permit` allows one warning a day.
         if let Some(days) = days_left(expires)
@@ -80,25 +62,33 @@ pub(super) fn watch(shared: &Weak<Shared>, mut in_use: Contents) {
     }
 }
 
-/// Takes new contents into use, or logs why the old ones stay. Returns whether they are in use.
-fn reload(shared: &Shared, contents: &Contents) -> bool {
-    match load(shared, contents) {
-        Ok(new) if !has_same_owner(&shared.current.read().uris(), &new.uris()) => {
-            tracing::error!("the new certificate names another identity, so the old one stays in use");
-            false
-        }
-        Ok(new) => {
-            let authorities = new.authority_count;
-            let revoked = new.revoked_count;
-            *shared.current.write() = Arc::new(new);
-            tracing::info!(authorities, revoked, "the files for TLS have changed, and are in use");
-            true
-        }
-        Err(error) => {
-            tracing::error!("the files for TLS have changed, but the old ones stay in use: {error}");
-            false
-        }
+/// Makes the certificates in use those of the files, or says why they are not. Files that fail are tried each time,
+/// because a certificate may become valid later.
+fn refresh(shared: &Shared, read: Result<Contents, TlsError>, in_use: &mut Contents) -> Result<(), String> {
+    // The contents in use are loaded once more for each CA that expires, so that it is no longer trusted. The files
+    // themselves may be unreadable or unusable just then.
+    let has_expired_authority = shared.current.read().trusted_until.is_some_and(|end| end < UnixTime::now());
+    let without_expired = if has_expired_authority { reload(shared, in_use) } else { Ok(()) };
+    let contents = read.map_err(|error| error.to_string())?;
+    if contents == *in_use {
+        return without_expired;
     }
+    reload(shared, &contents)?;
+    *in_use = contents;
+    Ok(())
+}
+
+/// Takes contents into use, or says why the old ones stay.
+fn reload(shared: &Shared, contents: &Contents) -> Result<(), String> {
+    let new = load(shared, contents).map_err(|error| error.to_string())?;
+    if !has_same_owner(&shared.current.read().uris(), &new.uris()) {
+        return Err("the new certificate names another identity".to_owned());
+    }
+    let authorities = new.authority_count;
+    let revoked = new.revoked_count;
+    *shared.current.write() = Arc::new(new);
+    tracing::info!(authorities, revoked, "the files for TLS have changed, and are in use");
+    Ok(())
 }
 
 /// The whole days until `expires`, or 0 if it has passed. `None` unless less than `EXPIRES_SOON` is left.

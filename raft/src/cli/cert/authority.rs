@@ -11,7 +11,7 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::{AUTHORITY_DAYS, AUTHORITY_PREFIX, DAY, Files};
 use crate::cli::failure::Failure;
-use crate::cli::files::replace;
+use crate::cli::files::{EditLock, replace};
 use crate::program_name::program_name;
 
 /// The CA whose key is in a directory.
@@ -27,6 +27,11 @@ pub(super) struct Authority {
 }
 
 impl Authority {
+    /// Keeps other commands from changing `ca.pem`. Fails as `read` does if the directory has no CA.
+    pub(super) fn lock(directory: &Path) -> Result<EditLock, Failure> {
+        EditLock::take(&Self::read(directory)?.path)
+    }
+
     /// Reads the key, and picks the certificate that belongs to it from those in `ca.pem`.
     pub(super) fn read(directory: &Path) -> Result<Self, Failure> {
         let files = Files::for_authority(directory);

@@ -21,6 +21,9 @@ const FOR_ALL: [&str; 8] = [
     "member.watch",
 ];
 
+/// The methods that carry other calls, whose permissions decide.
+const WRAPPERS: [&str; 4] = ["rsm.submit", "rsm.query", "rsm.submit_batch", "rsm.query_batch"];
+
 impl MethodPermissions {
     /// Refuses a call that these permissions do not allow. For `rsm.submit`, `rsm.query` and their batches, the calls
     /// inside them decide, and all must be allowed. `name` is that of the caller, for the error.
@@ -49,6 +52,12 @@ impl MethodPermissions {
             require(inner_method)?;
         }
         Ok(())
+    }
+
+    /// Whether a token that lists this method may then call it.
+    pub(in crate::cli) fn can_grant(name: &str, services: &[&ServiceDescriptor]) -> bool {
+        let listing = Self { methods: vec![name.to_owned()], ..Self::default() };
+        listing.allows(name, services) || FOR_ALL.contains(&name) || WRAPPERS.contains(&name)
     }
 
     /// Whether the method with this name may be called. Unknown methods and those of nodes and operators may not.

@@ -1,19 +1,15 @@
 //! The options of `serve` that decide how callers identify themselves.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use traitwire::http::HeaderMap;
 use traitwire::http::header::AUTHORIZATION;
 use traitwire::log::LogThrottle;
-use traitwire::{
-    Bytes, Call, ClientCertificate, Code, HttpServer, Layer, Next, Probe, RpcError, RpcResult, Tls, TlsError, TlsFiles,
-};
+use traitwire::{Bytes, Call, ClientCertificate, Code, Layer, Next, RpcError, RpcResult, Tls, TlsError, TlsFiles};
 
 use super::Serve;
 use crate::Caller;
-use crate::RaftHandle;
 use crate::cli::failure::Failure;
 use crate::cli::help::named;
 use crate::cli::http::CertificateFiles;
@@ -29,32 +25,6 @@ pub(super) enum ClientAuth {
     Optional,
     /// A call needs a token. Only the certificates of nodes count.
     None,
-}
-
-/// How often a node checks whether its certificate has expired.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Makes an expired certificate a problem of the node, which is not ready then: no new caller can reach it.
-///
-/// Returns the server with a health check for that. With `raft`, it also spawns a task that never ends, and keeps the
-/// problem in the node's status up to date.
-pub(super) fn watch_expiry(server: HttpServer, tls: Option<Tls>, raft: Option<Arc<RaftHandle>>) -> HttpServer {
-    let Some(tls) = tls else { return server };
-    let check = move || match tls.expires() {
-        Some(time) if time < SystemTime::now() => Err("the certificate of this node has expired: renew it".to_owned()),
-        Some(_) | None => Ok(()),
-    };
-    if let Some(raft) = raft {
-        let check = check.clone();
-        tokio::spawn(async move {
-            loop {
-                // `Some` reports the problem, and `None` clears it.
-                raft.problems().set_named(raft.id(), "certificate", check().err());
-                tokio::time::sleep(EXPIRY_INTERVAL).await;
-            }
-        });
-    }
-    server.health_check(Probe::Ready, "certificate", check)
 }
 
 impl Serve {

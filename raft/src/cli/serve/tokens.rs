@@ -1,7 +1,10 @@
 //! Recognizes callers by their tokens.
 
+mod reload;
+
 use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -17,13 +20,13 @@ use crate::access::caller::Viewer;
 use crate::cli::application::application;
 use crate::cli::extras::KeyPermissions;
 use crate::cli::failure::Failure;
-use crate::cli::token::{Entry, Hash, Tokens, hash};
+use crate::cli::token::{Entry, Hash, hash};
 use crate::program_name::program_name;
 
-/// How often the file is read again.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often unknown tokens are logged. Callers may send any number of them.
 const UNKNOWN_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the calls of one caller with its old token are logged.
+const OLD_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A layer that recognizes callers by their tokens, and lets them do what these allow. A call without a token depends
 /// on its certificate.
@@ -35,6 +38,25 @@ pub(super) struct TokenFile {
     known: Arc<RwLock<Known>>,
     last: Mutex<Option<LastCaller>>,
     unknown_log: LogThrottle,
+    status: Arc<TokenStatus>,
+}
+
+/// What the status and the metrics of a node say about its tokens. Anybody may read those, so this names no caller.
+#[derive(Default)]
+pub(super) struct TokenStatus {
+    reload_error: Mutex<Option<String>>,
+    old_token_calls: AtomicU64,
+}
+
+impl TokenStatus {
+    /// Why the tokens in use are not those of the file.
+    pub(super) fn reload_error(&self) -> Option<String> {
+        self.reload_error.lock().clone()
+    }
+
+    pub(super) fn old_token_calls(&self) -> u64 {
+        self.old_token_calls.load(Ordering::Relaxed)
+    }
 }
 
 /// What was found for the last call. Calls that arrive together share their headers and extensions, so the token is
@@ -58,6 +80,9 @@ struct Recognized {
     keys: Option<Box<dyn KeyPermissions>>,
     /// Closes the streams of the caller when it is dropped.
     watches: Sender<()>,
+    /// Whether a rotation has replaced the token. This changes while the caller's streams stay open.
+    is_old: AtomicBool,
+    old_log: LogThrottle,
 }
 
 impl Recognized {
@@ -73,7 +98,8 @@ impl Recognized {
             Some(make) if !names_only_methods => Some(make(entry.read.clone(), entry.write.clone())),
             Some(_) | None => None,
         };
-        Self { caller, entry, keys, watches: Sender::new(()) }
+        let is_old = AtomicBool::new(entry.old);
+        Self { caller, entry, keys, watches: Sender::new(()), is_old, old_log: LogThrottle::new(OLD_LOG_INTERVAL) }
     }
 
     /// Whether the caller could be allowed this method, given the right arguments. This only decides which MCP tools
@@ -115,16 +141,30 @@ impl TokenFile {
     /// Reads the file, and starts a thread that reads it again when it changes, until the result is dropped.
     pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
         let seen = traitwire_schema::text::read(&path).map_err(|error| error.to_string());
-        let known = seen.clone().and_then(|text| read(&text));
+        let known = seen.clone().and_then(|text| reload::parse(&text));
         let remedy = format!("name a readable file that `{} token add` has written", program_name());
         let known =
             known.map_err(|error| Failure::usage(format!("--tokens: {}: {error}; {remedy}", path.display())))?;
         let known = Arc::new(RwLock::new(known));
         let watched = Arc::downgrade(&known);
+        let status = Arc::new(TokenStatus::default());
+        let reported = Arc::clone(&status);
         // Reading may block, for a long time if the disk hangs, and no task may wait for that.
         let thread = std::thread::Builder::new().name("tokens".to_owned());
-        thread.spawn(move || watch(&path, &watched, seen)).map_err(Failure::new)?;
-        Ok(Self { known, last: Mutex::default(), unknown_log: LogThrottle::new(UNKNOWN_LOG_INTERVAL) })
+        thread.spawn(move || reload::watch(&path, &watched, &reported, seen)).map_err(Failure::new)?;
+        Ok(Self { known, last: Mutex::default(), unknown_log: LogThrottle::new(UNKNOWN_LOG_INTERVAL), status })
+    }
+
+    pub(super) fn status(&self) -> Arc<TokenStatus> {
+        Arc::clone(&self.status)
+    }
+
+    /// Shows the operator that removing the old token of a rotation would lock a caller out.
+    fn note_old_token(&self, recognized: &Recognized) {
+        self.status.old_token_calls.fetch_add(1, Ordering::Relaxed);
+        if let Some(suppressed) = recognized.old_log.permit() {
+            tracing::warn!(suppressed, "`{}` still calls with its old token", Excerpt(&recognized.entry.name));
+        }
     }
 
     /// Finds the caller by its token, and adds it to the extensions of the call. `None` if there is no token.
@@ -184,52 +224,13 @@ fn is_same<T>(weak: &Weak<T>, strong: &Arc<T>) -> bool {
     std::ptr::eq(weak.as_ptr(), Arc::as_ptr(strong))
 }
 
-/// Parses the text of the file.
-fn read(text: &str) -> Result<Known, String> {
-    let recognized = |entry: Entry| Some((entry.hash()?, Arc::new(Recognized::new(entry))));
-    Ok(Tokens::parse(text)?.tokens.into_iter().filter_map(recognized).collect())
-}
-
-/// Polls the file as long as somebody uses its tokens. `seen` is its last text, or the error of the last read, so that
-/// each change is applied or logged once.
-fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, String>) {
-    loop {
-        std::thread::sleep(CHECK_INTERVAL);
-        let Some(known) = known.upgrade() else { return };
-        let text = traitwire_schema::text::read(path).map_err(|error| error.to_string());
-        if text == seen {
-            continue;
-        }
-        let path = path.display();
-        match text.clone().and_then(|text| read(&text)) {
-            Ok(mut new) => {
-                keep_unchanged(&mut new, &known.read());
-                tracing::info!(%path, tokens = new.len(), "the tokens have changed, and are in use");
-                *known.write() = new;
-            }
-            Err(error) => {
-                tracing::error!(%path, "the old tokens stay in use: {}", Excerpt(&error));
-            }
-        }
-        seen = text;
-    }
-}
-
-/// Reuses the `old` value of each token that has not changed. Dropping that value would close its caller's streams.
-fn keep_unchanged(new: &mut Known, old: &Known) {
-    for (token, recognized) in new {
-        if let Some(same) = old.get(token)
-            && same.entry.grants_the_same_as(&recognized.entry)
-        {
-            *recognized = Arc::clone(same);
-        }
-    }
-}
-
 #[traitwire::async_trait]
 impl Layer for RecognizeTokens {
     async fn call(&self, mut call: Call, next: Next<'_>) -> RpcResult<Bytes> {
         if let Some(recognized) = self.0.recognize(&mut call)? {
+            if recognized.is_old.load(Ordering::Relaxed) {
+                self.0.note_old_token(&recognized);
+            }
             if !recognized.entry.admin {
                 // This refuses a forbidden call. For an allowed one, it returns the arguments to go on with.
                 call.arguments = recognized.check(&call).await?;
@@ -259,8 +260,8 @@ mod tests {
 
     #[test]
     fn a_call_never_inherits_the_caller_of_the_one_before() {
-        let file =
-            TokenFile { known: Arc::default(), last: Mutex::default(), unknown_log: LogThrottle::new(CHECK_INTERVAL) };
+        let unknown_log = LogThrottle::new(UNKNOWN_LOG_INTERVAL);
+        let file = TokenFile { known: Arc::default(), last: Mutex::default(), unknown_log, status: Arc::default() };
         let grant = |token: &str, caller: &Caller| {
             let recognized = Recognized { caller: caller.clone(), ..Recognized::new(Entry::default()) };
             file.known.write().insert(hash(token), Arc::new(recognized))

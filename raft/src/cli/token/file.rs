@@ -1,14 +1,16 @@
 //! The token file: the hash of each token, the name of its caller, and its permissions.
 
+use std::fs::{self, Permissions};
 use std::io;
 use std::num::NonZeroU8;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use aws_lc_rs::digest;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::failure::Failure;
-use crate::cli::files::replace;
+use crate::cli::files::{cannot_write, replace};
 
 /// The format that adds `allow` to format 1.
 const FORMAT_WITH_METHODS: u8 = 2;
@@ -16,6 +18,9 @@ const FORMAT_WITH_METHODS: u8 = 2;
 const FORMAT_WITH_ROTATION: u8 = 3;
 /// The newest format. It adds `viewer`.
 const FORMAT: u8 = 4;
+
+/// The permissions of a new file. Hashes of random tokens tell nobody anything, and the node may run as another user.
+const MODE: u32 = 0o644;
 
 /// The contents of the file.
 #[derive(Default, Serialize, Deserialize)]
@@ -36,7 +41,7 @@ pub(in crate::cli) struct Entry {
     pub(super) sha256: String,
     /// Whether a rotation has given the name a newer token. Both work until this one is removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) old: bool,
+    pub(in crate::cli) old: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::cli) admin: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -158,7 +163,7 @@ impl Tokens {
     }
 
     pub(super) fn read_or_default(path: &Path) -> Result<Self, Failure> {
-        match std::fs::metadata(path) {
+        match fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Ok(_) | Err(_) => Self::read(path),
         }
@@ -176,8 +181,13 @@ impl Tokens {
             None
         };
         let text = serde_json::to_string_pretty(&self).map_err(Failure::new)?;
-        // Hashes of random tokens tell nobody anything, and the node may run as another user.
-        replace(path, 0o644, &(text + "\n"))
+        let is_new = !path.exists();
+        replace(path, MODE, &(text + "\n"))?;
+        // A strict umask is meant for the token that the command prints.
+        if is_new {
+            fs::set_permissions(path, Permissions::from_mode(MODE)).map_err(|error| cannot_write(path, &error))?;
+        }
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 //! A cluster with certificates: which calls they allow, and how they are renewed while clients write.
 
+mod edits;
 mod keys;
 mod names;
 mod problems;
@@ -80,6 +81,15 @@ impl Secured {
         let http = self.http(name);
         let connect = move |url: &str| ClusterTransport::node_client(url).http_client(http.clone()).build();
         ClusterKvClient::connecting([1, 2, 3].map(|id| self.machines.url(id)), connect)
+    }
+
+    /// The value of a metric of node 1.
+    async fn metric(&self, name: &str) -> f64 {
+        let client = self.credentials.tls(None).http_client();
+        let response = client.get(format!("{}/metrics", self.machines.url(1))).send().await.unwrap();
+        let text = response.text().await.unwrap();
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.unwrap_or_else(|| panic!("no {name} in {text}")).parse().unwrap()
     }
 
     /// Runs a command with the certificate of this name, and returns its exit code and what it says.

@@ -80,15 +80,53 @@ async fn a_running_node_keeps_its_files_if_the_new_ones_are_unusable() {
     let mut secured = Secured { machines: Machines::secured(1).await, credentials: Credentials::create(1).await };
     let token = secured.credentials.token(&["add", "root", "--admin"]).await;
     secured.start_node(1, &[]).await;
+    let files = ["node-1.pem", "node-1.key", "tokens.json"].map(|name| secured.credentials.file(name));
+    let usable = files.clone().map(|file| std::fs::read(file).unwrap());
     let other = Credentials::create(1).await;
     for file in ["node-1.pem", "node-1.key"] {
         std::fs::copy(other.file(file), secured.credentials.file(file)).unwrap();
     }
-    std::fs::write(secured.credentials.file("tokens.json"), "{").unwrap();
+    std::fs::write(secured.credentials.file("tokens.json"), r#"{"tokens":"tw_pasted"}"#).unwrap();
     secured.machines.process(1).logged(&["stay in use", "node-1.pem", "does not accept it"]).await;
     secured.machines.process(1).logged(&["stay in use", "tokens.json"]).await;
     let kv = ClusterKvClient::with_clients([secured.rpc_with_token(1, &token)]);
     kv.try_put("colour", "blue", 0, PATIENCE).await.unwrap();
+
+    secured.credentials.cert(&["client", "grace", "--admin"]).await;
+    let status = async || secured.run("grace", &["status", "--strict", "--timeout", "10"]).await;
+    let said = until(PATIENCE, "both problems", async || {
+        let (code, said) = status().await;
+        let has_both = said.contains("certificates cannot be reloaded") && said.contains("tokens cannot be reloaded");
+        (has_both && code == Some(exit::FAILED)).then_some(said)
+    })
+    .await;
+    assert!(!said.contains("tw_pasted"), "anybody may read the status: {said}");
+    let gauges = ["traitwire_tokens_reload_failed", "traitwire_certificates_reload_failed"];
+    for gauge in gauges {
+        assert_eq!(secured.metric(gauge).await, 1.0, "{gauge}");
+    }
+
+    for (file, contents) in files.iter().zip(usable) {
+        std::fs::write(file, contents).unwrap();
+    }
+    until(PATIENCE, "no problem", async || (status().await.0 == Some(exit::SUCCESS)).then_some(())).await;
+    for gauge in gauges {
+        assert_eq!(secured.metric(gauge).await, 0.0, "{gauge}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_says_that_the_old_token_of_a_rotation_is_still_in_use() {
+    let secured = Secured::start().await;
+    let old = secured.add_token("shop", &["--read", ""]).await;
+    let new = secured.credentials.token(&["rotate", "shop"]).await;
+    let get = async |token: &str| KvStub::new(secured.rpc_with_token(1, token)).get("colour").await;
+    until(PATIENCE, "a node that knows the new token", async || get(&new).await.ok()).await;
+    assert_eq!(secured.metric("traitwire_old_token_calls_total").await, 0.0);
+
+    get(&old).await.unwrap();
+    secured.machines.process(1).logged(&["`shop` still calls with its old token"]).await;
+    assert_eq!(secured.metric("traitwire_old_token_calls_total").await, 1.0);
 }
 
 /// The variables of `serve` do not reach the nodes, and the tokens outlast a restart.
