@@ -21,7 +21,7 @@ pub struct Signal {
 const HANGUP: Signal = Signal { name: "SIGHUP", number: 1 };
 const INTERRUPT: Signal = Signal { name: "SIGINT", number: 2 };
 const QUIT: Signal = Signal { name: "SIGQUIT", number: 3 };
-const TERMINATE: Signal = Signal { name: "SIGTERM", number: 15 };
+pub(super) const TERMINATE: Signal = Signal { name: "SIGTERM", number: 15 };
 
 impl Signal {
     /// The exit code that shells report for a process that this signal has ended.

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::DynNode;
 use crate::services::raft::{Goal, Membership, NodeId};
-use crate::services::rsm::OverviewReply;
+use crate::services::rsm::{OverviewReply, SpaceReply};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,6 +33,8 @@ const PROBLEM: &str = "waits to stop";
 struct Answer {
     is_ready: bool,
     waits_to_stop: bool,
+    /// Whether its disk has room. A node without room is ready, so that callers can reach it to delete data.
+    has_room: bool,
 }
 
 impl Answer {
@@ -45,7 +47,7 @@ impl Answer {
 }
 
 /// Whether the node `own` may stop. `answers` are those of the other voters that can be reached.
-fn may_stop(own: NodeId, membership: &Membership, answers: &BTreeMap<NodeId, Answer>) -> bool {
+fn may_stop(own: NodeId, own_has_room: bool, membership: &Membership, answers: &BTreeMap<NodeId, Answer>) -> bool {
     // A voter that has lost its data is a learner until it has caught up, and still counts for the size.
     let will_vote = |node: &NodeId| membership.member(*node).is_some_and(|member| member.goal == Goal::Vote);
     let size = membership.nodes().iter().filter(|node| membership.is_voter(**node) || will_vote(node)).count();
@@ -53,9 +55,18 @@ fn may_stop(own: NodeId, membership: &Membership, answers: &BTreeMap<NodeId, Ans
         return true;
     }
     let remains = |node| answers.get(&node).is_some_and(|answer| answer.serves_after(node, own));
+    let has_room = |node| answers.get(&node).is_some_and(|answer| answer.has_room);
+    // Writes need a quorum with room. If there is none even now, waiting would hold up the rollout of larger disks.
+    let takes_writes_now = membership.has_quorum(|node| if node == own { own_has_room } else { has_room(node) });
+    let is_spared = membership.has_quorum(|node| remains(node) && (has_room(node) || !takes_writes_now));
     let has_quorum_now = membership.has_quorum(|node| node == own || answers.contains_key(&node));
     let is_whole_cluster_stopping = answers.values().all(|answer| answer.waits_to_stop);
-    membership.has_quorum(remains) || !has_quorum_now || is_whole_cluster_stopping
+    is_spared || !has_quorum_now || is_whole_cluster_stopping
+}
+
+/// A node of an earlier release does not say what it misses, but how much room it has.
+fn has_room(space: &SpaceReply) -> bool {
+    space.disk_missing_bytes.is_none() && space.disk_room_bytes != Some(0)
 }
 
 impl DynNode {
@@ -68,7 +79,7 @@ impl DynNode {
             loop {
                 let membership = raft.membership().borrow().membership.clone();
                 let answers = self.poll_voters(&membership).await;
-                let is_spared = may_stop(raft.id(), &membership, &answers);
+                let is_spared = may_stop(raft.id(), has_room(&self.rsm.space()), &membership, &answers);
                 let problem = "this node was asked to stop, and waits until the others are a quorum without it";
                 raft.problems().set_named(raft.id(), PROBLEM, (!is_spared).then(|| problem.to_owned()));
                 agreeing_polls = if is_spared { agreeing_polls + 1 } else { 0 };
@@ -86,7 +97,8 @@ impl DynNode {
             let overview = timeout(ANSWER_TIME, OverviewReply::fetch(&stub, None)).await.ok()?.ok()?;
             // A node of an earlier release does not say whether it is ready.
             let is_ready = overview.is_ready.unwrap_or(overview.status.leader.is_some());
-            Some((node, Answer { is_ready, waits_to_stop: overview.waits_to_stop }))
+            let has_room = overview.space.as_ref().is_none_or(has_room);
+            Some((node, Answer { is_ready, waits_to_stop: overview.waits_to_stop, has_room }))
         };
         let mut polls = Vec::new();
         for node in membership.nodes() {
@@ -103,18 +115,23 @@ mod tests {
     use super::*;
     use crate::services::raft::Member;
 
-    /// Reads one letter for each node from 1 on: this node (`*`), ready, starting, waiting to stop, or down (`-`).
+    /// Reads one letter for each node from 1 on: this node (`*`, or `#` with a full disk), ready, starting, waiting to
+    /// stop, full, or down (`-`).
     fn decide(nodes: &str, membership: &Membership) -> bool {
         let mut own = 0;
         let mut answers = BTreeMap::new();
         for (node, letter) in (1..).zip(nodes.chars()) {
             match letter {
-                '*' => own = node,
+                '*' | '#' => own = node,
                 '-' => {}
-                _ => _ = answers.insert(node, Answer { is_ready: letter != 's', waits_to_stop: letter == 'w' }),
+                _ => {
+                    let answer =
+                        Answer { is_ready: letter != 's', waits_to_stop: letter == 'w', has_room: letter != 'f' };
+                    answers.insert(node, answer);
+                }
             }
         }
-        may_stop(own, membership, &answers)
+        may_stop(own, !nodes.contains('#'), membership, &answers)
     }
 
     #[test]
@@ -134,6 +151,13 @@ mod tests {
             ("---r*", true),
             ("rrw*w", true),
             ("rr*ww", false),
+            ("fr*", false),
+            ("rr#", true),
+            ("fr#", true),
+            ("ff*", true),
+            ("-f*", false),
+            ("frrr*", true),
+            ("ffrr*", false),
         ] {
             let membership = Membership::from_voters(1..=nodes.len() as u64);
             assert_eq!(decide(nodes, &membership), expected, "{nodes}");

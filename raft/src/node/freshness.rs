@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::observations::Lag;
 use crate::bugs::health::HealthBug;
 use crate::rsm::DynRsm;
+use crate::shared::problems::MachineProblem;
 
 /// A node that lacks what the leader had committed this long ago is too far behind.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
@@ -71,7 +72,9 @@ impl Freshness {
     /// Whether the node can do its part in a quorum: it has finished its start, keeps up, and has a sound disk and
     /// the right data.
     pub(super) fn is_ready(&self, rsm: &DynRsm) -> bool {
-        let is_sound = !rsm.raft().problems().has_disk_fault() && self.check_data(rsm).is_ok();
+        let problems = rsm.raft().problems();
+        let has_sound_disk = !problems.has_disk_fault() && !problems.has(MachineProblem::Stalled);
+        let is_sound = has_sound_disk && self.check_data(rsm).is_ok();
         self.has_started(rsm) && self.check(rsm).is_ok() && is_sound
     }
 

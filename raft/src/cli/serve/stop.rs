@@ -7,10 +7,14 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use crate::cli::logging;
-use crate::cli::signals::{Signal, Signals};
+use crate::cli::signals::{Signal, Signals, TERMINATE};
 
 /// How long a node may take to stop. It may hang, for example on disk I/O.
 const STOP_TIME: Duration = Duration::from_secs(10);
+
+/// During a hold, the node asks systemd this often not to kill it yet, and each time for this long.
+const EXTEND_INTERVAL: Duration = Duration::from_secs(2);
+const EXTEND_TIME: Duration = Duration::from_secs(30);
 
 /// Waits for the request to stop, which is a signal or the completion of `closed`, and then for `spared`. It leaves a
 /// task and a thread behind, which exit the process at once on a further signal, or if the stop takes longer than
@@ -28,10 +32,7 @@ pub(super) async fn stop_requested(
         };
         if let Some(spared) = spared {
             tracing::info!(reason, "checking that the others keep the quorum");
-            tokio::select! {
-                () = spared => {}
-                signal = signals.next() => exit_at_once(signal),
-            }
+            hold(spared, &mut signals).await;
         }
         tracing::info!(reason, "stopping");
         exit_after(STOP_TIME);
@@ -41,6 +42,30 @@ pub(super) async fn stop_requested(
     });
     // The task sends before it ends.
     let _ = requested.await;
+}
+
+/// Waits for `spared`. Supervisors repeat SIGTERM by themselves, as a kubelet does when it restarts, so only another
+/// signal means that somebody wants to give up the quorum.
+async fn hold(mut spared: BoxFuture<'static, ()>, signals: &mut Signals) {
+    let mut extensions = tokio::time::interval(EXTEND_INTERVAL);
+    loop {
+        tokio::select! {
+            // A repeated SIGTERM that has arrived by the end of the hold still belongs to it.
+            biased;
+            signal = signals.next() => {
+                if signal != TERMINATE {
+                    exit_at_once(signal);
+                }
+                tracing::warn!("ignoring SIGTERM until the others keep the quorum: SIGINT ends the node at once");
+            }
+            () = &mut spared => return,
+            _ = extensions.tick() => {
+                // The node still serves, so its thread must not wait for systemd. A failure only shortens the hold.
+                let message = format!("EXTEND_TIMEOUT_USEC={}\n", EXTEND_TIME.as_micros());
+                let _ = tokio::task::spawn_blocking(move || notify(&message)).await;
+            }
+        }
+    }
 }
 
 fn exit_at_once(signal: Signal) -> ! {
@@ -62,14 +87,19 @@ fn exit_after(time: Duration) {
     }
 }
 
-/// Tells systemd that the node is ready, if systemd has started it (sd_notify(3)).
+/// Tells systemd that the node is ready.
 pub(super) fn notify_ready() -> std::io::Result<()> {
+    notify("READY=1\n")
+}
+
+/// Sends a message to systemd, if that has started the node (sd_notify(3)).
+fn notify(message: &str) -> std::io::Result<()> {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match name.as_encoded_bytes() {
         #[cfg(target_os = "linux")]
         [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(&name)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(b"READY=1\n", &address)?;
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address)?;
     Ok(())
 }

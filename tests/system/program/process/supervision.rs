@@ -5,7 +5,7 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use crate::common::exit;
 use crate::common::permit::Permit;
 use crate::common::process::{Process, free_ports, new_command, signal};
-use crate::common::wait::{PATIENCE, until};
+use crate::common::wait::{PATIENCE, until, within};
 use crate::program::process::relatives::{children, gone, state};
 use crate::program::process::{start, traitwire};
 
@@ -77,6 +77,24 @@ async fn a_node_tells_an_abstract_socket_that_it_is_ready() {
     let mut message = [0; 16];
     let bytes = tokio::task::block_in_place(|| manager.recv(&mut message)).unwrap();
     assert_eq!(&message[..bytes], b"READY=1\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_may_be_held_asks_systemd_for_more_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("notify");
+    let manager = tokio::net::UnixDatagram::bind(&socket).unwrap();
+    let receive = async || {
+        let mut message = [0; 64];
+        let bytes = within(PATIENCE, "a message for systemd", manager.recv(&mut message)).await.unwrap();
+        String::from_utf8_lossy(&message[..bytes]).into_owned()
+    };
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
+    command.args(["serve", "--listen", "127.0.0.1:0", "--keep-quorum", "--data"]).arg(directory.path().join("data"));
+    let node = start(command.env("NOTIFY_SOCKET", &socket));
+    assert_eq!(receive().await, "READY=1\n");
+    node.signal("TERM").await;
+    assert_eq!(receive().await, "EXTEND_TIMEOUT_USEC=30000000\n");
 }
 
 /// The id of the process of a node, as `cluster` reports it.
