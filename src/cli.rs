@@ -5,6 +5,7 @@
 mod arguments;
 mod bench;
 mod demo;
+mod help;
 mod kv;
 mod lock;
 mod node;
@@ -57,6 +58,7 @@ fn program() -> Program<KvCalls<KvState>> {
         .version(env!("CARGO_PKG_VERSION"))
         .about("A replicated key-value store and lock over HTTP/JSON and gRPC")
         .commands(Command::run)
+        .manual(&help::MANUAL)
         .extras(node::extras())
 }
 
@@ -83,6 +85,11 @@ mod tests {
         for command in command.get_subcommands() {
             collect(command, &format!("{path}{} ", command.get_name()), options);
         }
+    }
+
+    #[test]
+    fn every_command_has_examples_that_parse() {
+        assert_eq!(traitwire_raft::cli::help::check::mistakes(&super::program().into_command()), [""; 0]);
     }
 
     #[test]

@@ -25,9 +25,12 @@ mod debug;
 pub mod extras;
 mod files;
 mod generate;
-mod help;
+#[doc(hidden)]
+pub mod help;
 mod log;
 mod logging;
+#[doc(hidden)]
+pub mod manual;
 mod member;
 mod method;
 mod node_order;
@@ -41,6 +44,7 @@ mod serve;
 pub mod signals;
 mod state;
 mod status;
+mod timeout;
 mod token;
 mod variables;
 mod version;
@@ -53,7 +57,7 @@ pub use traitwire::cli::failure::Failure;
 use traitwire::cli::{SchemaCommand, failure, fetch, http, output};
 
 pub use self::application::setting;
-use self::application::{Service, YIELDING_COMMANDS, application};
+use self::application::{Service, application};
 pub use self::arguments::Endpoints;
 pub use self::program::Program;
 
@@ -71,6 +75,7 @@ enum Command {
     Schema(SchemaCommand),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Recover(debug::Recover),
     Log(log::Log),
     Replay(replay::Replay),
     #[command(subcommand)]
@@ -105,9 +110,8 @@ impl Chosen {
         if let Some(command) = Command::read_yielding(matches)? {
             return Ok(Self::BuiltIn(Box::new(command)));
         }
-        // A command with the name of one of those is the application's by now.
         let name = matches.subcommand_name().unwrap_or_default();
-        let is_built_in = Command::has_subcommand(name) && YIELDING_COMMANDS.iter().all(|(usual, _)| *usual != name);
+        let is_built_in = application().built_in_called(name).is_some();
         if !is_built_in && let Some(read_own) = read_own {
             return read_own(matches).map(Self::Own);
         }
@@ -179,7 +183,7 @@ fn start_logging(chosen: &Chosen) {
 }
 
 impl Command {
-    /// Reads one of the [`YIELDING_COMMANDS`], under the name that it has in this binary. `None` for any other command.
+    /// Reads one of the `YIELDING_COMMANDS`, under the name that it has in this binary. `None` for any other command.
     fn read_yielding(matches: &ArgMatches) -> Result<Option<Self>, clap::Error> {
         let named = |usual: &str| matches.subcommand_matches(application().name_of(usual));
         let command = if let Some(matches) = named("state") {
@@ -190,6 +194,8 @@ impl Command {
             Self::Replay(FromArgMatches::from_arg_matches(matches)?)
         } else if let Some(matches) = named("method") {
             Self::Method(FromArgMatches::from_arg_matches(matches)?)
+        } else if let Some(matches) = named("recover") {
+            Self::Recover(FromArgMatches::from_arg_matches(matches)?)
         } else {
             return Ok(None);
         };
@@ -210,6 +216,7 @@ impl Command {
             // A signal drops the command, which removes its temporary files.
             Self::Restore(command) => signals::or_signal(command.run(&*service)).await,
             Self::Replay(command) => signals::or_signal(command.run(&*service)).await,
+            Self::Recover(command) => command.run(&*service),
             Self::Log(command) => Box::pin(command.run(&*service)).await,
             Self::Method(command) => command.run().await,
             Self::Cert(command) => command.run(),

@@ -43,7 +43,7 @@ pub enum BackupError {
         what: String,
     },
     /// The file is neither a backup nor a snapshot.
-    #[error("the file is neither a backup nor a snapshot: it does not begin with the signature of either")]
+    #[error("the file is neither a backup nor a snapshot, by its first bytes. If it is compressed, unpack it first")]
     NeitherKind,
     /// All checksums are correct, but the state is not valid.
     #[error(

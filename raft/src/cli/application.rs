@@ -6,10 +6,11 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::OnceLock;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command, Subcommand};
 use traitwire::ServiceDescriptor;
 
 use super::extras::{Extras, Started};
+use super::manual::Manual;
 use crate::backup::{BackupError, Recovered};
 use crate::program_name::{self, program_name};
 use crate::rsm::{DynMachine, NodeConfig, OpenError};
@@ -17,8 +18,13 @@ use crate::services::rsm::VersionInfo;
 
 /// The built-in commands that are younger than some applications. Each has a second name, which it takes if the
 /// application has a command with the first.
-pub(super) const YIELDING_COMMANDS: [(&str, &str); 4] =
-    [("state", "node-state"), ("log", "node-log"), ("replay", "node-replay"), ("method", "node-method")];
+pub(super) const YIELDING_COMMANDS: [(&str, &str); 5] = [
+    ("state", "node-state"),
+    ("log", "node-log"),
+    ("replay", "node-replay"),
+    ("method", "node-method"),
+    ("recover", "node-recover"),
+];
 
 static APPLICATION: OnceLock<Application> = OnceLock::new();
 
@@ -39,6 +45,8 @@ pub(super) struct Application {
     pub(super) pages: Vec<&'static str>,
     /// Adds the commands of the application.
     pub(super) add_commands: fn(Command) -> Command,
+    /// The groups and examples of those commands, if they are the store's.
+    pub(super) manual: Option<&'static Manual>,
     pub(super) extras: Extras,
 }
 
@@ -68,6 +76,7 @@ impl Default for Application {
             settings: Vec::new(),
             pages: Vec::new(),
             add_commands: |command| command,
+            manual: None,
             extras: Extras::default(),
         }
     }
@@ -107,6 +116,7 @@ impl Application {
                 return subcommand;
             }
             let settings = self.settings.iter().map(|(name, help)| Arg::new(*name).long(*name).help(*help));
+            let settings = settings.map(|setting| setting.help_heading("Settings of the application"));
             // A built-in option that has the name of a setting gives way, and gets the prefix `node-`.
             subcommand.mut_args(|option| self.rename_if_taken(option)).args(settings)
         })
@@ -132,6 +142,14 @@ impl Application {
         };
         let own_commands = (self.add_commands)(Command::new(program_name()));
         if own_commands.find_subcommand(command).is_some() { second_name } else { command }
+    }
+
+    /// The usual name of the built-in command that has this name in this binary. `None` for one of the application.
+    pub(super) fn built_in_called<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let yielding = YIELDING_COMMANDS.iter().find(|(_, second_name)| *second_name == name);
+        let usual = yielding.map_or(name, |(usual, _)| usual);
+        let is_built_in = super::Command::has_subcommand(usual) && self.name_of(usual) == name;
+        if is_built_in { Some(usual) } else { None }
     }
 
     /// Stores the values of the settings for [`setting`], if the command is one that has them.
@@ -167,6 +185,15 @@ mod tests {
         assert_eq!(name_beside(|program| program.subcommand(Command::new("report"))), "state");
         assert_eq!(name_beside(|program| program.subcommand(Command::new("state"))), "node-state");
         assert_eq!(name_beside(|program| program.subcommand(Command::new("report").alias("state"))), "node-state");
+    }
+
+    #[test]
+    fn a_built_in_command_is_known_by_the_name_that_it_has() {
+        let add_commands = |program: Command| program.subcommand(Command::new("recover"));
+        let application = Application { add_commands, ..Application::default() };
+        let found =
+            ["recover", "node-recover", "log", "node-log", "report"].map(|name| application.built_in_called(name));
+        assert_eq!(found, [None, Some("recover"), Some("log"), None, None]);
     }
 
     #[test]

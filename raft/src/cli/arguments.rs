@@ -139,6 +139,16 @@ impl Endpoints {
     }
 }
 
+/// `--json` for a command whose output is JSON anyway, so that a script can pass the flag to every command.
+#[derive(Args)]
+#[command(about = None, long_about = None)]
+pub(super) struct JsonFailures {
+    /// Print a failure as JSON too. It is then `{"error":{"code","message"}}` on standard output.
+    // `variables::parse` acts on it, as for all commands.
+    #[arg(id = "json_failures", long = "json")]
+    _json: bool,
+}
+
 /// The clients for the attempts of a call that any node can answer: each one once, and a single one repeatedly, on new
 /// connections.
 pub(super) fn attempts(clients: Vec<(String, RpcClient)>) -> Vec<(String, RpcClient)> {

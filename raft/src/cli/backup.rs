@@ -29,6 +29,7 @@ use super::failure::Failure;
 use super::files::IfExists;
 use super::output::{note, print_line};
 pub use super::progress::progress;
+use super::timeout::Timeout;
 
 /// The file name that means standard output, or standard input for a command that reads a backup.
 pub(super) const STANDARD: &str = "-";
@@ -65,12 +66,14 @@ pub(super) struct Backup {
     #[arg(long, value_name = "COUNT|TIME", value_parser = keep)]
     keep: Option<Keep>,
     /// Keep an archive: a backup now and then, and the log after it. The default of --keep is then 7d.
-    #[arg(long, conflicts_with_all = ["stale", "json"])]
+    #[arg(long, conflicts_with_all = ["stale", "json", "timeout"])]
     follow: bool,
     /// Take the state of the node that has come furthest, as it is. This needs no leader and no free disk on any node,
     /// but may lack acknowledged commands. The output names its revision.
     #[arg(long, conflicts_with = "keep")]
     stale: bool,
+    #[command(flatten)]
+    timeout: Timeout,
     #[command(flatten)]
     endpoints: Endpoints,
     /// Print a JSON object that describes the backup. Cannot be combined with `--out -`.
@@ -90,7 +93,7 @@ impl Backup {
         }
         let out = self.out.as_deref().ok_or_else(|| Failure::usage("--out is missing"))?;
         let consistency = if self.stale { Consistency::Stale } else { Consistency::Linearizable };
-        let saver = Saver { endpoints: &self.endpoints, consistency };
+        let saver = Saver { endpoints: &self.endpoints, consistency, deadline: self.timeout.start() };
         if self.follow {
             check_directory(out, "--follow")?;
             follow::run(out, self.keep.unwrap_or(ARCHIVER_KEEPS), &self.endpoints).await?;

@@ -12,7 +12,7 @@ use traitwire::stream::{RpcStream, StreamExt};
 use traitwire::{CallOptions, Code, Executed, Idempotency, RpcClient, RpcError};
 use traitwire_schema::{check, nearest_method, text};
 
-use super::arguments::{Endpoints, attempts, seconds};
+use super::arguments::{Endpoints, JsonFailures, attempts, seconds};
 use super::failure::Failure;
 use super::fetch::{NoDocument, fetch};
 use super::node_order::Wanted;
@@ -59,6 +59,8 @@ pub(super) struct Call {
     /// How long to wait for the reply or the beginning of a stream, including all attempts, such as 5, 0.5 or 500ms.
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     timeout: Duration,
+    #[command(flatten)]
+    _json: JsonFailures,
     #[command(flatten)]
     endpoints: Endpoints,
 }

@@ -9,11 +9,13 @@ use std::path::PathBuf;
 
 use traitwire::RpcResult;
 
+pub(super) use self::recover::Recover;
 use self::wal::{Format, inspect_wal};
 use super::application::Service;
 use super::arguments::Endpoints;
 use super::failure::Failure;
 use super::request::Nodes;
+use super::timeout::Timeout;
 use crate::services::rsm::{Rsm as _, RsmStub};
 
 /// Examine and recover the files of a node, its timers, its date and its idempotency keys.
@@ -42,7 +44,7 @@ pub(super) enum Debug {
         json: bool,
     },
     Snapshot(snapshot::Snapshot),
-    Recover(recover::Recover),
+    Recover(Recover),
     /// Run the timers that have panicked again, and an upgrade method that has.
     ///
     /// Use it once all nodes run a release that fixes them. The timers also run again when a version rises, and the
@@ -76,13 +78,18 @@ impl Debug {
 #[derive(clap::Args)]
 pub(crate) struct Request {
     #[command(flatten)]
+    timeout: Timeout,
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
 impl Request {
     /// Tries each node until one has reached the leader. The call must be harmless to repeat.
     async fn send<T>(self, call: impl AsyncFn(RsmStub) -> RpcResult<T>) -> Result<T, Failure> {
-        let mut nodes = Nodes::new(&self.endpoints).await?;
-        Ok(nodes.call(async |client| call(RsmStub::new(client)).await).await?)
+        let send = async {
+            let mut nodes = Nodes::new(&self.endpoints).await?;
+            Ok(nodes.call(async |client| call(RsmStub::new(client)).await).await?)
+        };
+        self.timeout.start().limit(send).await
     }
 }

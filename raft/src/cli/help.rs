@@ -1,16 +1,26 @@
-//! The command line as a whole, with the name of the binary in its help.
+//! The command line as a whole, with its help.
+//!
+//! The text of `--help` stands with each command and option. What concerns the whole is in a `Manual`.
+//!
+//! | file | its job |
+//! |---|---|
+//! | `built_in`, `examples.txt` | the manual of the commands that every node has |
+//! | `describe` | gives each command its headings, summaries and examples, for the terminal and the man pages |
+//! | `terminal` | lays out `-h` and `--help` |
+//! | `check` | finds the mistakes of a manual, for tests |
+
+mod built_in;
+#[cfg(any(test, feature = "testing"))]
+pub mod check;
+mod describe;
+mod terminal;
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command, Subcommand};
 
-use super::application::{application, variable_prefix};
+pub(super) use self::terminal::{Detail, for_terminal};
+use super::application::{YIELDING_COMMANDS, application, variable_prefix};
 use crate::program_name::{DEFAULT_NAME, program_name};
-
-const ABOUT_VARIABLES: &str = "Every option has an environment variable, which the help of its command names: \
-    TRAITWIRE_STATUS_TIMEOUT is --timeout of `status`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, \
-    TRAITWIRE_CERT, TRAITWIRE_KEY, TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on the command line overrides \
-    its variable, and an empty variable is an error. Flags take true or false.\n\n--endpoints, --ca, --cert, --key and \
-    --token-file may also stand before the command.";
 
 /// The whole command line: the built-in commands and those of the application, with their help. The options do not
 /// have their environment variables yet; `variables::command` adds those.
@@ -24,16 +34,34 @@ pub(super) fn command() -> Command {
     // The application's own options join the commands that start nodes.
     let built_in = application.add_settings(built_in);
     let all = (application.add_commands)(built_in).mut_subcommands(with_extras);
+    // Without `long_about(None)`, `--help` would open with the doc comment of the type of the own commands.
     all.version(super::version::version_text())
         .about(application.about.clone())
-        .long_about(format!("{}\n\n{}", application.about, named(ABOUT_VARIABLES)))
+        .long_about(None)
         .subcommand_required(true)
         .arg_required_else_help(true)
+}
+
+/// Adds what the manuals say. Parsing needs none of it, so only a command that shows the help pays for it.
+pub(super) fn with_manuals(command: Command) -> Command {
+    describe::describe_program(command)
 }
 
 /// A text that was written for `traitwire`, with the name of this binary.
 pub(super) fn named(text: &str) -> String {
     text.replace(DEFAULT_NAME, program_name()).replace(&DEFAULT_NAME.to_uppercase(), &variable_prefix())
+}
+
+/// The same for a text with command lines, which also get the names that the commands have in this binary.
+fn named_with_commands(text: &str) -> String {
+    let mut text = text.to_owned();
+    for (usual, _) in YIELDING_COMMANDS {
+        let written = format!("{DEFAULT_NAME} {usual} ");
+        if text.contains(&written) {
+            text = text.replace(&written, &format!("{DEFAULT_NAME} {} ", application().name_of(usual)));
+        }
+    }
+    named(&text)
 }
 
 /// Puts the name of this binary into the help of a command, its subcommands and its options.
@@ -46,9 +74,6 @@ fn with_name(mut command: Command) -> Command {
     }
     if let Some(long_about) = command.get_long_about().map(named_styled) {
         command = command.long_about(long_about);
-    }
-    if let Some(after_help) = command.get_after_help().map(named_styled) {
-        command = command.after_help(after_help);
     }
     command.mut_subcommands(with_name).mut_args(option_with_name)
 }

@@ -10,9 +10,10 @@ use self::filter::{Filter, Printer};
 use super::application::Service;
 use super::archive::past::{Scratch, Until, new_playback};
 use super::archive::skips::RerunOptions;
-use super::arguments::Endpoints;
+use super::arguments::{Endpoints, JsonFailures};
 use super::failure::Failure;
 use super::signals::or_signal;
+use super::timeout::Timeout;
 use crate::services::raft::ClusterId;
 
 /// Print the calls of an archive, or those that a running cluster still has, as lines of JSON.
@@ -27,8 +28,6 @@ use crate::services::raft::ClusterId;
 /// Exit codes: 0 done; 1 the log cannot be read, lacks some of the wanted revisions, or has other results than this
 /// binary; 2 wrong usage.
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  traitwire log --since '10m ago' --caller worker-7\n  \
-    traitwire log backups --since 09:40Z --until 09:45Z > bad.jsonl")]
 pub(super) struct Log {
     /// The directory of `backup --follow`. Without it, the cluster of --endpoints is read.
     archive: Option<PathBuf>,
@@ -39,6 +38,10 @@ pub(super) struct Log {
     from_cluster: Option<ClusterId>,
     #[command(flatten)]
     rerun: RerunOptions,
+    #[command(flatten)]
+    timeout: Timeout,
+    #[command(flatten)]
+    _json: JsonFailures,
     #[command(flatten)]
     endpoints: Endpoints,
 }
@@ -52,7 +55,7 @@ impl Log {
             if departures.is_some() {
                 return Err(Failure::usage("--rerun needs an archive: name the directory of `backup --follow`"));
             }
-            live::print(&self.endpoints, &mut printer).await?;
+            self.timeout.start().limit(live::print(&self.endpoints, &mut printer)).await?;
             return printer.finish();
         };
         let machine = service.new_machine();

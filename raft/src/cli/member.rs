@@ -38,7 +38,6 @@ pub(super) enum Member {
     ///
     /// Exit codes: 0 done; 1 no answer, or no leader is known; 2 wrong usage. With --json, the output is an object, or
     /// `{"error":{"code","message"}}` after a failure.
-    #[command(after_help = "Examples:\n  traitwire member list --endpoints http://10.0.0.1:7101")]
     List {
         #[command(flatten)]
         options: Options,
@@ -52,8 +51,6 @@ pub(super) enum Member {
     ///
     /// Exit codes: 0 the node votes, or is a learner with --learner; 1 no answer, or not done in time; 2 wrong usage; 3
     /// refused, and nothing has changed; 5 the change may or may not take effect.
-    #[command(after_help = "Examples:\n  traitwire member add http://10.0.0.4:7101\n  traitwire member add \
-        http://10.0.0.4:7101 --learner")]
     Add {
         /// The URL at which the other nodes reach the new node.
         #[arg(value_parser = server_url)]
@@ -70,7 +67,6 @@ pub(super) enum Member {
     ///
     /// Exit codes: 0 the node votes; 1 no answer, or not done in time; 2 wrong usage; 3 refused, and nothing has
     /// changed; 5 the change may or may not take effect.
-    #[command(after_help = "Examples:\n  traitwire member promote 4")]
     Promote {
         /// The id of the learner.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
@@ -85,7 +81,6 @@ pub(super) enum Member {
     ///
     /// Exit codes: 0 the member has left; 1 no answer; 2 wrong usage; 3 refused, and nothing has changed; 5 the change
     /// may or may not take effect.
-    #[command(after_help = "Examples:\n  traitwire member remove 2")]
     Remove {
         /// The id of the member.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
@@ -100,7 +95,6 @@ pub(super) enum Member {
     ///
     /// Exit codes: 0 the new node votes and the old one has left; 1 no answer, or not done in time; 2 wrong usage; 3
     /// refused, and nothing has changed; 5 the change may or may not take effect.
-    #[command(after_help = "Examples:\n  traitwire member replace 2 http://10.0.0.4:7101")]
     Replace {
         /// The id of the member that leaves.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
@@ -115,7 +109,6 @@ pub(super) enum Member {
     ///
     /// Exit codes: 0 the node leads; 1 no answer; 2 wrong usage; 3 another node leads; 5 the answer was lost: see
     /// `member list`. With --json, the output is `{"leader"}`.
-    #[command(after_help = "Examples:\n  traitwire member transfer\n  traitwire member transfer 2")]
     Transfer {
         /// The id of the new leader. By default, the leader chooses one that is up to date.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]

@@ -22,7 +22,6 @@ pub(super) enum Method {
     /// and `kv delete --force` call `txn`.
     ///
     /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown command.
-    #[command(after_help = "Examples:\n  traitwire method pause txn --reason 'a deploy writes wrong values'")]
     Pause {
         /// The name of the command on the wire.
         method: String,
@@ -35,7 +34,6 @@ pub(super) enum Method {
     /// Let a paused command run again.
     ///
     /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown command.
-    #[command(after_help = "Examples:\n  traitwire method resume txn")]
     Resume {
         /// The name of the command on the wire.
         method: String,

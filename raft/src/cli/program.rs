@@ -12,6 +12,7 @@ use traitwire_schema::doc_comment::first_paragraph;
 
 use super::application::{Application, Service};
 use super::extras::{Extras, Started};
+use super::manual::Manual;
 use super::{Failure, ReadOwnCommand};
 use crate::backup::{self, BackupError, Recovered};
 use crate::replicated::{DynLocalServer, DynReplica, Leading, LocalServer, Machine, Replica, Replicated, Task};
@@ -22,8 +23,8 @@ use crate::services::rsm::VersionInfo;
 const PAGE_POLICY: &str = "default-src 'self' 'unsafe-inline' data:; base-uri 'none'; frame-ancestors 'none'";
 
 /// A program that runs the nodes of a replicated service, and has all commands for their operators: `serve`, `cluster`,
-/// `status`, `member`, `state`, `call`, `schema`, `backup`, `restore`, `log`, `replay`, `method`, `cert`, `token`,
-/// `debug`, `generate` and `version`.
+/// `status`, `member`, `state`, `call`, `schema`, `backup`, `restore`, `recover`, `log`, `replay`, `method`, `cert`,
+/// `token`, `debug`, `generate` and `version`.
 ///
 /// [`Replica::main`] is such a program without additions, and [`Replica::program`] begins one with them.
 ///
@@ -166,7 +167,8 @@ impl<R: Replicated> Program<R> {
     /// Each of their options can also be set by an environment variable, like those of the built-in commands. Flatten
     /// [`Endpoints`](super::Endpoints) into a command to give it the options for connecting to a cluster.
     ///
-    /// If one of them is called `state`, `log`, `replay` or `method`, the built-in command gets the prefix `node-`.
+    /// If one of them is called `state`, `log`, `replay`, `method` or `recover`, the built-in command gets the prefix
+    /// `node-`.
     pub fn commands<C, F>(mut self, run: impl FnOnce(C) -> F + 'static) -> Self
     where
         C: clap::Subcommand + 'static,
@@ -190,6 +192,13 @@ impl<R: Replicated> Program<R> {
             self.application.services = services;
         }
         self.application.extras = extras;
+        self
+    }
+
+    /// Sets the groups and the examples of the store's commands.
+    #[doc(hidden)]
+    pub fn manual(mut self, manual: &'static Manual) -> Self {
+        self.application.manual = Some(manual);
         self
     }
 

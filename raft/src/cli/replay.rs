@@ -22,7 +22,6 @@ use crate::services::raft::{ClusterId, Index};
 ///
 /// Exit codes: 0 all results are equal; 1 one differs, an upgrade fails, or nothing could be compared; 2 wrong usage.
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  traitwire replay backups --since '1d ago'")]
 pub(super) struct Replay {
     /// The directory of `backup --follow`.
     archive: PathBuf,

@@ -7,8 +7,9 @@ mod summary;
 use serde::Serialize;
 use traitwire::log::Excerpt;
 
-use self::source::{NOT_FOUND, Reader, Source};
+use self::source::{Reader, Source, not_found};
 use super::application::{Service, application};
+use super::arguments::JsonFailures;
 use super::failure::Failure;
 use super::output::{note, print_line};
 use super::signals::or_signal;
@@ -22,8 +23,8 @@ use crate::services::state::{StateEventsArgs, StateGetArgs, StateKeyArgs, StateR
 /// These commands change nothing, and need the permission to take a backup. With --backup they read a backup, or any
 /// moment of an archive, in place of a cluster.
 ///
-/// A field is named by its service and its
-/// path, such as `jobs.open`, or only by its path if that is unique. A key is JSON, and a text needs no quotes.
+/// A field is named by its service and its path, such as `jobs.open`, or only by its path if that is unique. A key is
+/// JSON, and a text needs no quotes.
 ///
 /// Exit codes: 0 done; 1 the call failed, or a row cannot be read; 2 wrong usage, such as an unknown table; 3 the row,
 /// the timer or the key does not exist.
@@ -55,6 +56,8 @@ pub(super) enum State {
         key: Option<String>,
         #[command(flatten)]
         source: Source,
+        #[command(flatten)]
+        _json: JsonFailures,
     },
     /// Print the rows of a table or a map, as lines of JSON.
     ///
@@ -80,6 +83,8 @@ pub(super) enum State {
         limit: Limit,
         #[command(flatten)]
         source: Source,
+        #[command(flatten)]
+        _json: JsonFailures,
     },
     /// Print the latest events as lines of JSON, newest first.
     ///
@@ -91,6 +96,8 @@ pub(super) enum State {
         limit: Limit,
         #[command(flatten)]
         source: Source,
+        #[command(flatten)]
+        _json: JsonFailures,
     },
     /// Show whether a command with an idempotency key has run, and what it has returned.
     ///
@@ -106,6 +113,8 @@ pub(super) enum State {
         caller: Option<String>,
         #[command(flatten)]
         source: Source,
+        #[command(flatten)]
+        _json: JsonFailures,
     },
     Export(export::Export),
 }
@@ -115,6 +124,12 @@ pub(super) enum State {
 pub(super) struct List {
     /// The name of a table or a map.
     table: String,
+    /// Print only the rows for which this holds, such as 'attempts > 2'. A condition has a field, one of `=`, `!=`,
+    /// `<`, `<=`, `>`, `>=` and `contains`, and a value. The field is a path into the row's value, such as
+    /// `payload.to`, or begins with `$key` or `$value`. The value is JSON, and a text needs no quotes. Can be repeated:
+    /// then all must hold. The command reads one page after the other, until --limit rows have matched.
+    #[arg(long = "where", value_name = "CONDITION")]
+    conditions: Vec<String>,
     /// Begin at this key.
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     from: Option<String>,
@@ -128,6 +143,8 @@ pub(super) struct List {
     limit: Limit,
     #[command(flatten)]
     source: Source,
+    #[command(flatten)]
+    _json: JsonFailures,
 }
 
 #[derive(clap::Args)]
@@ -163,13 +180,15 @@ impl State {
                 let reply = source.connect(service).await?.call(async |node| node.tables().await).await?;
                 if json { print_json(&reply) } else { print_line(summary::text(&reply)) }?;
             }
-            Self::Get { table, key, source } => print_value(&mut source.connect(service).await?, table, key).await?,
+            Self::Get { table, key, source, .. } => {
+                print_value(&mut source.connect(service).await?, table, key).await?;
+            }
             Self::List(list) => list.print(service).await?,
-            Self::Timers { key, failed, limit, source } => {
+            Self::Timers { key, failed, limit, source, .. } => {
                 let args = StateTimersArgs { key, failed, cursor: None, limit: None };
                 print_timers(&mut source.connect(service).await?, args, &limit).await?;
             }
-            Self::Events { limit, source } => {
+            Self::Events { limit, source, .. } => {
                 let mut reader = source.connect(service).await?;
                 let read_page = async |cursor: Option<String>, limit| {
                     let args = StateEventsArgs { cursor, limit: Some(limit) };
@@ -178,7 +197,7 @@ impl State {
                 };
                 limit.print_pages(read_page, print_json).await?;
             }
-            Self::Key { key, caller, source } => {
+            Self::Key { key, caller, source, .. } => {
                 print_uses(&mut source.connect(service).await?, StateKeyArgs { key, caller }).await?;
             }
             Self::Export(export) => return export.run(service).await,
@@ -194,7 +213,7 @@ async fn print_value(reader: &mut Reader, table: String, key: Option<String>) ->
     match reply.row {
         None => {
             let key = args.key.unwrap_or_default();
-            Err(Failure::with_code(NOT_FOUND, format!("`{table}` has no row with the key `{}`", Excerpt(&key))))
+            Err(not_found(format!("`{table}` has no row with the key `{}`", Excerpt(&key))))
         }
         Some(StateRow { error: Some(error), .. }) => Err(Failure::new(format!("in `{table}`, {error}"))),
         Some(StateRow { cut: Some(_), .. }) => Err(Failure::new(format!(
@@ -208,12 +227,18 @@ async fn print_value(reader: &mut Reader, table: String, key: Option<String>) ->
 
 impl List {
     async fn print(self, service: &dyn Service) -> Result<(), Failure> {
-        let Self { table, from, prefix, reverse, limit, source } = self;
-        let args = StateRowsArgs { table, from, prefix, reverse, ..StateRowsArgs::default() };
+        let Self { table, conditions, from, prefix, reverse, limit, source, .. } = self;
+        let is_filtered = !conditions.is_empty();
+        let args = StateRowsArgs { table, from, prefix, reverse, conditions, ..StateRowsArgs::default() };
         let mut reader = source.connect(service).await?;
         let read_page = async |cursor: Option<String>, limit| {
+            // With conditions, a node counts the rows that it tests. `--limit 1` must not cost a call for each row.
+            let limit = if is_filtered { PAGE_ITEMS_MAX } else { limit };
             let args = StateRowsArgs { cursor, limit: Some(limit), ..args.clone() };
             let page = reader.call(async |node| node.rows(args.clone()).await).await?;
+            if is_filtered && page.scanned.is_none() {
+                return Err(Failure::new("the node runs an earlier release, which would ignore --where"));
+            }
             Ok((page.rows, page.next))
         };
         let mut incomplete_rows = 0;
@@ -243,9 +268,7 @@ async fn print_timers(reader: &mut Reader, args: StateTimersArgs, limit: &Limit)
     };
     let printed = limit.print_pages(read_page, print_json).await?;
     match args.key {
-        Some(key) if printed == 0 => {
-            Err(Failure::with_code(NOT_FOUND, format!("there is no such timer with the key `{}`", Excerpt(&key))))
-        }
+        Some(key) if printed == 0 => Err(not_found(format!("there is no such timer with the key `{}`", Excerpt(&key)))),
         Some(_) | None => Ok(()),
     }
 }
@@ -254,7 +277,7 @@ async fn print_uses(reader: &mut Reader, args: StateKeyArgs) -> Result<(), Failu
     let reply = reader.call(async |node| node.key(args.clone()).await).await?;
     if reply.uses.is_empty() {
         let message = format!("no command has used the key `{}`, or the key has expired", Excerpt(&args.key));
-        return Err(Failure::with_code(NOT_FOUND, message));
+        return Err(not_found(message));
     }
     reply.uses.iter().try_for_each(print_json)
 }
@@ -265,7 +288,7 @@ fn print_json<T: Serialize>(item: &T) -> Result<(), Failure> {
 
 impl Limit {
     /// Prints the items of one page after the other, up to the limit, and returns their number. `read_page` gets a
-    /// cursor and the most items, and returns the items and the next cursor.
+    /// cursor and the number of wanted items, and returns any number of items and the next cursor.
     async fn print_pages<T>(
         &self,
         mut read_page: impl AsyncFnMut(Option<String>, u32) -> Result<(Vec<T>, Option<String>), Failure>,
@@ -275,10 +298,12 @@ impl Limit {
         let mut cursor = None;
         while printed < self.limit {
             let wanted = (self.limit - printed).min(PAGE_ITEMS_MAX.into()) as u32;
-            let (items, next) = read_page(cursor, wanted).await?;
+            let (mut items, next) = read_page(cursor, wanted).await?;
+            let is_last = next.is_none() && items.len() <= wanted as usize;
+            items.truncate(wanted as usize);
             items.iter().try_for_each(&mut print)?;
             printed += items.len() as u64;
-            if next.is_none() {
+            if is_last {
                 return Ok(printed);
             }
             cursor = next;

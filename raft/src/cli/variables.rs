@@ -5,24 +5,30 @@
 //! a shared variable itself.
 
 mod flags;
+mod key;
 mod unknown;
 
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
 use clap::builder::BoolishValueParser;
+use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command};
 use traitwire::cli::arguments::{print_usage, wants_json};
 
 use self::flags::{PlainFlags, is_flag, switch};
+use self::key::mistaken_key;
 pub(super) use self::unknown::unknown;
 use super::application::variable_prefix;
 use super::failure::Failure;
-use super::help;
+use super::help::{self, Detail};
 use super::output::{note, report};
 
 /// The options that say how to reach the nodes. They may stand before the command, so that an alias can hold them.
 const CONNECTION_OPTIONS: [&str; 5] = ["--endpoints", "--ca", "--cert", "--key", "--token-file"];
+
+/// The ids of renamed options, each with the released name that its variable keeps.
+const RENAMED_OPTIONS: [(&str, &str); 1] = [("exported_backup", "from")];
 
 /// An option that has its value from the environment.
 struct FromEnvironment {
@@ -31,8 +37,13 @@ struct FromEnvironment {
     variable: OsString,
 }
 
-/// The command line, with a variable for each option.
+/// The command line with its whole help, and a variable for each option.
 pub(super) fn command() -> Command {
+    help::with_manuals(parser())
+}
+
+/// The same without what only the help needs.
+fn parser() -> Command {
     help::command().mut_subcommands(|command| add_variables(command, &variable_prefix()))
 }
 
@@ -43,7 +54,7 @@ pub(super) fn parse<T>(
     arguments: &[OsString],
     read: impl FnOnce(&ArgMatches) -> Result<T, clap::Error>,
 ) -> Result<(T, bool), ExitCode> {
-    let command = command();
+    let command = parser();
     // `jobs --ca FILE status` becomes `jobs status --ca FILE`.
     let arguments = with_leading_options_moved(&command, arguments);
     let PlainFlags { arguments, disabled } = &PlainFlags::new(selected(&command, &arguments), &arguments);
@@ -53,21 +64,39 @@ pub(super) fn parse<T>(
     let json = wants_json(arguments) || in_effect.iter().any(|set| set.option == "--json");
     // This corrects variables that end with a carriage return, by adding options that override them.
     let arguments = with_trimmed_variables(&command, arguments, &in_effect);
-    let matches = command.try_get_matches_from_mut(arguments);
+    let matches = command.try_get_matches_from_mut(&arguments);
     match matches.and_then(|matches| read(&matches).map_err(|error| error.format(&mut command))) {
         Ok(parsed) => {
             refuse_empty(&in_effect).map_err(|failure| report(failure, json))?;
             Ok((parsed, json))
         }
+        Err(error) if is_help(&error) => Err(print_usage(&help_for(&arguments).unwrap_or(error), json)),
         Err(error) => {
+            if error.use_stderr()
+                && let Some(failure) = mistaken_key(selected(&command, &arguments), &arguments)
+            {
+                return Err(report(failure, json));
+            }
             let code = print_usage(&error, json);
-            // clap also returns help and version texts as errors. Only real errors go to standard error.
+            // clap also returns the version as an error. Only real errors go to standard error.
             if error.use_stderr() && !json {
                 name_variables(&error.to_string(), &in_effect);
             }
             Err(code)
         }
     }
+}
+
+fn is_help(error: &clap::Error) -> bool {
+    matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand)
+}
+
+/// The help that the arguments ask for, which clap returns as an error.
+fn help_for(arguments: &[OsString]) -> Option<clap::Error> {
+    // The first of these decides. Without any, a command is missing, and clap shows the summary.
+    let asked = words(arguments).find(|word| ["-h", "--help", "help"].iter().any(|help| word == help));
+    let detail = if asked.is_some_and(|word| word != "-h") { Detail::Whole } else { Detail::Summary };
+    help::for_terminal(command(), detail).try_get_matches_from(arguments).err().filter(is_help)
 }
 
 /// Gives each option of a command and of its subcommands a variable. `parent` is the prefix of the command above, to
@@ -86,6 +115,8 @@ fn add_variable(option: Arg, prefix: &str) -> Arg {
     let has_choices = option.get_action().takes_values() && !option.get_possible_values().is_empty();
     let option = option.ignore_case(has_choices);
     let Some(long) = option.get_long() else { return option };
+    let renamed = RENAMED_OPTIONS.iter().find(|(id, _)| option.get_id() == id);
+    let long = renamed.map_or(long, |(_, released)| released);
     // An option that declares a shared variable keeps it, with the prefix of this binary.
     let variable = match option.get_env().map(|shared| shared.to_string_lossy()) {
         Some(shared) => shared.replacen("TRAITWIRE", &variable_prefix(), 1),
@@ -230,7 +261,11 @@ fn in_effect(command: &Command, arguments: &[OsString]) -> Vec<FromEnvironment> 
         let Some(long) = argument.get_long() else { continue };
         let Some(variable) = argument.get_env() else { continue };
         let option = format!("--{long}");
-        let is_typed = words(arguments).any(|word| option_name(&word.to_string_lossy()) == option);
+        let mut names = argument.get_all_aliases().unwrap_or_default();
+        names.push(long);
+        let is_typed = words(arguments).any(|word| {
+            option_name(&word.to_string_lossy()).strip_prefix("--").is_some_and(|name| names.contains(&name))
+        });
         if !is_typed && std::env::var_os(variable).is_some() {
             in_effect.push(FromEnvironment { option, variable: variable.to_owned() });
         }

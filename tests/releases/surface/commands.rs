@@ -53,8 +53,9 @@ async fn accepts(heading: &str, fact: &str) -> bool {
 }
 
 fn subcommands(help: &str) -> impl Iterator<Item = &str> {
-    let list = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    list.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).filter(|name| !["", "help"].contains(name))
+    // A command stands in a column of its own, under whichever title.
+    static ROW: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?m)^  ([a-z][a-z-]*)  ").unwrap());
+    ROW.captures_iter(help).map(|row| row.get(1).unwrap().as_str()).filter(|name| *name != "help")
 }
 
 fn facts(help: &str) -> Vec<String> {

@@ -8,6 +8,7 @@ use std::process::Command;
 use expect_test::expect_file;
 
 use super::guide::root;
+use crate::program::cli::help::command_rows;
 
 const HEADER: &str = "# Commands and exit codes\n\n\
     <!-- Generated: UPDATE_EXPECT=1 cargo deep --test system manual::commands -->\n\n\
@@ -33,41 +34,66 @@ struct Page {
     described: BTreeMap<String, String>,
 }
 
+/// The commands or the options under one title.
+#[derive(Default)]
+struct List<'a> {
+    title: &'a str,
+    items: Vec<String>,
+    /// The links to the options that an earlier command has described.
+    repeated: Vec<String>,
+}
+
 impl Page {
     /// Adds a command, and then its subcommands.
     fn add_command(&mut self, command: &str) {
         let level = command.split(' ').count().max(2);
         self.paragraphs.push(format!("{} {command}", "#".repeat(level)));
         let help = help(command);
-        let (mut items, mut repeated, mut subcommands) = (Vec::new(), Vec::new(), Vec::new());
+        let mut lists: Vec<List<'_>> = Vec::new();
+        let mut subcommands = Vec::new();
         for paragraph in help.trim_end().split("\n\n") {
-            if let Some(lines) = paragraph.strip_prefix("Commands:\n") {
-                let commands = lines.lines().map(|line| line.trim().split_once(' ').unwrap());
-                for (name, summary) in commands.filter(|(name, _)| *name != "help") {
+            let (title, rest) = paragraph.split_once(":\n").unwrap_or_default();
+            let rows = command_rows(paragraph);
+            if !rows.is_empty() {
+                lists.push(List { title, ..List::default() });
+                for (name, summary) in rows {
                     let subcommand = format!("{command} {name}");
-                    items.push(format!("- {}: {}", link(name, &subcommand), escape(summary)));
-                    subcommands.push(subcommand);
+                    let item = format!("- {}: {}", link(name, &subcommand), escape(summary));
+                    lists.last_mut().unwrap().items.push(item);
+                    // A row such as `backup verify` belongs to another command.
+                    if !name.contains(' ') {
+                        subcommands.push(subcommand);
+                    }
                 }
             } else if let Some((head, description)) = paragraph.split_once(INDENT) {
-                // A heading such as "Options:" precedes the first option.
+                // A title such as "Options:" precedes the first option of its list.
+                if !paragraph.starts_with(' ') {
+                    lists.push(List { title, ..List::default() });
+                }
+                let list = lists.last_mut().unwrap();
                 let name = head.lines().last().unwrap().trim();
                 let item = format!("- `{name}`: {}", escape(description));
                 match self.described.entry(item.clone()).or_insert_with(|| command.to_owned()).as_str() {
-                    first if first == command || !name.starts_with('-') => items.push(item),
+                    first if first == command || !name.starts_with('-') => list.items.push(item),
                     _ if name == "-h, --help" => {}
-                    first => repeated.push(link(name, first)),
+                    first => list.repeated.push(link(name, first)),
                 }
+            } else if title == "Examples" {
+                self.paragraphs.push(format!("```text\n{}\n```", rest[2..].replace("\n  ", "\n")));
             } else if paragraph.starts_with("Usage:") || paragraph.lines().any(|line| line.starts_with(' ')) {
                 self.paragraphs.push(format!("```text\n{paragraph}\n```"));
             } else {
                 self.paragraphs.push(escape(paragraph));
             }
         }
-        if !repeated.is_empty() {
-            items.push(format!("- As above: {}", repeated.join(", ")));
-        }
-        if !items.is_empty() {
-            self.paragraphs.push(items.join("\n"));
+        for List { title, items, repeated } in lists {
+            let same = if repeated.is_empty() { String::new() } else { format!(" {} as above", repeated.join(", ")) };
+            if !items.is_empty() || !repeated.is_empty() {
+                self.paragraphs.push(format!("**{title}:**{same}"));
+            }
+            if !items.is_empty() {
+                self.paragraphs.push(items.join("\n"));
+            }
         }
         for subcommand in subcommands {
             self.add_command(&subcommand);

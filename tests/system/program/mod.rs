@@ -1,7 +1,7 @@
 //! The program `traitwire`: its commands, processes and pages.
 
 mod call;
-mod cli;
+pub(crate) mod cli;
 mod compat;
 mod debug_wal;
 mod page;

@@ -14,6 +14,7 @@ use crate::backup::{Reader, Summary, send_chunks};
 use crate::cli::failure::Failure;
 use crate::cli::output::write_failure;
 use crate::cli::progress::progress;
+use crate::cli::timeout::Deadline;
 use crate::services::backup::{Backup as _, BackupChunk, BackupReply, BackupStub, EndBackupArgs};
 use crate::storage::is_disk_full;
 
@@ -31,6 +32,7 @@ pub(in crate::cli) struct Download {
     /// The node and its id of the backup, if each chunk is fetched with a call of its own instead of a stream. The node
     /// then keeps the backup until it is ended.
     in_pieces: Option<(BackupStub, u64)>,
+    deadline: Deadline,
 }
 
 /// Why a backup was not finished.
@@ -67,7 +69,7 @@ impl Download {
     ///
     /// If the node cannot stream the backup, it is fetched with one call for each piece. `in_pieces` then has the stub
     /// and the id of the backup, with which `copy_to` tells the node that it has finished.
-    pub(super) async fn begin(client: RpcClient) -> RpcResult<(BackupReply, Self)> {
+    pub(super) async fn begin(client: RpcClient, deadline: Deadline) -> RpcResult<(BackupReply, Self)> {
         let stub = BackupStub::new(client);
         let (mut chunks, in_pieces) = match stub.with(CallOptions::new().timeout(BEGIN_TIME)).download().await {
             // The node is of an earlier release, or watchers have taken all of its streams.
@@ -87,7 +89,7 @@ impl Download {
         let head = next(&mut chunks).await?.and_then(|first| first.head);
         let head = head.ok_or_else(|| RpcError::internal("the backup does not begin with its description"))?;
         let bytes_estimate = head.state_bytes_estimate;
-        Ok((head, Self { chunks, bytes_estimate, in_pieces }))
+        Ok((head, Self { chunks, bytes_estimate, in_pieces, deadline }))
     }
 
     /// Writes the rest of the backup to `out`, and checks it on the way.
@@ -107,9 +109,10 @@ impl Download {
         progress: ProgressBar,
         read: impl FnOnce(&mut dyn Read) -> T + Send + 'static,
     ) -> Result<T, Interrupted> {
-        let Self { chunks, in_pieces, .. } = self;
+        let Self { chunks, in_pieces, deadline, .. } = self;
         let mut copy = Tee {
             chunks,
+            deadline,
             out,
             unread: Bytes::new(),
             progress,
@@ -128,7 +131,7 @@ impl Download {
         let copied = copied.await;
         if let Some((stub, backup)) = in_pieces {
             // If this fails, the node forgets the backup by itself later.
-            let _ = stub.end(EndBackupArgs { backup }).await;
+            let _ = deadline.limit_call(stub.end(EndBackupArgs { backup })).await;
         }
         // The outer error is a panic of the task. The inner result is that of the copy.
         copied.map_err(|error| Interrupted::Output(Failure::new(error).into()))?
@@ -143,6 +146,7 @@ async fn next(chunks: &mut RpcStream<BackupChunk>) -> RpcResult<Option<BackupChu
 /// Reads the file from its stream, and writes each chunk to the output. It blocks.
 struct Tee<W> {
     chunks: RpcStream<BackupChunk>,
+    deadline: Deadline,
     out: W,
     /// The rest of the last chunk. The output has it already, and the reader that checks the file has not.
     unread: Bytes,
@@ -161,7 +165,7 @@ impl<W: Write> Tee<W> {
     fn receive(&mut self) -> Result<(), Interrupted> {
         while self.unread.is_empty() {
             self.longest_pause = self.longest_pause.max(self.received_at.elapsed());
-            let chunk = Handle::current().block_on(next(&mut self.chunks));
+            let chunk = Handle::current().block_on(self.deadline.limit_call(next(&mut self.chunks))).flatten();
             self.received_at = Instant::now();
             // A node gives up if it is not read for long. So after a long pause, the error counts against the output.
             let Some(chunk) = chunk.map_err(|error| blame(error, self.longest_pause))? else { break };

@@ -26,6 +26,7 @@ use crate::cli::archive::series::Keep;
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::Failure;
 use crate::cli::signals::Signals;
+use crate::cli::timeout::Deadline;
 use crate::rsm::inspect::facts::{Facts, Kind};
 use crate::services::backup::{Backup as _, BackupStub};
 use crate::services::raft::{Index, Payload};
@@ -232,7 +233,8 @@ impl Archiver<'_> {
 
     async fn take_backup(&self) -> Result<(), Failure> {
         let endpoints = self.nodes.endpoints();
-        let saver = Saver { endpoints: &endpoints, consistency: Consistency::Linearizable };
+        let saver =
+            Saver { endpoints: &endpoints, consistency: Consistency::Linearizable, deadline: Deadline::default() };
         let written = saver.add_to_series(self.directory, self.keep).await?;
         tracing::info!("{}", written.text());
         let is_of_followed =

@@ -19,6 +19,7 @@ use crate::cli::arguments::Endpoints;
 use crate::cli::failure::Failure;
 use crate::cli::files::{IfExists, cannot_write, directory_of, publish, unfinished_file};
 use crate::cli::output::note;
+use crate::cli::timeout::Deadline;
 use crate::services::backup::{Backup as _, BackupHeader, BackupStub};
 
 /// How long a node may take to note a saved backup.
@@ -28,6 +29,7 @@ const CONFIRM_TIME: Duration = Duration::from_secs(5);
 pub(super) struct Saver<'a> {
     pub(super) endpoints: &'a Endpoints,
     pub(super) consistency: Consistency,
+    pub(super) deadline: Deadline,
 }
 
 /// A complete backup.
@@ -129,7 +131,7 @@ impl Saver<'_> {
         mut output: impl FnMut() -> Result<W, Unsaved>,
     ) -> Result<Written, Unsaved> {
         let is_stale = self.consistency == Consistency::Stale;
-        let mut sources = Sources::find(self.endpoints, self.consistency).await?;
+        let mut sources = Sources::find(self.endpoints, self.consistency, self.deadline).await?;
         loop {
             let Begun { url, client, head, download } = sources.begin_at_next().await?;
             match download.copy_to(output()?).await {

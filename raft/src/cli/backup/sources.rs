@@ -12,6 +12,7 @@ use crate::cli::arguments::{Endpoints, attempts};
 use crate::cli::failure::Failure;
 use crate::cli::node_order::Wanted;
 use crate::cli::output::note;
+use crate::cli::timeout::Deadline;
 use crate::services::backup::BackupReply;
 use crate::services::rsm::Agreement;
 
@@ -23,6 +24,7 @@ pub(in crate::cli) struct Sources {
     untried: VecDeque<(String, RpcClient)>,
     /// Nodes that do not answer come last, so the first failure says most.
     first_failure: Option<Failure>,
+    deadline: Deadline,
 }
 
 /// A backup that a node has begun to send.
@@ -35,23 +37,31 @@ pub(in crate::cli) struct Begun {
 
 impl Sources {
     /// Each node is tried once. A single URL, which may be a load balancer, is tried several times.
-    pub(in crate::cli) async fn find(endpoints: &Endpoints, consistency: Consistency) -> Result<Self, Failure> {
+    pub(in crate::cli) async fn find(
+        endpoints: &Endpoints,
+        consistency: Consistency,
+        deadline: Deadline,
+    ) -> Result<Self, Failure> {
         let is_stale = consistency == Consistency::Stale;
-        let found = endpoints.find(if is_stale { Wanted::Furthest } else { Wanted::Follower }).await?;
+        let wanted = if is_stale { Wanted::Furthest } else { Wanted::Follower };
+        let found = deadline.limit(endpoints.find(wanted)).await?;
         let mut nodes = Vec::new();
         for (url, client) in found.clients(None) {
             nodes.push((url, if is_stale { client.with(consistency.into()) } else { client }));
         }
-        Ok(Self { untried: VecDeque::from_iter(attempts(nodes)), first_failure: None })
+        Ok(Self { untried: VecDeque::from_iter(attempts(nodes)), first_failure: None, deadline })
     }
 
     /// Begins a backup at the next node that can. If none is left, returns the first failure.
     pub(in crate::cli) async fn begin_at_next(&mut self) -> Result<Begun, Failure> {
         while let Some((url, client)) = self.untried.pop_front() {
-            if self.first_failure.is_some() {
-                sleep(RETRY_PAUSE).await;
-            }
-            match Download::begin(client.clone()).await {
+            let attempt = async {
+                if self.first_failure.is_some() {
+                    sleep(RETRY_PAUSE).await;
+                }
+                Ok(Download::begin(client.clone(), self.deadline).await)
+            };
+            match self.deadline.limit(attempt).await? {
                 Ok((head, download)) => {
                     warn_if_inconsistent(&head);
                     return Ok(Begun { url, client, head, download });

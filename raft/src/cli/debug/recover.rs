@@ -1,5 +1,5 @@
-//! `debug recover`: makes a new cluster from the data of the last node that is left, or lets a node pass over
-//! a command that it cannot apply.
+//! `recover`, which is also `debug recover`: makes a new cluster from the data of the last node that is left, or lets a
+//! node pass over a command that it cannot apply.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -51,7 +51,7 @@ pub(crate) struct Recover {
 }
 
 impl Recover {
-    pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+    pub(in crate::cli) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
         if let Some(index) = self.skip_entry {
             return self.skip(index);
         }

@@ -13,7 +13,7 @@ use self::lines::{Exported, Lines};
 use crate::backup::{BackupError, StateFile};
 use crate::cli::application::Service;
 use crate::cli::archive::past::{Scratch, Until};
-use crate::cli::arguments::Endpoints;
+use crate::cli::arguments::{Endpoints, JsonFailures};
 use crate::cli::backup::input::{Input, unreadable};
 use crate::cli::backup::sources::{Begun, Sources, failed};
 use crate::cli::backup::{self, Interrupted, STANDARD};
@@ -21,6 +21,7 @@ use crate::cli::failure::Failure;
 use crate::cli::files::{IfExists, cannot_write, directory_of, publish};
 use crate::cli::output::{note, write_failure};
 use crate::cli::signals::or_signal;
+use crate::cli::timeout::{Deadline, Timeout};
 use crate::rsm::DynMachine;
 use crate::rsm::inspect::export::{ExportError, export};
 
@@ -37,9 +38,9 @@ use crate::rsm::inspect::export::{ExportError, export};
 #[derive(clap::Args)]
 pub(crate) struct Export {
     /// Read this backup in place of a cluster: a file, `-` for standard input, or the directory of a series or an
-    /// archive.
-    #[arg(long, visible_alias = "backup", value_name = "FILE")]
-    from: Option<PathBuf>,
+    /// archive. --from is another name for it.
+    #[arg(id = "exported_backup", long = "backup", alias = "from", value_name = "PATH")]
+    backup: Option<PathBuf>,
     #[command(flatten)]
     until: Until,
     /// Export only this table or field.
@@ -52,8 +53,12 @@ pub(crate) struct Export {
     #[arg(long)]
     force: bool,
     /// Export the state of the node that has come furthest, which may be behind. This works without a leader.
-    #[arg(long, conflicts_with = "from")]
+    #[arg(long, conflicts_with = "exported_backup")]
     stale: bool,
+    #[command(flatten)]
+    timeout: Timeout,
+    #[command(flatten)]
+    _json: JsonFailures,
     #[command(flatten)]
     endpoints: Endpoints,
 }
@@ -76,13 +81,13 @@ enum Stopped {
 
 impl Export {
     pub(super) async fn run(self, service: &dyn Service) -> Result<u8, Failure> {
-        if self.until.is_given() && self.from.is_none() {
-            return Err(Failure::usage("a cluster has only its present state: name an archive with --from"));
+        if self.until.is_given() && self.backup.is_none() {
+            return Err(Failure::usage("a cluster has only its present state: name an archive with --backup"));
         }
         // A signal drops the future, which removes the unfinished file and the rows of a replay.
         match self.out.clone().filter(|path| path != Path::new(STANDARD)) {
             Some(path) => or_signal(self.write_file(service, &path)).await,
-            None if self.from.is_some() => or_signal(self.print(service)).await,
+            None if self.backup.is_some() => or_signal(self.print(service)).await,
             None => self.print(service).await,
         }
     }
@@ -116,7 +121,7 @@ impl Export {
     /// never replaces its own backup.
     fn check_target(&self, path: &Path) -> Result<(), Failure> {
         let Ok(existing) = path.canonicalize() else { return Ok(()) };
-        let source = self.from.as_ref().and_then(|from| from.canonicalize().ok());
+        let source = self.backup.as_ref().and_then(|backup| backup.canonicalize().ok());
         let problem = if !existing.is_file() {
             "is not a regular file: name a file, or leave out --out"
         } else if source == Some(existing) {
@@ -130,10 +135,10 @@ impl Export {
     }
 
     async fn read(&self, service: &dyn Service, job: Job) -> Result<Exported, Failure> {
-        match &self.from {
+        match &self.backup {
             Some(path) => read_file(path.clone(), self.until.clone(), service.new_machine(), job).await,
-            None if self.stale => read_cluster(&self.endpoints, Consistency::Stale, job).await,
-            None => read_cluster(&self.endpoints, Consistency::Linearizable, job).await,
+            None if self.stale => read_cluster(&self.endpoints, Consistency::Stale, self.timeout.start(), job).await,
+            None => read_cluster(&self.endpoints, Consistency::Linearizable, self.timeout.start(), job).await,
         }
     }
 }
@@ -152,8 +157,14 @@ async fn read_file(path: PathBuf, until: Until, machine: Box<dyn DynMachine>, jo
 }
 
 /// Exports a backup of the first node that begins one. No other node can continue it, since lines have been written.
-async fn read_cluster(endpoints: &Endpoints, consistency: Consistency, job: Job) -> Result<Exported, Failure> {
-    let Begun { url, head, download, .. } = Sources::find(endpoints, consistency).await?.begin_at_next().await?;
+async fn read_cluster(
+    endpoints: &Endpoints,
+    consistency: Consistency,
+    deadline: Deadline,
+    job: Job,
+) -> Result<Exported, Failure> {
+    let Begun { url, head, download, .. } =
+        Sources::find(endpoints, consistency, deadline).await?.begin_at_next().await?;
     let progress = job.progress(head.state_bytes_estimate);
     let exported = download.read(io::sink(), progress, |file| {
         let file = StateFile::open(Box::new(file), None).map_err(Stopped::Input)?;

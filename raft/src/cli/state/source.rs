@@ -1,5 +1,6 @@
 //! Where a `state` command reads: a running cluster, a backup, or a moment of an archive.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,12 +13,13 @@ use crate::cli::arguments::Endpoints;
 use crate::cli::backup::input::load_moment;
 use crate::cli::failure::Failure;
 use crate::cli::request::{NodeError, Nodes};
+use crate::cli::timeout::{Deadline, Timeout};
 use crate::node::state_service::NOT_CURRENT;
 use crate::rsm::inspect::past::PastState;
 use crate::services::state::{StateReader, StateReaderStub};
 
 /// The exit code for a row, a timer or a key that does not exist.
-pub(super) const NOT_FOUND: u8 = 3;
+const NOT_FOUND: u8 = 3;
 
 /// How long a node may take for one page.
 const CALL_TIME: Duration = Duration::from_secs(30);
@@ -34,6 +36,8 @@ pub(in crate::cli) struct Source {
     backup: Option<PathBuf>,
     #[command(flatten)]
     until: Until,
+    #[command(flatten)]
+    timeout: Timeout,
     #[command(flatten)]
     endpoints: Endpoints,
 }
@@ -56,13 +60,15 @@ impl Source {
             return Err(Failure::usage("a cluster has only its present state: name an archive with --backup"));
         }
         let consistency = if self.stale { Consistency::Stale } else { Consistency::Linearizable };
-        Ok(Reader::Cluster { nodes: Nodes::new(&self.endpoints).await?, consistency })
+        let deadline = self.timeout.start();
+        let nodes = deadline.limit(Nodes::new(&self.endpoints)).await?;
+        Ok(Reader::Cluster { nodes, consistency, deadline })
     }
 }
 
 pub(super) enum Reader {
     /// Reads from whichever node answers.
-    Cluster { nodes: Nodes, consistency: Consistency },
+    Cluster { nodes: Nodes, consistency: Consistency, deadline: Deadline },
     /// The state is dropped before its directory.
     Past { state: Box<PastState>, _scratch: Scratch },
 }
@@ -70,9 +76,10 @@ pub(super) enum Reader {
 impl Reader {
     pub(super) async fn call<T>(&mut self, call: impl AsyncFn(&dyn StateReader) -> RpcResult<T>) -> Result<T, Failure> {
         let called = match self {
-            Self::Cluster { nodes, consistency } => {
+            Self::Cluster { nodes, consistency, deadline } => {
                 let options = CallOptions::from(*consistency).timeout(CALL_TIME);
-                nodes.call(async |client| call(&StateReaderStub::new(client).with(options.clone())).await).await
+                let called = nodes.call(async |client| call(&StateReaderStub::new(client).with(options.clone())).await);
+                deadline.limit(async { Ok(called.await) }).await?
             }
             Self::Past { state, .. } => {
                 call(&**state).await.map_err(|error| NodeError { url: "the backup".to_owned(), error })
@@ -82,12 +89,16 @@ impl Reader {
     }
 }
 
+pub(super) fn not_found(message: impl Display) -> Failure {
+    Failure::with_code(NOT_FOUND, message).with("code", Code::NotFound.as_str())
+}
+
 /// The failure for the error of a node, with a hint for the codes that have a known cause.
 fn explain(NodeError { url, error }: NodeError) -> Failure {
     let hint = match error.code() {
         // These are about the arguments, whichever node has answered.
         Code::InvalidArgument => return Failure::usage(error.message()),
-        Code::NotFound => return Failure::with_code(NOT_FOUND, error.message()),
+        Code::NotFound => return not_found(error.message()),
         Code::Unimplemented => {
             let message = format!("{url} has no data directory, or runs an earlier release, where only `export` works");
             return Failure::new(message).with("code", error.code().as_str());

@@ -7,7 +7,7 @@ use clap::Command;
 use traitwire::log::Excerpt;
 use traitwire_schema::{nearest, resembles};
 
-use super::command;
+use super::parser;
 use crate::cli::application::{application, variable_prefix};
 
 /// Kubernetes sets variables that begin with these for a service with the name of the binary.
@@ -37,7 +37,7 @@ pub(in crate::cli) fn unknown() -> Vec<Unknown> {
     }
     // These are the variables that the application reads itself, without an option.
     let mut known = application().extras.variables.iter().map(|name| (*name).to_owned()).collect();
-    collect(&command(), &mut known);
+    collect(&parser(), &mut known);
     names.filter_map(|name| judge(name, &known)).collect()
 }
 
@@ -62,6 +62,11 @@ fn judge(name: String, known: &BTreeSet<String>) -> Option<Unknown> {
         OF_KUBERNETES.iter().any(|part| name.starts_with(part) || name.contains(&format!("_{part}")));
     if known.contains(&name) || is_of_kubernetes {
         return None;
+    }
+    // Other tools take a secret from a variable such as `TOKEN`. Here it is in the file that `TOKEN_FILE` names.
+    let of_file = format!("{}_FILE", name.to_uppercase());
+    if known.contains(&of_file) {
+        return Some(Unknown { name, meant: Some(of_file) });
     }
     // A misspelt `PEERS`, `JOIN` or `DATA` does most harm. So for these `VITAL` names, `resembles` accepts a greater
     // difference than `nearest` does.
@@ -88,7 +93,7 @@ mod tests {
     #[test]
     fn unknown_variables_are_named_with_the_nearest() {
         let mut known = BTreeSet::new();
-        collect(&command(), &mut known);
+        collect(&parser(), &mut known);
         let meant = |name: &str| judge(name.to_owned(), &known).map(|unknown| unknown.meant.unwrap_or_default());
         for (name, expected) in [
             ("PEER", "PEERS"),
@@ -96,6 +101,8 @@ mod tests {
             ("DATA_DIR", "DATA"),
             ("JOIN_URL", "JOIN"),
             ("ENDPOINT", "ENDPOINTS"),
+            ("TOKEN", "TOKEN_FILE"),
+            ("TOKEN_FIEL", "TOKEN_FILE"),
             ("COLOUR_OF_THE_SKY", ""),
         ] {
             assert_eq!(meant(name).as_deref(), Some(expected), "{name}");

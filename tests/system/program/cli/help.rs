@@ -1,7 +1,14 @@
 //! The help texts of all commands.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use crate::common::exit;
+use crate::common::process::{example, new_command};
 use crate::program::cli::traitwire;
+
+/// The longest line of `-h`.
+const SUMMARY_COLUMNS_MAX: usize = 100;
 
 /// Each command, with parts of its long help text.
 const COMMANDS: &[(&[&str], &[&str])] = &[
@@ -24,12 +31,12 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["lease", "revoke"], &["remove its keys"]),
     (&["lease", "list"], &["separated by tabs"]),
     (&["member"], &["--endpoints need not include the leader", "missing"]),
-    (&["member", "list"], &["{\"error\":{\"code\",\"message\"}}", "Examples:"]),
-    (&["member", "add"], &["serve --join", "the same command waits for it again", "Examples:"]),
-    (&["member", "promote"], &["Examples:"]),
-    (&["member", "remove"], &["less than a quorum", "Examples:"]),
-    (&["member", "transfer"], &["another node leads", "Examples:"]),
-    (&["member", "replace"], &["alive or dead", "Examples:"]),
+    (&["member", "list"], &["{\"error\":{\"code\",\"message\"}}"]),
+    (&["member", "add"], &["serve --join", "the same command waits for it again"]),
+    (&["member", "promote"], &[]),
+    (&["member", "remove"], &["less than a quorum"]),
+    (&["member", "transfer"], &["another node leads"]),
+    (&["member", "replace"], &["alive or dead"]),
     (
         &["lock"],
         &[
@@ -72,11 +79,12 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["backup"], &["acknowledged before it began", "temporary name"]),
     (&["backup", "verify"], &["runs no call", "the log has gaps"]),
     (&["restore"], &["new id", "traitwire serve", "--rerun"]),
-    (&["log"], &["timers are listed too", "Examples:"]),
+    (&["recover"], &["--force-new-cluster", "never reached this node"]),
+    (&["log"], &["timers are listed too"]),
     (&["replay"], &["does not test the rules of a new version"]),
     (&["method"], &["an unknown command"]),
     (&["method", "pause"], &["as not executed", "survives restarts"]),
-    (&["method", "resume"], &["Examples:"]),
+    (&["method", "resume"], &[]),
     (&["debug"], &["`wal` and `snapshot` change nothing"]),
     (&["debug", "wal"], &["while the node is running"]),
     (&["debug", "snapshot"], &["every byte"]),
@@ -118,23 +126,86 @@ async fn every_command_shows_its_long_text() {
     }
 }
 
+/// The names and the summaries of the commands in a help text, which stand in two columns.
+pub(crate) fn command_rows(help: &str) -> Vec<(&str, &str)> {
+    let rows = help.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
+    rows.filter(|(name, _)| name.starts_with(char::is_lowercase) && *name != "help").collect()
+}
+
+async fn help_of(program: &Path, command: &str, option: &str) -> String {
+    let output = new_command(program).args(command.split_whitespace()).arg(option).output().await.unwrap();
+    assert!(output.status.success(), "{command}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The `-h` of a program, at the empty path, and that of each of its commands.
+async fn summaries(program: &Path) -> BTreeMap<String, String> {
+    let mut summaries = BTreeMap::new();
+    let mut pending = vec![String::new()];
+    while let Some(command) = pending.pop() {
+        let help = help_of(program, &command, "-h").await;
+        pending.extend(command_rows(&help).iter().map(|(name, _)| format!("{command} {name}").trim().to_owned()));
+        summaries.insert(command, help);
+    }
+    summaries
+}
+
+fn store() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_traitwire"))
+}
+
 /// The list above is complete.
 #[tokio::test]
 async fn no_command_is_forgotten() {
-    let mut pending: Vec<Vec<String>> = vec![Vec::new()];
-    let mut found = 0;
-    while let Some(command) = pending.pop() {
-        let arguments: Vec<_> = command.iter().map(String::as_str).chain(["-h"]).collect();
-        let (_, out, _) = traitwire("http://127.0.0.1:1", &arguments).await;
-        let Some((_, commands)) = out.split_once("Commands:\n") else { continue };
-        let names = commands.lines().take_while(|line| line.starts_with("  "));
-        for name in names.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help") {
-            let mut deeper = command.clone();
-            deeper.push(name.to_owned());
-            assert!(COMMANDS.iter().any(|(known, _)| *known == deeper), "{deeper:?} is not in the list");
-            pending.push(deeper);
-            found += 1;
+    let mut listed: Vec<_> = COMMANDS.iter().map(|(command, _)| command.join(" ")).collect();
+    listed.sort();
+    assert_eq!(summaries(store()).await.into_keys().skip(1).collect::<Vec<_>>(), listed);
+}
+
+/// `help/check.rs` parses the examples. A line that is too long needs an entry in the `summaries` of its manual.
+#[tokio::test]
+async fn every_summary_has_short_lines_and_an_example_with_the_name_of_its_program() {
+    let mut long_lines = Vec::new();
+    for (name, program) in [("traitwire", store()), ("jobs", &example("jobs"))] {
+        for (command, help) in summaries(program).await {
+            let (_, examples) = help.split_once("\nExamples:\n").unwrap_or_else(|| panic!("{help}"));
+            assert!(examples.contains(&format!("  {name} {command}")), "{help}");
+            assert!(name == "traitwire" || !help.to_lowercase().contains("traitwire"), "{help}");
+            let long = help.lines().filter(|line| line.chars().count() > SUMMARY_COLUMNS_MAX);
+            long_lines.extend(long.map(|line| format!("{name} {command}: {line}")));
         }
     }
-    assert_eq!(found, COMMANDS.len());
+    assert!(long_lines.is_empty(), "{}", long_lines.join("\n"));
+}
+
+#[tokio::test]
+async fn the_usual_commands_come_first_and_the_variables_last() {
+    let help = help_of(store(), "", "--help").await;
+    let names: Vec<_> = command_rows(&help).into_iter().map(|(name, _)| name).collect();
+    assert_eq!(names[..5], ["demo", "cluster", "serve", "status", "kv"]);
+    assert!(names.contains(&"backup verify") && names.contains(&"recover"), "{help}");
+    assert!(help.split_once("\nExamples:\n").unwrap().1.contains("TRAITWIRE_STATUS_TIMEOUT"), "{help}");
+}
+
+#[tokio::test]
+async fn rare_options_and_variables_are_left_to_the_long_help() {
+    let jobs = example("jobs");
+    let short = help_of(&jobs, "serve", "-h").await;
+    assert!(short.contains("\nOptions:\n      --data <DIR>") && short.contains("--webhook"), "{short}");
+    for long in [help_of(&jobs, "serve", "--help").await, help_of(&jobs, "help", "serve").await] {
+        for text in ["\nElections:\n      --election-timeout", "[env: JOBS_DATA]"] {
+            assert!(long.contains(text) && !short.contains(text), "{text}: {short}{long}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn man_pages_and_completions_have_the_rare_options_too() {
+    let directory = tempfile::tempdir().unwrap();
+    help_of(store(), "generate man", directory.path().to_str().unwrap()).await;
+    let page = std::fs::read_to_string(directory.path().join("traitwire-serve.1")).unwrap();
+    for text in ["At most half the election timeout", "Run a single node."] {
+        assert!(page.contains(text), "{text}: {page}");
+    }
+    assert!(help_of(store(), "generate completions", "bash").await.contains("--heartbeat"));
 }

@@ -1,11 +1,12 @@
 //! The output and the exit codes of the command line.
 mod everyday;
-mod help;
+pub(crate) mod help;
 mod input;
 mod json;
 mod kubernetes;
 mod lock;
 mod lock_jobs;
+mod options;
 mod output;
 mod values;
 mod variables;
