@@ -26,8 +26,13 @@ async fn tenants_are_spread_over_clusters_and_exported() {
     let commands: Vec<_> = shell_lines(&page).into_iter().filter(|line| !line.starts_with("cargo ")).collect();
     // `pg_virtualenv` runs its command beside a temporary server.
     let commands = commands.join("\n").replace("psql ", "pg_virtualenv -t psql ");
+    // The export without its last line is refused.
+    let cut = "sed -i '$d' east.jsonl; pg_virtualenv -t psql --set ON_ERROR_STOP=1 --file load.sql 2>&1 || true";
+    let commands = format!("{commands}\n{cut}");
     let path = format!("PATH={}:$PATH:/usr/sbin", example("ledger").parent().unwrap().display());
     let script = format!("set -eux -o pipefail; trap 'kill $(jobs -p) || true; wait' EXIT\n{path}\n{commands}");
     let (out, _) = run_script(&script, folder.path(), port).await;
     assert_contains(&out, &["This cluster is not the home of the tenant", " acme   |        3 |  1500\n"]);
+    assert_eq!(out.matches("ERROR:  the export is incomplete").count(), 1, "{out}");
+    assert_eq!(out.matches(" acme   |").count(), 1, "{out}");
 }
