@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
-use traitwire::{CallOptions, RpcClient};
+use traitwire::{CallOptions, Code, RpcClient};
 use traitwire_raft::backup::{Reader, Writer};
 
 use crate::common::burst::Call;
@@ -282,7 +282,10 @@ async fn an_export_has_one_revision_while_money_moves() {
         for step in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
             // Money moves between the two ends of the table, which an export reads at different times.
             let transfer = json!({ "tenant": "acme", "from": 1 + step % 500, "to": ACCOUNTS - step % 7, "cents": 1 });
-            let _: () = client.try_call("ledger.transfer", &transfer).await.unwrap();
+            // A busy machine may elect another leader. The sum is the same whether or not a transfer has run.
+            if let Err(error) = client.try_call::<_, ()>("ledger.transfer", &transfer).await {
+                assert!(matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded), "{error}");
+            }
         }
     };
     let exports = async {
