@@ -6,17 +6,22 @@
 //! The nodes share one certificate, because the pods of a `StatefulSet` mount the same Secrets. The command never
 //! creates a CA: a new one would lock out the clients of a running cluster.
 
+mod document;
+mod file;
+mod schedule;
 mod settings;
 mod values;
 
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use self::settings::{NODES_MAX, Settings};
-use self::values::{plain_name, to_name};
+use self::file::SettingsFile;
+use self::settings::Settings;
+use self::values::{NODES_MAX, plain_name, to_name};
 use crate::Caller;
 use crate::cli::application::variable_prefix;
 use crate::cli::archive::point::{Point, point};
@@ -90,9 +95,13 @@ type Values = BTreeMap<&'static str, String>;
 #[derive(clap::Args)]
 pub(in crate::cli) struct Kubernetes {
     /// Read the options from --image to --backup-storage from this JSON file, such as `{"image":"shop:1","nodes":5}`.
-    /// Those on the command line or in variables override them, and are saved in the file, which must exist.
+    /// Those on the command line or in variables override them. They are saved in the file, which must exist, unless
+    /// the output goes to a terminal.
     #[arg(long = "settings", value_name = "FILE")]
     settings_file: Option<PathBuf>,
+    /// Leave the file of --settings as it is, to try an option with `kubectl diff` or a pager.
+    #[arg(long)]
+    no_save: bool,
     #[command(flatten)]
     given: Settings,
     /// Issue new certificates from the CA in this directory, and print them and their keys as the Secrets NAME-node-tls
@@ -122,13 +131,27 @@ pub(in crate::cli) struct Kubernetes {
 impl Kubernetes {
     /// The YAML that the options ask for. This may also write new certificates, and changed settings.
     pub(super) fn manifests(&self) -> Result<String, Failure> {
-        let Some(path) = &self.settings_file else { return self.manifests_for(&Cluster::new(&self.given)?) };
-        let stored = Settings::read(path)?;
+        let Some(path) = &self.settings_file else {
+            warn_of_unread_settings();
+            return self.manifests_for(&Cluster::new(&self.given, None)?);
+        };
+        let stored = SettingsFile::read(path)?.settings;
         let settings = self.given.clone().or(stored.clone());
-        let manifests = self.manifests_for(&Cluster::new(&settings)?)?;
-        if settings != stored {
-            settings.write(path)?;
-            note(format_args!("saved the changed options in {}", path.display()));
+        let manifests = self.manifests_for(&Cluster::new(&settings, Some(path))?)?;
+        let changes = self.given.changes_to(&stored);
+        if changes.is_empty() {
+            return Ok(manifests);
+        }
+        let listed: Vec<_> = changes.iter().map(|(option, value)| format!("\"{option}\": {value}")).collect();
+        let listed = listed.join(", ");
+        if self.no_save {
+            note(format_args!("not saved in {}: {listed}", path.display()));
+        } else if io::stdout().is_terminal() {
+            // Manifests on a screen are not applied, so a later run must not apply their options either.
+            note(format_args!("not saved in {}, because the output is a terminal: {listed}", path.display()));
+        } else {
+            SettingsFile::save(path, &changes)?;
+            note(format_args!("saved the changed options in {}: {listed}", path.display()));
         }
         Ok(manifests)
     }
@@ -182,6 +205,16 @@ impl Kubernetes {
     }
 }
 
+/// Warns if the current directory has the file that the guide creates. Manifests without its options would undo them.
+/// It is not read unasked, since the output of a script must not depend on where that runs.
+fn warn_of_unread_settings() {
+    let program = program_name();
+    let file = format!("{program}.json");
+    if Path::new(&file).is_file() {
+        note(format_args!("{program}: warning: {file} is not read: to use its options, add `--settings {file}`"));
+    }
+}
+
 /// The settings of a cluster, with the defaults of those that are needed in several places.
 struct Cluster<'a> {
     settings: &'a Settings,
@@ -192,8 +225,11 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn new(settings: &'a Settings) -> Result<Self, Failure> {
-        let no_image = || Failure::usage("--image is required, on the command line or in the file of --settings");
+    fn new(settings: &'a Settings, file: Option<&Path>) -> Result<Self, Failure> {
+        let no_image = || match file {
+            Some(file) => Failure::usage(format!("{} has no \"image\": add that key, or pass --image", file.display())),
+            None => Failure::usage("--image is required, on the command line or in the file of --settings"),
+        };
         Ok(Self {
             settings,
             image: settings.image.as_deref().ok_or_else(no_image)?,

@@ -3,8 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::traitwire;
+use super::{command, traitwire};
 use crate::common::exit;
+use crate::common::process::new_command;
+use crate::common::wait::soon;
 
 async fn run(arguments: &[&str]) -> (i32, String, String) {
     traitwire("http://127.0.0.1:1", arguments).await
@@ -83,4 +85,40 @@ async fn the_file_of_settings_forgets_no_option() {
         assert!(out.contains(part), "{part} is not in {out}");
     }
     assert_eq!(run(&["generate", "kubernetes", &settings]).await, (exit::SUCCESS, out, String::new()));
+}
+
+#[tokio::test]
+async fn a_look_saves_nothing_and_a_change_keeps_the_comments() {
+    const TEXT: &str = "// Production\r\n{\r\n  \"image\": \"shop:1\", // pinned\r\n}\r\n";
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("shop.json");
+    let settings = format!("--settings={}", file.display());
+    let utf16: Vec<_> = format!("\u{feff}{TEXT}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(&file, &utf16).unwrap();
+
+    let (_, out, error) = generate(&[&settings, "--nodes=5", "--no-save"]).await;
+    assert!(out.contains("replicas: 5") && error.contains("not saved"), "{error}");
+    // `script` gives the command a terminal.
+    let look = format!("'{}' generate kubernetes '{settings}' --nodes=5", env!("CARGO_BIN_EXE_traitwire"));
+    let screen = soon(new_command("script").args(["-qec", &look, "/dev/null"]).output()).await.unwrap().stdout;
+    let screen = String::from_utf8(screen).unwrap();
+    assert!(screen.contains("replicas: 5") && screen.contains("the output is a terminal"), "{screen}");
+    assert_eq!(std::fs::read(&file).unwrap(), utf16);
+
+    let (_, _, error) = generate(&[&settings, "--nodes=5"]).await;
+    assert!(error.contains(r#"shop.json: "nodes": 5"#), "{error}");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), TEXT.replace('}', "  \"nodes\": 5,\r\n}"));
+}
+
+#[tokio::test]
+async fn a_file_of_settings_that_is_not_passed_gets_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("traitwire.json"), r#"{ "nodes": 5 }"#).unwrap();
+    for (option, is_warned) in [("--machines=3", true), ("--settings=traitwire.json", false)] {
+        let mut generate = command("http://127.0.0.1:1", &["generate", "kubernetes", "--image=shop:1", option]);
+        let output = soon(generate.current_dir(&directory).output()).await.unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{error}");
+        assert_eq!(error.contains("traitwire.json is not read"), is_warned, "{error}");
+    }
 }

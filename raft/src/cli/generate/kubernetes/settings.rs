@@ -1,19 +1,13 @@
-//! The options that describe a cluster, and the file that keeps them between runs of the command.
+//! The options that describe a cluster.
 
-use std::path::Path;
-
-use clap::Parser;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::values::{image, kept_time, label, memory, name, object_name, schedule, size};
-use crate::cli::failure::Failure;
-use crate::cli::files::{cannot_write, replace};
-
-pub(super) const NODES_MAX: u64 = 9;
+use super::schedule::schedule;
+use super::values::{backups, image, kept_time, label, machines, memory, name, nodes, object_name, size};
 
 /// Each is `None` unless it was given, so that the command line overrides only what it names.
-#[derive(clap::Args, Clone, Debug, PartialEq, Serialize)]
+#[derive(clap::Args, Clone, Debug, Default, Serialize)]
 #[command(about = None, long_about = None)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Settings {
@@ -30,11 +24,11 @@ pub(super) struct Settings {
     #[arg(long, short = 'n', value_parser = label)]
     pub(super) namespace: Option<String>,
     /// The number of nodes. The default is 3.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
+    #[arg(long, value_name = "N", value_parser = nodes)]
     pub(super) nodes: Option<u64>,
     /// How many machines can run the nodes. While fewer are available, a pod waits for a machine of its own. Without
     /// this option, it joins another pod on its machine, and stays there.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = machines)]
     pub(super) machines: Option<u64>,
     /// The memory of each pod, by default 1Gi. The default quota of the state follows it.
     #[arg(long, value_name = "SIZE", value_parser = memory)]
@@ -52,7 +46,7 @@ pub(super) struct Settings {
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     pub(super) backup_schedule: Option<String>,
     /// How many backups to keep. The default is 7.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "N", value_parser = backups)]
     pub(super) backup_keep: Option<u16>,
     /// Keep an archive of every call for this time, such as 7d, in place of scheduled backups.
     #[arg(long, value_name = "TIME", value_parser = kept_time)]
@@ -62,50 +56,17 @@ pub(super) struct Settings {
     pub(super) backup_storage: Option<String>,
 }
 
-/// The members of a file become options, so that the same rules check both.
-#[derive(Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
-struct FileAsOptions {
-    #[command(flatten)]
-    settings: Settings,
-}
-
 impl Settings {
-    /// Reads a file, which must exist: with a misspelt name, all settings would fall back to their defaults.
-    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
-        let text = traitwire_schema::text::read(path).map_err(|error| error.to_string());
-        let settings = text.and_then(|text| Self::parse(&text));
-        settings.map_err(|problem| Failure::usage(format!("--settings {}: {problem}", path.display())))
+    /// The values of the settings that were given, by the names of their options.
+    pub(super) fn values(&self) -> impl Iterator<Item = (String, Value)> {
+        let all = serde_json::to_value(self).and_then(serde_json::from_value::<Map<String, Value>>);
+        all.expect("a struct of texts and numbers is a JSON object").into_iter().filter(|(_, value)| !value.is_null())
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
-        let members: Map<String, Value> = serde_json::from_str(text)
-            .map_err(|error| format!(r#"{error}: write a JSON object of options, such as {{ "nodes": 3 }}"#))?;
-        let mut options = Vec::new();
-        for (name, value) in members {
-            let name = name.replace('_', "-");
-            match value {
-                Value::Null => {}
-                Value::String(text) => options.push(format!("--{name}={text}")),
-                other => options.push(format!("--{name}={other}")),
-            }
-        }
-        let parsed = FileAsOptions::try_parse_from(options).map_err(|error| {
-            // The lines after the first are about a command line.
-            let error = error.to_string();
-            error.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
-        })?;
-        Ok(parsed.settings)
-    }
-
-    pub(super) fn write(&self, path: &Path) -> Result<(), Failure> {
-        let mut members = serde_json::to_value(self).map_err(Failure::new)?;
-        if let Value::Object(members) = &mut members {
-            members.retain(|_, value| !value.is_null());
-        }
-        // A symbolic link keeps leading to the file.
-        let path = path.canonicalize().map_err(|error| cannot_write(path, &error))?;
-        replace(&path, 0o644, &format!("{members:#}\n"))
+    /// The values that were given, and that `stored` does not have.
+    pub(super) fn changes_to(&self, stored: &Self) -> Vec<(String, Value)> {
+        let stored: Vec<_> = stored.values().collect();
+        self.values().filter(|given| !stored.contains(given)).collect()
     }
 
     /// These settings, and those of `stored` where one is missing.
@@ -125,27 +86,6 @@ impl Settings {
             backup_keep: self.backup_keep.or(stored.backup_keep),
             archive: self.archive.or(stored.archive),
             backup_storage: self.backup_storage.or(stored.backup_storage),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_is_checked_like_a_command_line() {
-        let settings = Settings::parse(r#"{ "nodes": "5", "backup_keep": 2, "name": null }"#).unwrap();
-        assert_eq!((settings.nodes, settings.backup_keep, settings.name), (Some(5), Some(2), None));
-        for (text, expected) in [
-            (r#"{ "node": 5 }"#, "unexpected argument '--node'"),
-            (r#"{ "nodes": 0 }"#, "invalid value '0'"),
-            (r#"{ "image": "a\"b" }"#, "write the name of an image"),
-            (r#"{ "certs": "here" }"#, "unexpected argument '--certs'"),
-            ("nodes: 5", "write a JSON object"),
-        ] {
-            let error = Settings::parse(text).unwrap_err();
-            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Checks the values of options. None admits a character that has a meaning within YAML's double quotes.
 
-use std::ops::RangeInclusive;
-
 use crate::cli::archive::series::{Keep, keep};
 
 /// The longest label of a DNS name.
@@ -10,16 +8,7 @@ const LABEL_BYTES_MAX: usize = 63;
 const NAME_BYTES_MAX: usize = 45;
 /// With less memory, a node is killed before it serves.
 const MEGABYTES_MIN: f64 = 64.0;
-
-const SCHEDULE_NAMES: [&str; 7] = ["@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"];
-/// The numbers and the names that each field of a schedule allows.
-const CRON_FIELDS: [(RangeInclusive<u8>, &str); 5] = [
-    (0..=59, ""),
-    (0..=23, ""),
-    (1..=31, ""),
-    (1..=12, "jan feb mar apr may jun jul aug sep oct nov dec"),
-    (0..=6, "sun mon tue wed thu fri sat"),
-];
+pub(super) const NODES_MAX: u64 = 9;
 
 /// Turns the name of a binary into one that Kubernetes accepts.
 pub(super) fn to_name(program: &str) -> String {
@@ -78,16 +67,35 @@ pub(super) fn image(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// Checks a positive size with the unit `M`, `G`, `T`, `Mi`, `Gi` or `Ti`.
+pub(super) fn nodes(text: &str) -> Result<u64, String> {
+    let nodes = text.parse().ok().filter(|nodes| (1..=NODES_MAX).contains(nodes));
+    nodes.ok_or_else(|| format!("write a whole number from 1 to {NODES_MAX}"))
+}
+
+pub(super) fn machines(text: &str) -> Result<u64, &'static str> {
+    text.parse().ok().filter(|machines| *machines > 0).ok_or("write a whole number of at least 1")
+}
+
+pub(super) fn backups(text: &str) -> Result<u16, String> {
+    let backups = text.parse().ok().filter(|backups| *backups > 0);
+    backups.ok_or_else(|| format!("write a whole number from 1 to {}", u16::MAX))
+}
+
+/// Checks a positive size, and spells its unit as Kubernetes does: `20 GB` becomes `20G`, and `20GiB` becomes `20Gi`.
 pub(super) fn size(text: &str) -> Result<String, &'static str> {
-    let without_i = text.strip_suffix('i').unwrap_or(text);
-    let number = without_i.strip_suffix(['M', 'G', 'T']).unwrap_or_default();
-    let is_decimal = number.chars().all(|character| character.is_ascii_digit() || character == '.');
-    let is_positive = number.parse().is_ok_and(|number: f64| number > 0.0);
-    if !is_decimal || !is_positive {
-        return Err("write a size in M, G, T, Mi, Gi or Ti, such as 512Mi or 10Gi");
+    const EXPECTED: &str = "write a size in M, G, T, Mi, Gi or Ti, such as 512Mi or 1.5Gi";
+    let unit = text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
+    let number = &text[..text.len() - unit.len()];
+    if !number.parse().is_ok_and(|number: f64| number > 0.0) {
+        return Err(EXPECTED);
     }
-    Ok(text.to_owned())
+    let unit = unit.trim_start();
+    if unit == "m" {
+        return Err("for Kubernetes, `m` is a thousandth of a byte: write M or Mi");
+    }
+    let unit = unit.strip_suffix(['B', 'b']).unwrap_or(unit);
+    let unit = ["M", "G", "T", "Mi", "Gi", "Ti"].into_iter().find(|known| known.eq_ignore_ascii_case(unit));
+    Ok(format!("{number}{}", unit.ok_or(EXPECTED)?))
 }
 
 /// Checks a size that is enough memory for a node.
@@ -98,36 +106,6 @@ pub(super) fn memory(text: &str) -> Result<String, &'static str> {
         return Err("a node needs at least 64Mi");
     }
     Ok(size)
-}
-
-/// Checks the schedule of a `CronJob`.
-pub(super) fn schedule(text: &str) -> Result<String, &'static str> {
-    let fields: Vec<_> = text.split_whitespace().collect();
-    let is_valid = match fields[..] {
-        [name] => SCHEDULE_NAMES.contains(&name),
-        ["@every", interval] => interval.starts_with(|character: char| character.is_ascii_digit()),
-        _ if fields.len() != CRON_FIELDS.len() => false,
-        _ => fields.iter().zip(CRON_FIELDS).all(|(field, (numbers, names))| is_cron_field(field, &numbers, names)),
-    };
-    if !is_valid || !consists_of(text, " *,-/?@") {
-        return Err("write minute, hour, day, month and weekday, such as '0 3 * * *', or a name such as @hourly");
-    }
-    Ok(text.to_owned())
-}
-
-/// Whether a field is a list of values and ranges, each with an optional step, such as `1,10-20/2`. A value is one of
-/// `numbers`, or one of the words in `names`, which are the names of months or weekdays with spaces between them.
-fn is_cron_field(field: &str, numbers: &RangeInclusive<u8>, names: &str) -> bool {
-    let is_value = |value: &str| match value.parse() {
-        Ok(number) => numbers.contains(&number),
-        Err(_) => names.split_whitespace().any(|name| name.eq_ignore_ascii_case(value)),
-    };
-    field.split(',').all(|item| {
-        let (range, step) = item.split_once('/').unwrap_or((item, "1"));
-        let is_valid_step = step.parse().is_ok_and(|step: u8| step > 0);
-        let is_valid_range = matches!(range, "*" | "?") || range.splitn(2, '-').all(is_value);
-        is_valid_step && is_valid_range
-    })
 }
 
 /// A time that `backup --keep` takes.
@@ -144,12 +122,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schedule_is_one_that_kubernetes_accepts() {
-        for valid in ["0 3 * * *", "*/15 0-6,22 ? Jan-mar SUN", "59 23 31 12 6", "@daily", "@every 6h"] {
-            assert_eq!(schedule(valid).as_deref(), Ok(valid));
+    fn a_size_gets_the_unit_of_kubernetes() {
+        for (text, expected) in
+            [("1.5Gi", "1.5Gi"), ("20GB", "20G"), ("20 GiB", "20Gi"), ("512mb", "512M"), ("2ti", "2Ti"), ("1g", "1G")]
+        {
+            assert_eq!(size(text).as_deref(), Ok(expected));
         }
-        for invalid in ["61 3 * * *", "0 24 * * *", "0 3 0 * *", "a b c d e", "*/0 * * * *", "0 3 * *", "@nightly"] {
-            assert!(schedule(invalid).is_err(), "{invalid}");
+        for invalid in ["512m", "20", "20B", "1,5Gi", "0Gi", "-1Gi", "Gi", "1.2.3G", "20GBB"] {
+            assert!(size(invalid).is_err(), "{invalid}");
         }
     }
 
