@@ -34,8 +34,8 @@ const PUTS_MAX: usize = 5;
 /// Write the keys of a file that `kv export` has printed.
 ///
 /// Each line is a JSON object `{"key","value"}`. The objects may also be indented, or form an array. The output of
-/// `kv list --json` and of `consul kv export` works too, as does Consul's HTTP listing. Keys with a lease are
-/// left out.
+/// `kv list --json` and of `consul kv export` works too, as does Consul's HTTP listing. Keys with a lease or a
+/// Consul session are left out.
 ///
 /// Keys that exist are overwritten, and others stay. Of two lines with the same key, the later one counts. A file is
 /// checked completely before anything is written, and must not be empty; standard input is written up to a line that is
@@ -61,6 +61,8 @@ struct Remarks {
     is_blank: bool,
     /// The number of keys that are left out, because they would outlive their leases.
     leased: usize,
+    /// The same for locks and other keys that a session of Consul holds.
+    in_session: usize,
     /// The number of keys that lose the flags that they had in Consul.
     flagged: usize,
     /// The number of values that were taken as text, and may be Consul's base64.
@@ -159,7 +161,7 @@ impl Import {
 }
 
 /// Reads the input, and passes its entries to `take` in batches, for as long as that returns true. Entries with a lease
-/// are only counted. An invalid entry is an error, but those before it are still passed on.
+/// or a session are only counted. An invalid entry is an error, but those before it are still passed on.
 fn read_batches(
     name: &str,
     format: Format,
@@ -170,7 +172,7 @@ fn read_batches(
     let mut batch = Batch::default();
     let mut remarks = Remarks::default();
     let ended = loop {
-        let Entry { key, value, lease, has_flags, may_be_base64, bytes } = match entries.read() {
+        let Entry { key, value, lease, has_session, has_flags, may_be_base64, bytes } = match entries.read() {
             Ok(Some(entry)) => entry,
             Ok(None) => break Ok(Remarks { is_blank: entries.is_blank, ..remarks }),
             Err(failure) => break Err(failure),
@@ -178,6 +180,10 @@ fn read_batches(
         // For etcd, lease 0 means none.
         if lease.is_some_and(|lease| lease != 0) {
             remarks.leased += 1;
+            continue;
+        }
+        if has_session {
+            remarks.in_session += 1;
             continue;
         }
         // The key has flags in Consul, which this store cannot keep.
@@ -213,6 +219,9 @@ impl Remarks {
         }
         if self.leased > 0 {
             note(format_args!("keys left out because they have a lease: {}", self.leased));
+        }
+        if self.in_session > 0 {
+            note(format_args!("keys left out because a Consul session holds them: {}", self.in_session));
         }
         if self.ambiguous > 0 {
             let advice = "if they come from Consul, import them again with `--format consul`";

@@ -17,6 +17,9 @@ use crate::cli::failure::Failure;
 /// An object may spell out each character of its value as `\uXXXX`.
 const OBJECT_BYTES_MAX: usize = 6 * TEXT_BYTES_MAX;
 
+/// How many characters an error shows on each side of its position.
+const CONTEXT_CHARS: usize = 20;
+
 const EXPECTED: &str = r#"write each key on a line of its own, as {"key":"a","value":"1"}"#;
 
 const FOR_A_MAP: &str = r#". For {"a":"1"}, `jq -c 'to_entries[]'` does that"#;
@@ -50,6 +53,9 @@ struct Object {
     #[serde(alias = "Value", deserialize_with = "Option::deserialize")]
     value: Option<String>,
     lease: Option<u64>,
+    /// The session that holds the key in Consul. It is missing, null or empty if there is none.
+    #[serde(alias = "Session")]
+    session: Option<String>,
     /// Whether it has flags. Only Consul writes this field.
     #[serde(default, alias = "Flags", deserialize_with = "are_set")]
     flags: Option<bool>,
@@ -64,15 +70,16 @@ struct Object {
     _revision: IgnoredAny,
     #[serde(default, rename = "LockIndex")]
     _lock_index: IgnoredAny,
-    #[serde(default, rename = "Session")]
-    _session: IgnoredAny,
 }
 
 /// A key to import.
+#[derive(Default)]
 pub(super) struct Entry {
     pub(super) key: String,
     pub(super) value: String,
     pub(super) lease: Option<u64>,
+    /// Whether a session of Consul holds the key. Its value is then not read.
+    pub(super) has_session: bool,
     pub(super) has_flags: bool,
     /// Whether the value was taken as it is, but stands in an array as Consul's do, and resembles base64.
     pub(super) may_be_base64: bool,
@@ -167,7 +174,11 @@ impl<'a, R: Read> Entries<'a, R> {
 
 /// Parses and checks one object, and decodes its value if it comes from Consul. The error is a message for the user.
 fn parse(text: &[u8], format: Format, is_in_array: bool) -> Result<Entry, String> {
-    let Object { key: name, value, lease, flags, namespace, partition, .. } = parse_object(text)?;
+    let Object { key: name, value, lease, session, flags, namespace, partition, .. } = parse_object(text)?;
+    // The key is left out, so a value that is not text must not stop the import.
+    if session.is_some_and(|session| !session.is_empty()) {
+        return Ok(Entry { key: name, has_session: true, ..Entry::default() });
+    }
     // Checks the length of the key.
     key(&name)?;
     let about_key = |why: &str| format!("`{}`: {why}", Excerpt(&name));
@@ -192,7 +203,7 @@ fn parse(text: &[u8], format: Format, is_in_array: bool) -> Result<Entry, String
     };
     let bytes = check_size(&name, &value).map_err(|failure| about_key(&failure.to_string()))?;
     let may_be_base64 = is_in_array && !is_from_consul && resembles_base64(&value);
-    Ok(Entry { key: name, value, lease, has_flags: flags == Some(true), may_be_base64, bytes })
+    Ok(Entry { key: name, value, lease, has_session: false, has_flags: flags == Some(true), may_be_base64, bytes })
 }
 
 fn parse_object(text: &[u8]) -> Result<Object, String> {
@@ -206,14 +217,31 @@ fn parse_object(text: &[u8]) -> Result<Object, String> {
         return Err(format!("this object does not end within {OBJECT_BYTES_MAX} bytes"));
     }
     let text = std::str::from_utf8(text).map_err(|_| "this is not UTF-8: save it as UTF-8")?;
-    serde_json::from_str(text).map_err(|error| {
-        // Serde's position counts from the start of this object, not of the input, so it is cut off.
-        let error = error.to_string();
-        let problem = error.split(" at line ").next().unwrap_or_default();
-        let remedy = if problem.starts_with("unknown field") { FOR_A_MAP } else { "" };
+    serde_json::from_str(text).map_err(|error| json_error(text, &error))
+}
+
+/// The message for an object that serde has refused.
+fn json_error(text: &str, error: &serde_json::Error) -> String {
+    if error.is_eof() {
+        return "the object has no `}`: the input is incomplete, or a quote is missing".to_owned();
+    }
+    // Serde's position counts from the start of this object, not of the input, so it is cut off.
+    let message = error.to_string();
+    let problem = message.split(" at line ").next().unwrap_or_default();
+    if problem.starts_with("unknown field") {
         // The list of all fields would hide the two that matter.
-        format!("{}: {EXPECTED}{remedy}", problem.split(", expected one of").next().unwrap_or_default())
-    })
+        return format!("{}: {EXPECTED}{FOR_A_MAP}", problem.split(", expected one of").next().unwrap_or_default());
+    }
+    if problem.starts_with("missing field") || problem.starts_with("duplicate field") {
+        return format!("{problem}: {EXPECTED}");
+    }
+    // Serde's other messages do not name the field, so the text around the position has to show it.
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    let (before, after) = line.split_at(line.floor_char_boundary(error.column()));
+    let start = before.char_indices().nth_back(CONTEXT_CHARS - 1).map_or(0, |(offset, _)| offset);
+    let context: String = before[start..].chars().chain(after.chars().take(CONTEXT_CHARS)).collect();
+    let kind = if error.is_syntax() { "invalid JSON, " } else { "" };
+    format!("{kind}{} near `{}`: {EXPECTED}", problem.replace("f64", "a number"), Excerpt(context.trim()))
 }
 
 /// Many short words are valid base64, so only a padded value counts, or one that decodes to a text.
@@ -232,8 +260,23 @@ fn other_format(bytes: &[u8]) -> String {
     match COMPRESSED.iter().find(|(magic, _)| bytes.starts_with(magic)) {
         Some((_, unpack)) => format!("this is compressed: use `{unpack} FILE | traitwire kv import`"),
         None if is_utf16(bytes) => "this is UTF-16: save it as UTF-8".to_owned(),
-        None => EXPECTED.to_owned(),
+        None => format!("{}: {EXPECTED}", other_text(&String::from_utf8_lossy(bytes))),
     }
+}
+
+/// Says what a text is that does not begin with a JSON object.
+fn other_text(text: &str) -> String {
+    let line = text.lines().next().unwrap_or_default();
+    let cause = if line.starts_with('#') || line.starts_with("//") || line.starts_with("/*") {
+        "JSON has no comments"
+    } else if line.starts_with("```") {
+        "this is the fence of a Markdown block"
+    } else {
+        "this is not a JSON object"
+    };
+    // The rest of the line may be a secret, as in a file of variables.
+    let start = line.split_inclusive(['=', ':', ',', ';', '\t']).next().unwrap_or_default();
+    format!("{cause} (`{}`)", Excerpt(start))
 }
 
 #[cfg(test)]
@@ -243,6 +286,7 @@ mod tests {
     /// The first value, with `?` if it is ambiguous, or the error.
     fn first(input: &str, format: Format) -> String {
         match Entries::new("in", format, input.as_bytes()).read() {
+            Ok(Some(entry)) if entry.has_session => "held".to_owned(),
             Ok(Some(entry)) => format!("={}{}.", entry.value, if entry.may_be_base64 { "?" } else { "" }),
             Ok(None) => String::new(),
             Err(failure) => failure.to_string(),
@@ -267,6 +311,17 @@ mod tests {
             (r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"MQ==","CreateIndex":5,"ModifyIndex":6}]"#, Auto, "=1."),
             (r#"{"header":{"revision":3},"kvs":[]}"#, Auto, "--endpoints etcd://"),
             (r#"{"a":"1"}"#, Auto, "to_entries"),
+            (r#"[{"Key":"a","Flags":0,"Value":"/w==","Session":"adf4238a"}]"#, Auto, "held"),
+            (r#"[{"Key":"a","Flags":0,"Value":"MQ==","Session":""}]"#, Auto, "=1."),
+            (r#"[{"Key":"a","Flags":0,"Value":"MQ==","Session":null}]"#, Auto, "=1."),
+            (r#"{"key":"a","key":"b","value":""}"#, Auto, "duplicate field `key`"),
+            (r#"{"key":"ü","value":8080}"#, Auto, r#"expected a string near `ey":"ü","value":8080}`"#),
+            ("{\n\"flags\": \"0\",\n}", Auto, r#"expected a number near `"flags": "0",`"#),
+            ("{“key”:1}", Auto, "invalid JSON, key must be a string near `{“key”:1}`"),
+            (r#"{"key":"a","value":"1"#, Auto, "the input is incomplete"),
+            ("// Staging", Auto, "JSON has no comments"),
+            ("```json", Auto, "Markdown"),
+            ("PASSWORD=secret", Auto, "this is not a JSON object (`PASSWORD=`)"),
         ] {
             let outcome = first(input, format);
             assert!(outcome.contains(expected), "{input}: {outcome}");

@@ -155,6 +155,7 @@ async fn imports_take_arrays_lists_and_exports_of_consul() {
         (br#"[{"key":"b","value":"w7w="},{"key":"c","value":"\"}\\"}]"#, exit::SUCCESS, "imported 2 keys"),
         (br#"{"key":"x","value":"","version":1,"revision":2,"lease":1}"#, exit::SUCCESS, "have a lease: 1"),
         (br#"{"key":"b","value":"w7w=","lease":0}"#, exit::SUCCESS, "imported 1 key"),
+        (br#"[{"Key":"x","Flags":0,"Value":"MQ==","Session":"adf4"}]"#, exit::SUCCESS, "session holds them: 1"),
         (b"[]", exit::SUCCESS, "imported 0 keys"),
         (b"[{\"key\":\"x\",\n\"value\":\"\"},\n", exit::USAGE, "line 3: the array has no `]`"),
         (br#"[{"key":"x","flags":null,"value":"/w=="}]"#, exit::USAGE, "`x`: the value is not UTF-8"),
