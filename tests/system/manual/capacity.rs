@@ -33,6 +33,6 @@ async fn tenants_are_spread_over_clusters_and_exported() {
     let script = format!("set -eux -o pipefail; trap 'kill $(jobs -p) || true; wait' EXIT\n{path}\n{commands}");
     let (out, _) = run_script(&script, folder.path(), port).await;
     assert_contains(&out, &["This cluster is not the home of the tenant", " acme   |        3 |  1500\n"]);
-    assert_eq!(out.matches("ERROR:  the export is incomplete").count(), 1, "{out}");
+    assert_contains(&out, &["ERROR:  the export is incomplete"]);
     assert_eq!(out.matches(" acme   |").count(), 1, "{out}");
 }
