@@ -98,7 +98,7 @@ async fn pages(browser: &Browser) {
     browser.run("document.body.dataset.old = true; location.reload()").await;
     browser.until(&format!("!document.body.dataset.old && {}", begins_with("#rows", 17))).await;
     browser.click("#timers-tab").await;
-    browser.until(&format!("{} && {}", shows("#timers", "in 10 min"), shows("#timers", r#"{"number":1}"#))).await;
+    browser.until(&shows("#timers", r#" minjobs.give_back{"number":1}"#)).await;
     browser.click("#data-tab").await;
     browser.until("location.hash === '#table=jobs.open&from=17'").await;
 }
@@ -112,7 +112,8 @@ async fn idempotency_keys(browser: &Browser) {
     browser.until(&shows("#uses-state", "No command has used this key")).await;
 }
 
-/// Each form of address that release 0.1.5 has written.
+/// Each form of address that release 0.1.5 has written. They are more than a browser has connections to a node, so
+/// this also fails if a page that was left keeps its stream.
 async fn released_addresses(browser: &Browser, url: &str) {
     let is_seen = |selector: &str, text: &str| {
         format!("document.querySelector('{selector}').checkVisibility() && {}", shows(selector, text))

@@ -13,14 +13,17 @@ use crate::common::wait::until;
 use crate::program::state::Example;
 
 /// Lets only `window.steps` more steps of a scan reach the node, so that a test can act between two of them.
+///
+/// It also makes row 12,000 unreadable, which on a node takes a binary with other types.
 const COUNT_STEPS: &str = "const send = window.fetch;
     window.steps = 0;
     window.fetch = async (method, options) => {
-        if (options?.body?.includes('\"where\"')) {
-            while (window.steps === 0) await new Promise((resume) => setTimeout(resume, 10));
-            window.steps--;
-        }
-        return send(method, options);
+        if (!options?.body?.includes('\"where\"')) return send(method, options);
+        while (window.steps === 0) await new Promise((resume) => setTimeout(resume, 10));
+        window.steps--;
+        const page = await (await send(method, options)).json();
+        page.rows = page.rows.map((row) => row.key === 12000 ? { ...row, value: null, error: 'unreadable' } : row);
+        return Response.json(page);
     }";
 
 /// Adds a condition with the form.
@@ -50,9 +53,7 @@ async fn a_scan_shows_its_progress_stops_and_keeps_a_bounded_number_of_rows() {
 
 async fn scan(browser: Arc<Browser>) {
     let model = Example::start("model", 1).await;
-    model.call("model.work", json!({ "id": 1, "work": { "rows": 12_000 } })).await;
-    let unreadable = json!({ "first_row": 12_000, "rows": 1, "has_unreadable_rows": true });
-    model.call("model.work", json!({ "id": 2, "work": unreadable })).await;
+    model.call("model.work", json!({ "id": 1, "work": { "rows": 12_001 } })).await;
     browser.open(&format!("{}/#page=data", model.machines.url(1))).await;
     browser.until(&begins_with("#rows", 0)).await;
     browser.run(COUNT_STEPS).await;

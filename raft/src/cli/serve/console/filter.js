@@ -26,7 +26,11 @@ function pathsIn(value, depth = 0) {
   const record = embeddedIn(value) ?? value;
   if (kindOf(record) !== "record" || depth === SUGGESTION_DEPTH_MAX) return [];
   const entries = Object.entries(record).slice(0, SUGGESTIONS_MAX);
-  return entries.flatMap(([name, inner]) => [name, ...pathsIn(inner, depth + 1).map((path) => `${name}.${path}`)]);
+  return entries.flatMap(([name, inner]) => {
+    // Without quotes, these characters would end the name, or make it a special one.
+    const step = /^$|^["$]|[\s.=!<>]/.test(name) ? JSON.stringify(name) : name;
+    return [step, ...pathsIn(inner, depth + 1).map((path) => `${step}.${path}`)];
+  });
 }
 
 /**
@@ -54,7 +58,7 @@ function unknownFieldHint() {
       .split(".")
       .slice(0, SUGGESTION_DEPTH_MAX)
       .join(".");
-  const unknown = fields.find((field) => !/^[$\d]/.test(field) && !suggested.paths.has(known(field)));
+  const unknown = fields.find((field) => !/^[$\d]|"/.test(field) && !suggested.paths.has(known(field)));
   if (unknown === undefined) return "";
   return ` The first rows have no field \`${oneLine(unknown)}\`, but ${oneLine([...suggested.paths].join(", "))}.`;
 }
@@ -151,10 +155,23 @@ async function showFiltered() {
   showScan();
 }
 
+/**
+ * A value of the form as it stands in a condition. A text needs quotes there if it is empty, or has an operator.
+ * @param {string} typed
+ */
+function operandOf(typed) {
+  try {
+    JSON.parse(typed);
+    return typed;
+  } catch {
+    return /^$|[=<>]/.test(typed) ? JSON.stringify(typed) : typed;
+  }
+}
+
 function setUpFilter() {
   $("#filter").addEventListener("submit", (event) => {
     event.preventDefault();
-    const value = $("#filter-value").value.trim() || '""';
+    const value = operandOf($("#filter-value").value.trim());
     const condition = `${$("#filter-field").value.trim()} ${$("#filter-operator").value} ${value}`;
     $("#filter").reset();
     select({ where: [...new Set([...conditions(), condition])] });

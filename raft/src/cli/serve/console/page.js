@@ -90,6 +90,8 @@ async function follow(method, take, message = {}, parse = JSON.parse) {
   const silence = new AbortController();
   const listen = () => setTimeout(() => silence.abort(), SILENT_MS);
   let timer = listen();
+  // A browser keeps the pages that were left for its back button. Their streams would use up its six connections.
+  addEventListener("pagehide", () => silence.abort(), { signal: silence.signal });
   try {
     const response = await request(method, message, { headers: { Accept: "application/jsonl" }, signal: silence.signal });
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();

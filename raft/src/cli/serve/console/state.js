@@ -64,8 +64,9 @@ function stateFailure(error) {
   if (error.code === "unimplemented")
     return "This server keeps its state in memory, or runs an earlier release, and so shows no data.";
   if (isRefusal(error)) return "Only admins and viewers see the data.";
-  if (outline === null) return error.message;
-  return `This is the data of ${outlineReadAt.toLocaleTimeString()}, and cannot be read now: ${error.message}`;
+  const cause = error.name === "TimeoutError" ? "The node does not answer." : error.message;
+  if (outline === null) return cause;
+  return `This is the data of ${outlineReadAt.toLocaleTimeString()}, and cannot be read now: ${cause}`;
 }
 
 /**
