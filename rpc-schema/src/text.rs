@@ -50,6 +50,35 @@ pub fn is_utf16(bytes: &[u8]) -> bool {
     matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [9..=126, 0, 9..=126, 0, ..] | [0, 9..=126, 0, 9..=126, ..])
 }
 
+/// The message for a text that is not the expected JSON. serde only says what it has expected, so this adds what a
+/// person has written there instead.
+pub fn json_mistake(text: &str, error: &serde_json::Error) -> String {
+    if text.trim().is_empty() {
+        return "it is empty".to_owned();
+    }
+    match json_syntax_hint(text, error) {
+        Some(hint) => format!("{error}: {hint}"),
+        None => error.to_string(),
+    }
+}
+
+/// Names the usual mistakes, by what stands at the position of a syntax error.
+pub fn json_syntax_hint(text: &str, error: &serde_json::Error) -> Option<&'static str> {
+    if !error.is_syntax() {
+        return None;
+    }
+    let line = text.lines().nth(error.line().saturating_sub(1))?;
+    // Columns count bytes, from 1.
+    let found = line.get(error.column().saturating_sub(1)..)?.chars().next()?;
+    match found {
+        '/' | '#' => Some("JSON has no comments"),
+        '`' => Some("remove the fence of the Markdown block"),
+        '“' | '”' | '„' | '‘' | '’' | '\'' => Some("JSON needs straight double quotes"),
+        '\u{a0}' => Some("this is a no-break space, as web pages have them"),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,6 +94,23 @@ mod tests {
         let marked = format!("\u{feff}{TEXT}").into_bytes();
         for bytes in [TEXT.into(), marked, utf16("\u{feff}", u16::to_le_bytes), utf16("\u{feff}", u16::to_be_bytes)] {
             assert_eq!(decode(&bytes).unwrap(), TEXT);
+        }
+    }
+
+    #[test]
+    fn the_usual_mistakes_in_json_are_named() {
+        for (text, expected) in [
+            ("\n", "it is empty"),
+            ("// why\n{}", "line 1 column 1: JSON has no comments"),
+            ("{\"ä\": 1 # why\n}", "JSON has no comments"),
+            ("```json\n{}\n```", "remove the fence of the Markdown block"),
+            ("{\n“a”: 1}", "line 2 column 1: JSON needs straight double quotes"),
+            ("{\u{a0}}", "as web pages have them"),
+            ("[1,]", "trailing comma at line 1 column 4"),
+        ] {
+            let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
+            let message = json_mistake(text, &error);
+            assert!(message.ends_with(expected), "{text}: {message}");
         }
     }
 

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::Value;
 use traitwire_schema::diff::{Finding, History, Report, Style, compare};
 use traitwire_schema::grpc::Package;
+use traitwire_schema::text::json_mistake;
 use traitwire_schema::{
     Allowance, BlessError, Catalogue, Contract, ContractLock, ProtoGap, SchemaError, ServiceDescriptor,
 };
@@ -397,7 +398,8 @@ fn read_file(path: &Path) -> Result<Value, Failure> {
     let name = path.display();
     let text =
         traitwire_schema::text::read(path).map_err(|error| unreadable(format!("cannot read {name}: {error}")))?;
-    serde_json::from_str(&text).map_err(|error| unreadable(format!("{name} is not JSON: {error}")))
+    serde_json::from_str(&text)
+        .map_err(|error| unreadable(format!("{name} is not JSON: {}", json_mistake(&text, &error))))
 }
 
 impl Fetch {

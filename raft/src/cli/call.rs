@@ -273,7 +273,8 @@ impl Call {
         } else {
             self.json.as_str().into()
         };
-        serde_json::from_str(&json).map_err(|error| not_sent(format!("the arguments are not JSON: {error}")))
+        let invalid = |error| not_sent(format!("the arguments are not JSON: {}", text::json_mistake(&json, &error)));
+        serde_json::from_str(&json).map_err(invalid)
     }
 
     /// Checks the call against the schemas of the server at `url`. Fails if the method does not exist or the arguments

@@ -79,8 +79,13 @@ fn parse(text: &str) -> Result<Skips, String> {
         date: Option<String>,
     }
 
+    if text.trim_start().starts_with('[') {
+        return Err("this is a JSON array: write each item on a line of its own, as `jq -c '.[]'` does".to_owned());
+    }
+    // Some editors end a line with a carriage return alone.
+    let lines = text.lines().flat_map(|line| line.split('\r'));
     let mut skipped = Skips::new();
-    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+    for (number, line) in (1..).zip(lines.map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -124,12 +129,12 @@ mod tests {
 
     #[test]
     fn each_line_names_one_revision_or_is_refused() {
-        let text = "# the worker\r\n{\"revision\":7,\"arguments\":{\"revision\":1}}\r\n\r\n 9 \n7";
+        let text = "# the worker\r\n{\"revision\":7,\"arguments\":{\"revision\":1}}\r\n\r\n 9 \r7";
         assert_eq!(parse(text), Ok(Skips::from([(7, None), (9, None)])));
         for (text, reason) in [
             ("{\n  \"revision\": 7\n}", "line 1"),
             ("7\n{\"revision\":8,\"meth", "line 2"),
-            ("[7]", "line 1"),
+            ("[7]", "a JSON array"),
             ("7-9", "line 1"),
             ("\n", "lists no call"),
         ] {

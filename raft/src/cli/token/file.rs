@@ -8,6 +8,7 @@ use std::path::Path;
 
 use aws_lc_rs::digest;
 use serde::{Deserialize, Serialize};
+use traitwire_schema::text::json_mistake;
 
 use crate::cli::failure::Failure;
 use crate::cli::files::{cannot_write, replace};
@@ -135,7 +136,7 @@ impl Tokens {
                 "it has format {format}, and this binary reads up to format {FORMAT}: use a newer one"
             ));
         }
-        let parsed: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let parsed: Self = serde_json::from_str(text).map_err(|error| json_mistake(text, &error))?;
         for (place, Entry { name, sha256, old, admin, viewer, .. }) in parsed.tokens.iter().enumerate() {
             if *admin && *viewer {
                 return Err(format!("`{name}` is both an admin and a viewer"));
@@ -207,6 +208,7 @@ mod tests {
             (file(&[entry("ada", &one), entry("ada", &two)]), "`ada` is there twice"),
             (file(&[entry("ada", &one), entry("grace", &one)]), "`grace` is there twice"),
             (file(&[entry("ada", &one)]).replace("read", "raed"), "unknown field `raed`"),
+            (format!("// for the shop\n{}", file(&[])), "JSON has no comments"),
             ("[]".to_owned(), "expected struct Tokens"),
         ] {
             let error = Tokens::parse(&text).err().unwrap_or_else(|| panic!("{text}"));

@@ -8,6 +8,7 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire::log::Excerpt;
+use traitwire_schema::text::json_syntax_hint;
 
 const EXPECTED: &str = r#"write a JSON object, such as { "image": "shop:1", "nodes": 3 }"#;
 
@@ -190,7 +191,6 @@ fn syntax_error(text: &str, error: &serde_json::Error) -> String {
     let message = error.to_string();
     let message = message.split(" at line ").next().unwrap_or_default();
     let cause = match (message, found) {
-        (_, Some('“' | '”' | '„' | '‘' | '’' | '\'')) => "JSON needs straight double quotes",
         ("expected `,` or `}`", Some('"')) => "a comma is missing before this key",
         ("expected `,` or `}`" | "expected value" | "expected ident" | "invalid number", _) => {
             "write a text in double quotes or a number, and a comma before the next key"
@@ -199,6 +199,7 @@ fn syntax_error(text: &str, error: &serde_json::Error) -> String {
         ("trailing characters", _) => "there is more text after the object",
         _ => message,
     };
+    let cause = json_syntax_hint(text, error).unwrap_or(cause);
     format!("line {}: {cause}: `{}`", error.line(), Excerpt(line.trim()))
 }
 
