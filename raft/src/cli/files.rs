@@ -115,6 +115,16 @@ pub(super) enum IfExists {
     Fail,
 }
 
+/// Like [`publish`], for the output of a command, which may take the place of an earlier one with its owner and mode.
+/// `target` must not be a symbolic link.
+pub(super) fn publish_output(file: NamedTempFile, target: &Path, if_exists: IfExists) -> io::Result<()> {
+    if let Ok(existing) = fs::metadata(target) {
+        // A user who cannot give the file to its owner keeps it private.
+        let _ = take_owner_and_mode(file.as_file(), &existing);
+    }
+    publish(file, target, if_exists)
+}
+
 /// Syncs a complete temporary file, renames it and syncs its directory. So the file at `path` is never incomplete, even
 /// after a crash.
 pub(super) fn publish(file: NamedTempFile, path: &Path, if_exists: IfExists) -> io::Result<()> {

@@ -6,6 +6,7 @@ use super::arguments::Endpoints;
 use super::failure::Failure;
 use super::output::print_line;
 use super::request::{NodeError, Nodes};
+use super::timeout::Timeout;
 use crate::services::rsm::{PauseArgs, Rsm as _, RsmStub};
 
 /// Pause a command that does damage, and resume it.
@@ -29,6 +30,8 @@ pub(super) enum Method {
         #[arg(long, value_name = "TEXT", default_value = "an operator has stopped it")]
         reason: String,
         #[command(flatten)]
+        timeout: Timeout,
+        #[command(flatten)]
         endpoints: Endpoints,
     },
     /// Let a paused command run again.
@@ -38,6 +41,8 @@ pub(super) enum Method {
         /// The name of the command on the wire.
         method: String,
         #[command(flatten)]
+        timeout: Timeout,
+        #[command(flatten)]
         endpoints: Endpoints,
     },
 }
@@ -45,12 +50,12 @@ pub(super) enum Method {
 impl Method {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         match self {
-            Self::Pause { method, reason, endpoints } => {
-                send(&endpoints, PauseArgs::pause(&method, reason)).await?;
+            Self::Pause { method, reason, timeout, endpoints } => {
+                timeout.start().limit(send(&endpoints, PauseArgs::pause(&method, reason))).await?;
                 print_line(format_args!("`{method}` is paused"))?;
             }
-            Self::Resume { method, endpoints } => {
-                send(&endpoints, PauseArgs::resume(&method)).await?;
+            Self::Resume { method, timeout, endpoints } => {
+                timeout.start().limit(send(&endpoints, PauseArgs::resume(&method))).await?;
                 print_line(format_args!("`{method}` runs again"))?;
             }
         }

@@ -238,6 +238,8 @@ async fn an_export_says_whether_it_is_complete() {
     assert_eq!(lines[1]["timer"]["key"], "1");
     assert_eq!(lines[4]["value"]["task"], HOSTILE);
     assert_eq!(jobs.lines("state export --table free").await[1..3], lines[6..8]);
+    let several = jobs.lines("state export --table added --table free --table jobs.added").await;
+    assert_eq!(several[1..several.len() - 1], [&lines[2..3], &lines[6..8]].concat());
 
     let (file, backup) = jobs.backup().await;
     assert_eq!(export(&backup, None).await.lines()[2..8], lines[2..8]);
@@ -350,4 +352,24 @@ async fn a_filter_tests_the_whole_value_and_the_reply_has_its_beginning() {
     assert_eq!(page["scanned"], 3);
     assert_eq!(page["rows"].as_array().unwrap().len(), 1, "{page}");
     assert_eq!(page["rows"][0]["cut"].as_str().unwrap().len(), 20, "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_backup_or_export_keeps_the_mode_and_the_link() {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+    let jobs = Example::start("jobs", 1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("file");
+    let link = directory.path().join("link");
+    symlink("file", &link).unwrap();
+    // `backup` refuses a link.
+    for (command, out) in [("backup", &file), ("state export", &link)] {
+        std::fs::write(&file, "").unwrap();
+        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o640)).unwrap();
+        let ran = jobs.run(&format!("{command} --force --out {}", out.display())).await;
+        assert_eq!(ran.code, exit::SUCCESS, "{ran:?}");
+        let written = std::fs::metadata(&file).unwrap();
+        assert!(link.is_symlink() && written.len() > 0, "{command}");
+        assert_eq!(written.permissions().mode() & 0o777, 0o640, "{command}");
+    }
 }

@@ -17,7 +17,7 @@ use crate::cli::archive::backups;
 use crate::cli::archive::series::{self, Keep};
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::Failure;
-use crate::cli::files::{IfExists, cannot_write, directory_of, publish, unfinished_file};
+use crate::cli::files::{IfExists, cannot_write, directory_of, publish_output, unfinished_file};
 use crate::cli::output::note;
 use crate::cli::timeout::Deadline;
 use crate::services::backup::{Backup as _, BackupHeader, BackupStub};
@@ -76,7 +76,7 @@ impl Saver<'_> {
         let fitting_bytes = metadata.map_or(0, |metadata| metadata.len());
         let written = written.map_err(|unsaved| Unsaved { fitting_bytes, ..unsaved })?;
         let file = file.ok_or_else(|| Failure::new("no backup was written"))?;
-        publish(file, path, if_exists).map_err(|error| match error.kind() {
+        publish_output(file, path, if_exists).map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => already_exists(path).into(),
             _ => cannot(error),
         })?;

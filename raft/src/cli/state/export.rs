@@ -18,7 +18,7 @@ use crate::cli::backup::input::{Input, unreadable};
 use crate::cli::backup::sources::{Begun, Sources, failed};
 use crate::cli::backup::{self, Interrupted, STANDARD};
 use crate::cli::failure::Failure;
-use crate::cli::files::{IfExists, cannot_write, directory_of, publish};
+use crate::cli::files::{IfExists, cannot_write, directory_of, follow_links, publish_output};
 use crate::cli::output::{note, write_failure};
 use crate::cli::signals::or_signal;
 use crate::cli::timeout::{Deadline, Timeout};
@@ -43,9 +43,9 @@ pub(crate) struct Export {
     backup: Option<PathBuf>,
     #[command(flatten)]
     until: Until,
-    /// Export only this table or field.
+    /// Export only this table or field. Can be repeated.
     #[arg(long, value_name = "NAME")]
-    table: Option<String>,
+    table: Vec<String>,
     /// Write to this file, which appears only once the export has reached its last line.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -67,7 +67,7 @@ pub(crate) struct Export {
 struct Job {
     /// In its initial state.
     machine: Box<dyn DynMachine>,
-    only: Option<String>,
+    only: Vec<String>,
     out: Box<dyn Write + Send>,
     /// `None` for standard output.
     out_path: Option<PathBuf>,
@@ -106,14 +106,15 @@ impl Export {
     async fn write_file(&self, service: &dyn Service, path: &Path) -> Result<u8, Failure> {
         let cannot = |error: io::Error| cannot_write(path, &error);
         self.check_target(path)?;
-        let directory = directory_of(path);
+        let target = follow_links(path).map_err(cannot)?;
+        let directory = directory_of(&target);
         let file = Builder::new().prefix(".traitwire-export-").tempfile_in(directory).map_err(cannot)?;
         let out = Box::new(file.reopen().map_err(cannot)?);
         let job =
             Job { machine: service.new_machine(), only: self.table.clone(), out, out_path: Some(path.to_owned()) };
         let exported = self.read(service, job).await?;
         let if_exists = if self.force { IfExists::Replace } else { IfExists::Fail };
-        publish(file, path, if_exists).map_err(cannot)?;
+        publish_output(file, &target, if_exists).map_err(cannot)?;
         exported.report()
     }
 
@@ -198,7 +199,7 @@ impl Job {
         };
         let mut lines = Lines::new(out, &file.kind());
         let mut state = progress.wrap_read(&mut file);
-        let exported = match export(&mut *machine, &mut state, only.as_deref(), &mut |item| lines.write(&item)) {
+        let exported = match export(&mut *machine, &mut state, &only, &mut |item| lines.write(&item)) {
             Ok(missing) => Ok(missing),
             Err(ExportError::Snapshot(error)) => Err(error),
             Err(ExportError::Name(error)) => return Err(Stopped::Other(Failure::usage(error.message()))),

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use traitwire::RpcError;
+use traitwire::{RpcError, RpcResult};
 
 use super::fields::{Field, Path, Roots, for_each_below, for_each_table_within};
 use super::tables::{StoredRow, key_json, value_json};
@@ -38,14 +38,14 @@ pub(crate) enum ExportError {
 /// Gets the items of an export.
 pub(crate) type Output<'a> = dyn FnMut(Item<'_>) -> io::Result<()> + 'a;
 
-/// Passes the timers, fields and rows of a snapshot to `output`, or only what is in the field `only`. `machine` must be
-/// in its initial state.
+/// Passes the timers, fields and rows of a snapshot to `output`, or only what is in the fields `only` if that names
+/// any. `machine` must be in its initial state.
 ///
 /// Returns a sentence for each part of the state that is missing, because this binary cannot show it.
 pub(crate) fn export(
     machine: &mut dyn DynMachine,
     snapshot: &mut dyn Read,
-    only: Option<&str>,
+    only: &[String],
     output: &mut Output<'_>,
 ) -> Result<Vec<String>, ExportError> {
     let mut snapshot = io::BufReader::new(snapshot);
@@ -57,7 +57,7 @@ pub(crate) fn export(
     let mut export = Export { output, failure: None, stored_tables: BTreeMap::new() };
     let unknown_fields = header.read_plain(&mut snapshot, &mut |plain| {
         header.effects.for_each_timer(plain, &mut |timer| {
-            if only.is_some() {
+            if !only.is_empty() {
                 return Ok(());
             }
             let date_ms = timer.queue.date_of(timer.due_ms, header.calendar.offset_ms);
@@ -71,22 +71,35 @@ pub(crate) fn export(
 
     let roots = Roots::new(machine);
     let mut missing = Vec::new();
-    let sent = match only {
-        Some(name) => {
-            let send = |name: &str, field: Field<'_>| Ok(export.send_below(Path::Named(name), field));
-            roots.with_field(name, usize::MAX, send).map_err(ExportError::Name)?
+    if only.is_empty() {
+        missing.extend(unknown_fields);
+        for service in roots.opaque_services() {
+            missing.push(format!("serde does not save the state of `{service}`, so it has no JSON"));
         }
-        None => {
-            missing.extend(unknown_fields);
-            for service in roots.opaque_services() {
-                missing.push(format!("serde does not save the state of `{service}`, so it has no JSON"));
-            }
-            roots.for_each(&mut |path, field| export.send_field(path, field))
-        }
-    };
-    sent.map_err(|stop| export.stopped(io::Error::other(stop)))?;
+        let sent = roots.for_each(&mut |path, field| export.send_field(path, field));
+        sent.map_err(|stop| export.stopped(io::Error::other(stop)))?;
+    }
+    for name in distinct_fields(&roots, only).map_err(ExportError::Name)? {
+        let send = |name: &str, field: Field<'_>| Ok(export.send_below(Path::Named(name), field));
+        let sent = roots.with_field(&name, usize::MAX, send).map_err(ExportError::Name)?;
+        sent.map_err(|stop| export.stopped(io::Error::other(stop)))?;
+    }
     export.send_stored_rows(&header, &mut snapshot).map_err(|error| export.stopped(error))?;
     Ok(missing)
+}
+
+/// The full names of some fields, without those that are within another one, so that no row is sent twice.
+fn distinct_fields(roots: &Roots<'_>, names: &[String]) -> RpcResult<Vec<String>> {
+    let is_within = |inner: &str, outer: &str| format!("{inner}.").starts_with(&format!("{outer}."));
+    let mut distinct: Vec<String> = Vec::new();
+    for name in names {
+        let name = roots.with_field(name, usize::MAX, |full_name, _| Ok(full_name.to_owned()))?;
+        if !distinct.iter().any(|earlier| is_within(&name, earlier)) {
+            distinct.retain(|earlier| !is_within(earlier, &name));
+            distinct.push(name);
+        }
+    }
+    Ok(distinct)
 }
 
 /// Restores the plain state. Its stored tables stay without rows. Returns a sentence about the saved fields with data
