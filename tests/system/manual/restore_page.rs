@@ -13,7 +13,7 @@ fn script(page: &str, port: u16) -> String {
     script += "traitwire kv put greeting hello\n";
     // Another test runs the lines with `rclone`.
     for line in shell_lines(page).into_iter().filter(|line| !line.contains("rclone")) {
-        if line.starts_with("traitwire debug recover") {
+        if line.starts_with("traitwire recover") {
             script += "kill $cluster; wait $cluster\n";
         }
         let line = line.replace("7201", &(port + 3).to_string()).replace("7202", &(port + 4).to_string());
@@ -29,7 +29,7 @@ async fn the_commands_of_the_page_work_in_order() {
     let page = std::fs::read_to_string(root.join("docs/operating/restore-a-backup.md")).unwrap();
     let port = free_ports(5);
     let script = script(&page, port);
-    for command in ["backup", "debug snapshot", "restore", "serve", "debug recover"] {
+    for command in ["backup", "debug snapshot", "restore", "serve", "recover"] {
         assert!(script.contains(&format!("traitwire {command} ")), "{command} is not on the page: {script}");
     }
     let folder = tempfile::tempdir().unwrap();
