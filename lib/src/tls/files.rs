@@ -244,6 +244,15 @@ impl Tls {
         self.0.reload_error.read().clone()
     }
 
+    /// Checks that peers with the same CAs still accept this certificate. A new revocation list may name it.
+    ///
+    /// # Errors
+    /// If they do not.
+    #[doc(hidden)]
+    pub fn check_as_peer(&self) -> Result<(), TlsError> {
+        self.current().check_own(&self.0.files)
+    }
+
     /// What the files contain now, or the last version that could be used.
     pub(super) fn current(&self) -> Arc<Certificates> {
         Arc::clone(&self.0.current.read())

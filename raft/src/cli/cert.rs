@@ -200,9 +200,8 @@ impl Cert {
             }
             Self::Revoke(Revoke { certificate, common }) => {
                 let _lock = Authority::lock(&common.dir)?;
-                // `list` is the path of the file that now lists the certificate as revoked.
-                let list = Authority::read(&common.dir)?.revoke(&certificate)?;
-                common.print_revoked(&certificate, &list)?;
+                let revocation_list = Authority::read(&common.dir)?.revoke(&certificate)?;
+                common.print_revoked(&certificate, &revocation_list)?;
             }
         }
         Ok(0)

@@ -27,9 +27,14 @@ pub(super) struct Authority {
 }
 
 impl Authority {
-    /// Keeps other commands from changing `ca.pem`. Fails as `read` does if the directory has no CA.
+    /// Keeps other commands from changing `ca.pem`.
     pub(super) fn lock(directory: &Path) -> Result<EditLock, Failure> {
-        EditLock::take(&Self::read(directory)?.path)
+        let path = Files::for_authority(directory).certificate;
+        if !path.exists() {
+            // This fails with the advice to create a CA.
+            Self::read(directory)?;
+        }
+        EditLock::take(&path)
     }
 
     /// Reads the key, and picks the certificate that belongs to it from those in `ca.pem`.

@@ -1,7 +1,7 @@
 //! Lets one command at a time read, change and write a file. Else the last writer would undo the others' changes.
 
 use std::ffi::OsString;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The right to edit a file, until this is dropped or the process ends.
 ///
 /// The lock is on a second file, `.NAME.lock`, because the edited one may not exist yet, and each edit replaces it.
+/// A file with hard links has several names, and is never replaced. So that one is also locked itself.
 pub(in crate::cli) struct EditLock {
     path: PathBuf,
-    _locked: File,
+    locked_files: Vec<File>,
 }
 
 impl EditLock {
-    /// Waits for the lock of a file. All symbolic links to a file share one lock.
+    /// Waits for the lock of a file. All links to a file share one lock.
     pub(in crate::cli) fn take(edited: &Path) -> Result<Self, Failure> {
         let cannot = |error| cannot_write(edited, &error);
         let target = follow_links(edited).map_err(cannot)?;
@@ -32,20 +33,29 @@ impl EditLock {
         name.push(".lock");
         let path = existing_directory_of(&target)?.join(name);
 
-        let began_at = Instant::now();
-        while began_at.elapsed() < WAIT_MAX {
-            if let Some(locked) = try_lock(&path).map_err(cannot)? {
-                return Ok(Self { path, _locked: locked });
-            }
-            std::thread::sleep(RETRY_INTERVAL);
+        let lock_file = wait_for_lock(&path, File::options().append(true).create(true)).map_err(cannot)?;
+        let mut lock = Self { path, locked_files: vec![lock_file] };
+        if fs::metadata(&target).is_ok_and(|file| file.nlink() > 1) {
+            lock.locked_files.push(wait_for_lock(&target, File::options().append(true)).map_err(cannot)?);
         }
-        Err(Failure::new(format!("another command has been editing {} for {WAIT_MAX:?}", edited.display())))
+        Ok(lock)
     }
 }
 
+fn wait_for_lock(path: &Path, options: &OpenOptions) -> io::Result<File> {
+    let began_at = Instant::now();
+    while began_at.elapsed() < WAIT_MAX {
+        if let Some(locked) = try_lock(path, options)? {
+            return Ok(locked);
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Err(io::Error::other(format!("another command has been editing it for {WAIT_MAX:?}")))
+}
+
 /// `None` if another command has the lock.
-fn try_lock(path: &Path) -> io::Result<Option<File>> {
-    let file = File::options().append(true).create(true).open(path)?;
+fn try_lock(path: &Path, options: &OpenOptions) -> io::Result<Option<File>> {
+    let file = options.open(path)?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Ok(None),

@@ -38,7 +38,7 @@ impl Serve {
     /// The host at which the other nodes call this one: that of its entry in `--peers`, or else the host name that was
     /// typed in `--listen`, such as `db1` in `db1:7101`. `None` if the settings do not reveal it. `addresses` are what
     /// `--listen` has resolved to.
-    fn own_host(&self, config: &NodeConfig, addresses: &[SocketAddr], tls: Option<&Tls>) -> Option<String> {
+    pub(super) fn own_host(&self, config: &NodeConfig, addresses: &[SocketAddr], tls: Option<&Tls>) -> Option<String> {
         if let Some(url) = config.peers.get(&config.id) {
             return host_of(url);
         }

@@ -86,6 +86,13 @@ async fn edits_at_the_same_time_are_all_kept() {
         done
         wait
         test "$(traitwire token list | wc -l)" = 8
+        ln tokens.json hard.json
+        for caller in $(seq 4); do
+            traitwire token add one-$caller --admin &
+            traitwire token add other-$caller --admin --file hard.json &
+        done
+        wait
+        test "$(traitwire token list | wc -l)" = 16
         traitwire cert node 1 --host localhost
         cd traitwire-certs
         traitwire serve --check --ca ca.pem --cert node-1.pem --key node-1.key | tr -d ' ' | grep '"revoked":8'

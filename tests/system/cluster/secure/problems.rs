@@ -52,3 +52,13 @@ async fn an_expired_certificate_is_a_problem_of_its_node_until_it_is_renewed() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_for_another_host_and_a_revocation_are_problems_of_their_node() {
+    let secured = Secured::start().await;
+    secured.credentials.cert(&["node", "1", "--host", "example.invalid"]).await;
+    secured.machines.process(1).logged(&["the certificate of this node is not valid for 127.0.0.1"]).await;
+
+    secured.credentials.cert(&["revoke", secured.credentials.file("node-2.pem").to_str().unwrap()]).await;
+    secured.machines.process(2).logged(&["the certificate of this node is refused", "Revoked"]).await;
+}
