@@ -70,6 +70,7 @@ enum JobError {
     NotYours,
     /// The call failed.
     #[rpc(transparent)]
+    #[serde(skip)]
     Call(RpcError),
 }
 

@@ -9,7 +9,8 @@
 //! Use them through the crate `traitwire`, as in `#[traitwire::service]`, because the generated code needs it. The
 //! tests of that crate run the examples here.
 //!
-//! This crate is only the entry point. The code generator is the module `codegen` of `traitwire-schema`.
+//! This crate is only the entry point. The code generator is the module `codegen` of `traitwire-schema`, because
+//! build scripts read the same traits with the same parser, and a crate of procedural macros can export nothing else.
 
 use proc_macro::TokenStream;
 

@@ -55,6 +55,7 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 use futures_util::future::LocalBoxFuture;
 pub use traitwire::cli::failure::Failure;
 use traitwire::cli::{SchemaCommand, failure, fetch, http, output};
+use traitwire_schema::{Catalogue, DocumentInfo};
 
 pub use self::application::setting;
 use self::application::{Service, application};
@@ -211,7 +212,11 @@ impl Command {
             Self::Member(command) => command.run().await,
             Self::State(command) => Box::pin(command.run(&*service)).await,
             Self::Call(command) => command.run().await,
-            Self::Schema(command) => return Ok(command.run(&application().services[..], application().version)),
+            Self::Schema(command) => {
+                let catalogue = Catalogue::new(&application().services).map_err(Failure::new)?;
+                let info = DocumentInfo::new().in_public(serve::public_document_info());
+                return Ok(command.run(catalogue.with_info(info), application().version));
+            }
             Self::Backup(command) => Box::pin(command.run()).await,
             // A signal drops the command, which removes its temporary files.
             Self::Restore(command) => signals::or_signal(command.run(&*service)).await,

@@ -307,7 +307,7 @@ impl RaftHandle {
     }
 
     /// Runs work that may block on the disk, on a thread where it delays nothing else.
-    pub(crate) async fn with_disk<T: Send + 'static>(
+    pub(crate) async fn on_blocking_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {

@@ -283,10 +283,10 @@ impl DynNode {
         Box::pin(async {
             self.freshness.begin_to_stop();
             self.monitor.abort();
-            // Only a leader has such a time. `note_time` writes it into the log.
+            // Only a leader has such a time. `append_time_entry` writes it into the log.
             if self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTED_TIME_MIN) {
                 // This fails without a quorum, which must not keep the node from stopping.
-                let _ = tokio::time::timeout(NOTE_WAIT_MAX, self.rsm.note_time()).await;
+                let _ = tokio::time::timeout(NOTE_WAIT_MAX, self.rsm.append_time_entry()).await;
             }
             if !self.others.is_empty() {
                 self.rsm.hand_over().await;

@@ -249,8 +249,7 @@ impl DynRsm {
         }
         // The rows are closed first, because the directory is free for another node once Raft has stopped.
         let rows = self.handles.tables.store.clone();
-        // Closing blocks, so `with_disk` runs it on another thread.
-        let _ = self.raft.with_disk(move || rows.close()).await;
+        let _ = self.raft.on_blocking_thread(move || rows.close()).await;
         self.raft.stop().await;
     }
 
@@ -397,8 +396,8 @@ impl DynRsm {
         if status.role != RaftRole::Leader {
             return None;
         }
-        // `stamp` reads the clock of this term, and starts it at the time of the last applied entry if necessary.
-        Some(Duration::from_millis(self.handles.clock.stamp(status.term)))
+        // The clock of this term starts at the time of the last applied entry.
+        Some(Duration::from_millis(self.handles.clock.log_time_ms(status.term)))
     }
 
     /// How long it is until the first timer: by the clock of a leader, or else by the time of the last entry.

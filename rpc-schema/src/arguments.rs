@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-use crate::check::check_definition;
 use crate::schema::{Definitions, ROOT, Schema, Type};
 use crate::since::{TooNew, too_new};
+use crate::validate::check_definition;
 use crate::{MethodDescriptor, Parameters, ViolationKind, aliases, variants};
 
 /// The names of the fields of a method's message, in the order of declaration. `None` if the message is not an object

@@ -26,12 +26,14 @@ mod info;
 mod merge;
 mod names;
 pub(crate) mod numbers;
+pub(crate) mod public;
 pub(crate) mod tools;
+mod type_documents;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use conflict::wire_name_conflicts;
 use derive::{READ, Root, WRITE, derive};
@@ -39,18 +41,16 @@ pub use field_numbers::FieldNumbers;
 pub(crate) use field_numbers::MessageNumbers;
 use identity::{Types, retargeted};
 pub use info::DocumentInfo;
+pub(crate) use info::Token;
 use merge::Schemas;
 pub(crate) use merge::WRITTEN;
 pub(crate) use names::pascal;
 
 use crate::arguments::Fields;
 use crate::example::{Heights, example_of, examples_of, heights};
-use crate::references::{JsonDefinitions, reachable, with_references};
-use crate::schema::{DEFINITIONS, Definitions, ROOT, Schema};
+use crate::references::JsonDefinitions;
+use crate::schema::{Definitions, Schema};
 use crate::{MethodDescriptor, SchemaError, ServiceDescriptor};
-
-/// The dialect of every type document.
-const DIALECT: &str = "https://json-schema.org/draft/2020-12/schema";
 
 /// All services of a program and the schema of every message.
 ///
@@ -80,6 +80,8 @@ pub struct Catalogue {
     /// The tools that documents show. The contract has all.
     pub(crate) offered_tools: Vec<tools::MarkedTool>,
     pub(crate) info: DocumentInfo,
+    /// Whether its documents have the form that [`Catalogue::public`] describes.
+    pub(crate) is_public: bool,
 }
 
 /// The schemas of a catalogue.
@@ -156,8 +158,9 @@ impl Catalogue {
         // The methods with the option `tool`.
         let offered_tools = tools::marked(&services);
         tools::check(&offered_tools, &services)?;
+        let contents = OnceLock::new();
         let info = DocumentInfo::default();
-        Ok(Self { services, given_services, contents: OnceLock::new(), client_streams, offered_tools, info })
+        Ok(Self { services, given_services, contents, client_streams, offered_tools, info, is_public: false })
     }
 
     fn contents(&self) -> &Contents {
@@ -222,17 +225,6 @@ impl Catalogue {
         self.definitions().keys().map(String::as_str).collect()
     }
 
-    /// The type document `name`: JSON Schema 2020-12 that contains all definitions it refers to.
-    pub fn type_document(&self, name: &str) -> Option<Value> {
-        let schema = self.json_schema(name)?;
-        // `get.reply`, a message without a named type, is "The reply of get". `Name.written` is just "Name".
-        let title = match name.rsplit_once('.') {
-            Some((method, role)) if !self.types().contains_key(name) => format!("The {role} of {method}"),
-            _ => name.strip_suffix(WRITTEN).unwrap_or(name).to_owned(),
-        };
-        Some(self.document(schema, name, &title))
-    }
-
     /// The schema of the type document `name`, without the definitions that it refers to.
     pub(crate) fn json_schema(&self, name: &str) -> Option<&Value> {
         if let Some(schema) = self.types().get(name) {
@@ -242,35 +234,6 @@ impl Catalogue {
         let (method, _role) = name.rsplit_once('.')?;
         let message = self.contents().messages.get(method)?.iter().find(|message| message.document == name)?;
         Some(&message.schema)
-    }
-
-    /// The schema of `message` as a document of its own, as [`Catalogue::type_document`] gives it.
-    pub fn message_document(&self, message: &Message) -> Value {
-        self.type_document(&message.document).expect("every message has a document")
-    }
-
-    /// A complete document: `schema` with the definitions that it refers to. References to its own `name` become `#`.
-    fn document(&self, schema: &Value, name: &str, title: &str) -> Value {
-        let mut needed = reachable([schema], self.types());
-        needed.remove(name);
-        let target = |other: &str| if other == name { ROOT.to_owned() } else { format!("{DEFINITIONS}{other}") };
-        let retargeted = |schema: &Value| with_references(schema.clone(), &target);
-        let mut document = json!({ "$schema": DIALECT, "title": title });
-        let object = document.as_object_mut().expect("it was just made as an object");
-        match retargeted(schema) {
-            Value::Object(schema) => object.extend(schema),
-            // The schema `false` allows nothing. As an object, that is "not anything".
-            Value::Bool(false) => {
-                object.insert("not".to_owned(), json!({}));
-            }
-            // The schema `true` allows everything, and so does a document that says nothing more.
-            _ => {}
-        }
-        if !needed.is_empty() {
-            let definitions = needed.into_iter().map(|name| (name.to_owned(), retargeted(&self.types()[name])));
-            object.insert("$defs".to_owned(), Value::Object(definitions.collect()));
-        }
-        document
     }
 }
 

@@ -8,13 +8,15 @@ pub mod grpc;
 mod html;
 mod index;
 mod keys;
+pub(crate) mod keywords;
 mod markdown;
-mod names;
+pub(crate) mod names;
 mod openapi;
 mod openrpc;
 mod outline;
 pub(crate) mod proto;
 mod python;
+mod samples;
 mod state;
 mod text;
 #[allow(missing_docs, reason = "`Tool` is hidden")]
@@ -32,8 +34,8 @@ pub use tools::Tool;
 
 impl Catalogue {
     /// All documents as files, for people and programs that have no server to ask: the path and the text of each. These
-    /// are `client.py`, `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `index.json`, `openapi.json`,
-    /// `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, those of
+    /// are `client.py`, `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `contract.json`, `index.json`,
+    /// `openapi.json`, `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, those of
     /// [`Catalogue::proto_files`] below `proto/`, and those of [`Catalogue::grpc_files`] below `grpc/` unless it fails.
     /// A program with tools also has `tools.json`.
     pub fn files(&self) -> Vec<(String, String)> {
@@ -41,6 +43,7 @@ impl Catalogue {
         let mut files = vec![
             ("client.py".to_owned(), self.python()),
             ("client.ts".to_owned(), self.typescript()),
+            file("contract.json", &self.contract()),
             ("docs.html".to_owned(), self.html()),
             file("index.json", &self.index()),
             file("openapi-3.0.json", &self.openapi_3_0()),

@@ -40,7 +40,6 @@ mod aliases;
 mod arguments;
 #[cfg(feature = "documents")]
 mod catalogue;
-mod check;
 mod code;
 #[cfg(feature = "codegen")]
 pub mod codegen;
@@ -61,6 +60,8 @@ mod extensions;
 #[doc(hidden)]
 pub mod generator;
 mod nearest;
+#[doc(hidden)]
+pub mod node_services;
 #[cfg(feature = "documents")]
 mod references;
 #[cfg_attr(not(feature = "documents"), allow(dead_code, reason = "documents use the rest"))]
@@ -71,6 +72,7 @@ mod since;
 pub mod testing;
 #[doc(hidden)]
 pub mod text;
+mod validate;
 mod variants;
 
 #[doc(hidden)]
@@ -78,7 +80,6 @@ pub use arguments::ArgumentRules;
 pub use arguments::argument_fields;
 #[cfg(feature = "documents")]
 pub use catalogue::{Catalogue, DocumentInfo, FieldNumbers, Message, Messages};
-pub use check::{SchemaTooComplex, SchemaViolation, ViolationKind, check};
 pub use code::Code;
 #[cfg(feature = "documents")]
 pub use compat::{CONTRACT_FORMAT, Contract, Exchange, MethodContract, ServiceContract, diff};
@@ -105,3 +106,4 @@ pub use nearest::{nearest_method, resembles};
 pub use service_index::{assert_distinct_names, join_services};
 #[doc(hidden)]
 pub use since::TooNew;
+pub use validate::{SchemaTooComplex, SchemaViolation, ViolationKind, check};

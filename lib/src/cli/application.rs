@@ -29,14 +29,14 @@ impl Application<'_> {
 }
 
 /// Another schema command as the user would type it, such as `greeter schema bless`.
-pub(super) fn sibling(name: &str) -> String {
+pub(super) fn command_line_of(name: &str) -> String {
     let arguments = env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
-    sibling_of(&program_name(), &arguments.collect::<Vec<_>>(), name)
+    command_line_beside(&program_name(), &arguments.collect::<Vec<_>>(), name)
 }
 
 /// The command `name` as it is typed beside the current one: for the arguments `api schema check --lock x`, `bless`
 /// gives `PROGRAM api schema bless`. The application decides where the schema commands are nested.
-fn sibling_of(program: &str, arguments: &[String], name: &str) -> String {
+fn command_line_beside(program: &str, arguments: &[String], name: &str) -> String {
     let current = arguments.iter().position(|argument| COMMANDS.contains(&argument.as_str()));
     let parents = &arguments[..current.unwrap_or(0)];
     let mut words = vec![program];
@@ -58,7 +58,7 @@ mod tests {
             ("", "greeter bless"),
         ] {
             let arguments: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(sibling_of("greeter", &arguments, "bless"), expected, "{line}");
+            assert_eq!(command_line_beside("greeter", &arguments, "bless"), expected, "{line}");
         }
     }
 }

@@ -9,12 +9,13 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::Value;
 use traitwire_schema::diff::{Finding, History, Report, Style, compare};
 use traitwire_schema::grpc::Package;
+use traitwire_schema::node_services::is_node_service;
 use traitwire_schema::text::json_mistake;
 use traitwire_schema::{
     Allowance, BlessError, Catalogue, Contract, ContractLock, ProtoGap, SchemaError, ServiceDescriptor,
 };
 
-use super::application::{Application, sibling};
+use super::application::{Application, command_line_of};
 use super::arguments::server_url;
 use super::failure::{Failure, USAGE};
 use super::fetch::fetch_blocking;
@@ -29,13 +30,16 @@ const UNREADABLE: u8 = USAGE;
 
 /// The path at which a server publishes its contract.
 const CONTRACT_PATH: &str = "_schema/contract.json";
+/// The file to which `schema export` writes it.
+const CONTRACT_FILE: &str = "contract.json";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Compat {
     /// Compare two contracts, and report what each change breaks.
     ///
-    /// OLD and NEW are each a file (a contract or a lock file), the URL of a running server, or `self` for the services
-    /// of this binary.
+    /// OLD and NEW are each a contract or a lock file, a directory that `schema export` has written, the URL of a
+    /// running server, or `self` for the services of this binary. The services that every node of a cluster has count
+    /// only if both sides have them.
     ///
     /// `B` marks a change that breaks old clients of a new server, `F` one that breaks new clients of an old server. A
     /// service with `compat = "full"` promises to have neither, one with `compat = "backward"` promises to have no `B`,
@@ -145,12 +149,7 @@ impl Compat {
     pub(super) fn run(&self, application: &Application<'_>) -> Result<u8, Failure> {
         match self {
             Self::Diff { old, new, fetch, output } => {
-                let new = Source::read(new, application, fetch)?.into_contract();
-                let findings = match Source::read(old, application, fetch)? {
-                    // Both arms list the changes from old to new. Only a lock has a history of earlier releases.
-                    Source::Lock(lock) => lock.check(&new),
-                    Source::Contract(old) => compare(&old, &new, &History::default()),
-                };
+                let findings = diff(old, new, application, fetch)?;
                 output.print(&findings, application)
             }
             Self::Check { lock, output } => check(application, lock, output),
@@ -173,24 +172,45 @@ impl Compat {
     }
 }
 
+/// The changes between the contracts that two arguments name.
+fn diff(old: &str, new: &str, application: &Application<'_>, fetch: &Fetch) -> Result<Vec<Finding>, Failure> {
+    let mut new_contract = Source::read(new, application, fetch)?.into_contract();
+    let mut old_source = Source::read(old, application, fetch)?;
+    if is_url(new) {
+        drop_node_services(&mut new_contract, old_source.contract_mut());
+    }
+    if is_url(old) {
+        drop_node_services(old_source.contract_mut(), &new_contract);
+    }
+    Ok(match old_source {
+        // Only a lock has a history of earlier releases.
+        Source::Lock(lock) => lock.check(&new_contract),
+        Source::Contract(old_contract) => compare(&old_contract, &new_contract, &History::default()),
+    })
+}
+
+/// File names may contain colons, but hardly begin like a URL.
+fn is_url(argument: &str) -> bool {
+    argument.contains("://")
+}
+
 /// Runs `schema check`: prints the changes from the contract in the lock file to that of this binary, and returns the
 /// exit code. Only broken promises affect it; the rest are notes on standard error.
 fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Result<u8, Failure> {
     let packages = Package::all(application.catalogue.services()).map_err(unreadable)?;
     let known = lock.read()?;
     let own = application.contract();
-    // `sibling` spells out another schema command as the user would type it, such as `greeter schema bless`.
     let Some(known) = known else {
         return Err(unreadable(format!(
             "there is no lock file {}: run this command in the repository that has one, name the file with --lock, or \
              create it with `{}`",
             lock.path.display(),
-            sibling("bless")
+            command_line_of("bless")
         )));
     };
     let code = output.print(&known.check(&own), application)?;
     if code == 0 && known.contract != own {
-        let bless = sibling("bless");
+        let bless = command_line_of("bless");
         note(format_args!("the services have compatible changes that the lock file lacks: record them with `{bless}`"));
     }
     // A gap is a place in a message for which Protobuf has no exact type.
@@ -199,7 +219,7 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
     for table in packages.into_iter().flat_map(|package| package.tables) {
         if let Some(field) = table.unrecorded.first() {
             let name = table.service.name;
-            let bless = sibling("bless");
+            let bless = command_line_of("bless");
             note(format_args!(
                 "`{field}` of `{name}` has no fixed number: give the service the option `numbers`, and run `{bless}`"
             ));
@@ -266,9 +286,13 @@ fn bless(
     Ok(0)
 }
 
-/// The names and prefixes of the services that `traitwire-raft` adds to a replicated one.
-const NODE_SERVICES: [(&str, &str); 5] =
-    [("Members", "member"), ("Backup", "backup"), ("StateReader", "backup.state"), ("Raft", "raft"), ("Rsm", "rsm")];
+/// Leaves out the services that a server has as a node of a cluster, unless `other` has them too. An application does
+/// not list them, so they would seem to have been added or removed.
+fn drop_node_services(served: &mut Contract, other: &Contract) {
+    served
+        .services
+        .retain(|service| !is_node_service(&service.name, &service.prefix) || other.service(&service.name).is_some());
+}
 
 /// Runs `schema probe`: compares the contract of the server at `url`, as the old one, with that of this binary. Returns
 /// the exit code.
@@ -277,12 +301,7 @@ fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Outpu
     let own = application.contract();
     let mut theirs = Contract::from_json(&document).map_err(|error| unreadable(format!("{url}: {error}")))?;
     let published_count = theirs.services.len();
-    // A node of a cluster also publishes the `NODE_SERVICES`, which an application usually does not list. They would
-    // seem to have been removed, so they are left out unless this binary lists them too.
-    theirs.services.retain(|service| {
-        let is_node_service = NODE_SERVICES.contains(&(&service.name, &service.prefix));
-        !is_node_service || own.service(&service.name).is_some()
-    });
+    drop_node_services(&mut theirs, &own);
     let findings = compare(&theirs, &own, &History::default());
     // The server's fingerprint covers the services that were just left out, so then only the findings can tell.
     let has_left_out_services = theirs.services.len() < published_count;
@@ -337,9 +356,8 @@ impl Source {
     fn read(name: &str, application: &Application<'_>, fetch: &Fetch) -> Result<Self, Failure> {
         let document = match name {
             "self" | "." => return Ok(Self::Contract(application.contract())),
-            // File names may contain colons, but hardly begin like a URL.
-            _ if name.contains("://") => fetch.contract(&server_url(name).map_err(Failure::usage)?)?,
-            _ => read_file(Path::new(name))?,
+            _ if is_url(name) => fetch.contract(&server_url(name).map_err(Failure::usage)?)?,
+            _ => read_contract_file(Path::new(name))?,
         };
         // A lock file holds its contract under this key.
         let is_lock_file = document.get("contract").is_some();
@@ -349,6 +367,13 @@ impl Source {
             Contract::from_json(&document).map(Self::Contract)
         };
         source.map_err(|error| unreadable(format!("{name}: {error}")))
+    }
+
+    fn contract_mut(&mut self) -> &mut Contract {
+        match self {
+            Self::Contract(contract) => contract,
+            Self::Lock(lock) => &mut lock.contract,
+        }
     }
 
     fn into_contract(self) -> Contract {
@@ -392,6 +417,27 @@ fn style() -> Style {
 
 fn unreadable(message: impl std::fmt::Display) -> Failure {
     Failure::with_code(UNREADABLE, message)
+}
+
+/// Reads a contract or a lock. The directory of `schema export`, and the index in it, stand for the contract there.
+fn read_contract_file(path: &Path) -> Result<Value, Failure> {
+    if path.is_dir() {
+        return read_exported(&path.join(CONTRACT_FILE));
+    }
+    let document = read_file(path)?;
+    let is_index = document.get("services").is_some() && document["types"].is_array();
+    if is_index { read_exported(&path.with_file_name(CONTRACT_FILE)) } else { Ok(document) }
+}
+
+fn read_exported(contract: &Path) -> Result<Value, Failure> {
+    if !contract.exists() {
+        let contract = contract.display();
+        return Err(unreadable(format!(
+            "there is no {contract}, which `schema export` writes beside the index: for an older export, compare the \
+             lock file or a running server of that release"
+        )));
+    }
+    read_file(contract)
 }
 
 fn read_file(path: &Path) -> Result<Value, Failure> {

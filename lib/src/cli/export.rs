@@ -71,6 +71,11 @@ pub(super) struct Export {
     /// Write the TypeScript types and client.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     typescript: Option<PathBuf>,
+    /// Write the descriptions for callers, which a server has below /_schema/public.
+    ///
+    /// They lack the services for operators and nodes, and have the form that strict validators and generators accept.
+    #[arg(long)]
+    public: bool,
     #[command(flatten)]
     lock: LockFile,
 }
@@ -95,6 +100,7 @@ impl Export {
             Some(lock) => catalogue.clone().with_field_numbers(lock.field_numbers),
             None => catalogue.clone(),
         };
+        let catalogue = if self.public { catalogue.public() } else { catalogue };
         // An option that asks for a description without content is an error, before any file is written.
         let grpc_files = catalogue.grpc_files().map_err(Failure::usage)?;
         if self.grpc.is_some() && grpc_files.is_empty() {

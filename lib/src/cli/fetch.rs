@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::http::HttpClient;
-use crate::transport::receive::advised;
+use crate::transport::receive::with_advice;
 
 /// The greatest size of a document.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -39,8 +39,7 @@ pub async fn fetch(http: &HttpClient, url: &str, time: Duration) -> Result<Value
         while let Some(deeper) = cause.source() {
             cause = deeper;
         }
-        // `advised` appends a hint for well-known causes, such as a certificate that is not trusted.
-        NoDocument::NoAnswer(advised(format!("cannot read {url}: {cause}")))
+        NoDocument::NoAnswer(with_advice(format!("cannot read {url}: {cause}")))
     };
     let mut response = http.get(url, time).await.map_err(no_answer)?;
     if !response.status().is_success() {

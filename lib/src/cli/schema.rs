@@ -3,7 +3,7 @@
 use traitwire_schema::doc_comment::summary;
 use traitwire_schema::{Catalogue, Compat, ServiceDescriptor, nearest, nearest_method};
 
-use super::application::{Application, sibling};
+use super::application::{Application, command_line_of};
 use super::arguments::server_url;
 use super::failure::Failure;
 use super::output::{print_line, print_text};
@@ -81,7 +81,7 @@ fn show(catalogue: &Catalogue, name: &str, url: &str) -> Result<String, Failure>
     if parts.is_empty() {
         let hint = match similar_name(catalogue, name) {
             Some(similar) => format!("did you mean `{similar}`?"),
-            None => format!("`{}` shows all services and methods", sibling("list")),
+            None => format!("`{}` shows all services and methods", command_line_of("list")),
         };
         return Err(Failure::usage(format!("there is no service, method or type `{name}`; {hint}")));
     }
@@ -117,8 +117,8 @@ fn show_service(catalogue: &Catalogue, service: &ServiceDescriptor) -> String {
     }
     if let Some(first) = service.methods.first() {
         text += &format!("\nMethods:\n{}\n", method_lines(service));
-        text += &format!("To see a method with its messages: {} {}\n", sibling("show"), first.name);
-        text += &format!("To write the JSON Schema of each message: {} DIR\n", sibling("export"));
+        text += &format!("To see a method with its messages: {} {}\n", command_line_of("show"), first.name);
+        text += &format!("To write the JSON Schema of each message: {} DIR\n", command_line_of("export"));
     }
     text
 }

@@ -41,7 +41,7 @@ pub(super) fn check_reply_bytes(bytes: usize, max_bytes: usize) -> RpcResult<()>
 
 /// The error of calls whose connection could not be opened or broke.
 pub(super) fn connection_error(error: &reqwest::Error) -> RpcError {
-    let call_error = RpcError::unavailable(advised(with_causes(error)));
+    let call_error = RpcError::unavailable(with_advice(with_causes(error)));
     // Without a connection, no byte of the request can have reached a server.
     let is_unsent = error.is_connect() || error.is_builder() || is_refused_by_alert(&call_error);
     if is_unsent { call_error.not_executed() } else { call_error }
@@ -68,7 +68,7 @@ const ADVICE: [(&str, &str); 11] = [
 ];
 
 /// The text of an error, with advice if there is any.
-pub(crate) fn advised(mut text: String) -> String {
+pub(crate) fn with_advice(mut text: String) -> String {
     if let Some((_, advice)) = ADVICE.iter().find(|(part, _)| text.contains(part)) {
         text.push_str(": ");
         text.push_str(advice);

@@ -40,7 +40,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 pub(super) static CLOSE: HeaderValue = HeaderValue::from_static("close");
 
 /// Options for an attempt after which a TCP load balancer can pick another node.
-pub fn closing() -> CallOptions {
+pub fn on_new_connections() -> CallOptions {
     CallOptions::new().header(header::CONNECTION, CLOSE.clone())
 }
 
@@ -225,7 +225,7 @@ impl Router {
         }
         // Closing the connection afterwards lets a load balancer pick another node for the next attempt.
         if tries.has_moved_on && endpoint.may_be_balancer() {
-            client = client.with(closing());
+            client = client.with(on_new_connections());
         }
         // A call is wrapped if it goes straight to the leader, or is a command that is forwarded with its request id.
         // All other forwarded calls go by name, and that includes every forwarded query.

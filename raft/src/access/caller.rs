@@ -7,15 +7,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use traitwire::http::Extensions;
 use traitwire::log::{Excerpt, LogThrottle};
+use traitwire::schema::node_services::{is_for_admins, is_for_nodes};
 use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, RpcError, RpcResult};
 
 use crate::program_name::program_name;
 use crate::services::backup::BACKUP_SERVICE;
 use crate::services::raft::NodeId;
-
-/// The methods that only nodes may call, besides those of `raft`.
-const FOR_NODES: [&str; 2] = ["rsm.forward", "rsm.probe"];
 
 /// The role of a viewer in the URI of its certificate.
 const VIEWER: &str = "viewer";
@@ -102,23 +100,6 @@ impl Caller {
             Self::Admin(_) => !is_for_nodes(method),
             Self::Client(_) => !is_for_nodes(method) && !is_for_admins(method),
         }
-    }
-}
-
-/// Whether only nodes may call a method.
-fn is_for_nodes(method: &str) -> bool {
-    method.starts_with("raft.") || FOR_NODES.contains(&method)
-}
-
-/// Whether only admins and nodes may call a method.
-fn is_for_admins(method: &str) -> bool {
-    match method {
-        "rsm.retry_timers" | "rsm.reset_date" | "rsm.drop_keys" | "rsm.pause" => true,
-        // Its reply names other callers.
-        "rsm.key_holders" => true,
-        // Clients find the nodes by the list of members.
-        "member.list" | "member.watch" => false,
-        _ => method.starts_with("member.") || method.starts_with("backup."),
     }
 }
 

@@ -31,6 +31,12 @@ pub(crate) fn current(cluster: &str) -> Option<String> {
     }
 }
 
+/// The same in a test, which has no cluster and so no certificates. Only a layer can have recognized the caller.
+#[cfg(feature = "testing")]
+pub(crate) fn current_without_cluster() -> Option<String> {
+    current("")
+}
+
 /// The name that [`pass_on`] has put into the headers.
 fn name_in_header(headers: &HeaderMap) -> Option<String> {
     let encoded = headers.get(&CALLER)?;

@@ -125,13 +125,13 @@ impl Application {
     /// Renames a built-in option if a setting has its name.
     fn rename_if_taken(&self, option: Arg) -> Arg {
         let Some(long) = option.get_long() else { return option };
-        let name = self.own_option(long);
+        let name = self.unclaimed_option_name(long);
         option.long(name)
     }
 
     /// The name of a built-in option of nodes: `threads`, or `node-threads` if the application has a setting called
     /// `threads`. So a setting keeps its name when a later release adds such an option.
-    pub(super) fn own_option(&self, name: &str) -> String {
+    pub(super) fn unclaimed_option_name(&self, name: &str) -> String {
         if self.settings.iter().any(|(setting, _)| *setting == name) { format!("node-{name}") } else { name.to_owned() }
     }
 

@@ -17,7 +17,7 @@ use super::failure::Failure;
 use super::http::HttpClient;
 use super::node_order::{Wanted, best_first};
 use crate::client::ClusterTransport;
-use crate::client::routing::closing;
+use crate::client::routing::on_new_connections;
 use crate::services::raft::ClusterId;
 use crate::url::{InvalidUrl, ServerUrl};
 
@@ -153,8 +153,8 @@ pub(super) struct JsonFailures {
 /// connections.
 pub(super) fn attempts(clients: Vec<(String, RpcClient)>) -> Vec<(String, RpcClient)> {
     match &clients[..] {
-        // `closing` ends the connection after each call, so that a load balancer can pick another node.
-        [(url, client)] => vec![(url.clone(), client.with(closing())); SINGLE_URL_ATTEMPTS],
+        // A load balancer can pick another node for each connection.
+        [(url, client)] => vec![(url.clone(), client.with(on_new_connections())); SINGLE_URL_ATTEMPTS],
         _ => clients,
     }
 }

@@ -146,5 +146,8 @@ fn check_directory(out: &Path, option: &str) -> Result<(), Failure> {
     if out.is_dir() {
         return Ok(());
     }
-    Err(Failure::usage(format_args!("with {option}, --out must be a directory: {} is not", out.display())))
+    Err(Failure::usage(format_args!(
+        "with {option}, --out must be a directory: {} is not, so create it first",
+        out.display()
+    )))
 }

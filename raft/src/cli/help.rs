@@ -48,7 +48,7 @@ pub(super) fn with_manuals(command: Command) -> Command {
 }
 
 /// A text that was written for `traitwire`, with the name of this binary.
-pub(super) fn named(text: &str) -> String {
+pub(super) fn with_program_name(text: &str) -> String {
     text.replace(DEFAULT_NAME, program_name()).replace(&DEFAULT_NAME.to_uppercase(), &variable_prefix())
 }
 
@@ -61,7 +61,7 @@ fn named_with_commands(text: &str) -> String {
             text = text.replace(&written, &format!("{DEFAULT_NAME} {} ", application().name_of(usual)));
         }
     }
-    named(&text)
+    with_program_name(&text)
 }
 
 /// Puts the name of this binary into the help of a command, its subcommands and its options.
@@ -86,12 +86,13 @@ fn option_with_name(mut option: Arg) -> Arg {
     if let Some(long_help) = option.get_long_help().map(named_styled) {
         option = option.long_help(long_help);
     }
-    let defaults: Vec<_> = option.get_default_values().iter().map(|value| named(&value.to_string_lossy())).collect();
+    let defaults: Vec<_> =
+        option.get_default_values().iter().map(|value| with_program_name(&value.to_string_lossy())).collect();
     option.default_values(defaults)
 }
 
 fn named_styled(text: &StyledStr) -> StyledStr {
-    StyledStr::from(named(&text.to_string()))
+    StyledStr::from(with_program_name(&text.to_string()))
 }
 
 /// Adjusts the help to the application's `Extras`: `--endpoints` mentions other kinds of servers if it accepts any, and

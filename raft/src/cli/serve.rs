@@ -32,6 +32,7 @@ use traitwire::{DocumentInfo, HttpServer, Listener, Tls, raise_descriptor_limit}
 use self::identity::Identity;
 pub(super) use self::options::NodeOptions;
 use self::options::{data_directory, listen_address, peer};
+use self::safeguards::Safeguards;
 use self::security::{ClientAuth, RequireToken, refuse_token};
 use self::settings::check_writable;
 use self::socket::{bind, resolve, url};
@@ -172,11 +173,13 @@ impl Serve {
         if self.memory && tls.is_some() {
             server = server.outer_layer(RequireCaller::new(&config.cluster));
         }
-        // `allow` applies `--allow-origin`, `--allow-host` and `--mcp`. The console is the web page at `/`.
         server = console::add(self.options.configure(server).threads(self.options.threads()));
         let token_status = tokens.as_ref().map(TokenFile::status);
         let raft = node.as_ref().map(|node| node.raft.clone());
-        server = safeguards::watch(server, tls.clone(), token_status.clone(), raft);
+        if let Some(tls) = tls.clone() {
+            let host = self.own_host(&config, &addresses, Some(&tls));
+            server = Safeguards { tls, host, tokens: token_status.clone() }.watch(server, raft);
+        }
         server = server.metrics(|registry| metrics::register(registry, tls.clone(), token_status));
         // Each `outer_layer` goes around the earlier ones. So tokens are recognized before `RequireCaller` runs, and a
         // span also covers a call that is refused.
@@ -349,7 +352,17 @@ fn document_info() -> DocumentInfo {
     let description = format!("{about}. This node also has a [console](../).");
     // `about` may be empty.
     let description = description.trim_start_matches(". ");
-    DocumentInfo::new().title(console::title()).version(application().version).description(description)
+    let info = DocumentInfo::new().title(console::title()).version(application().version);
+    info.description(description).in_public(public_document_info())
+}
+
+/// The same for the public descriptions. Nothing in it depends on how a node was started, so `schema export` has it too.
+pub(super) fn public_document_info() -> DocumentInfo {
+    let info = DocumentInfo::new().title(console::title()).version(application().version).optional_bearer_security();
+    match application().about.trim_end_matches('.') {
+        "" => info,
+        about => info.description(format!("{about}.")),
+    }
 }
 
 /// Serves until `shutdown` completes, or the node fails. The server keeps answering until the node has stopped.

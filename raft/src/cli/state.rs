@@ -124,7 +124,7 @@ pub(super) enum State {
 pub(super) struct List {
     /// The name of a table or a map.
     table: String,
-    /// Print only the rows for which this holds, such as 'attempts > 2'. A condition has a field, one of `=`, `!=`,
+    /// Print only the rows for which this holds, such as 'attempt > 2'. A condition has a field, one of `=`, `!=`,
     /// `<`, `<=`, `>`, `>=` and `contains`, and a value. The field is a path into the row's value, such as
     /// `payload.to`, or begins with `$key` or `$value`. The value is JSON, and a text needs no quotes. Can be repeated:
     /// then all must hold. The command reads one page after the other, until --limit rows have matched.
@@ -225,6 +225,9 @@ async fn print_value(reader: &mut Reader, table: String, key: Option<String>) ->
     }
 }
 
+/// How much of a row `list` shows as an example.
+const EXAMPLE_BYTES_MAX: u32 = 400;
+
 impl List {
     async fn print(self, service: &dyn Service) -> Result<(), Failure> {
         let Self { table, conditions, from, prefix, reverse, limit, source, .. } = self;
@@ -241,8 +244,10 @@ impl List {
             }
             Ok((page.rows, page.next))
         };
+        let mut printed_rows = 0;
         let mut incomplete_rows = 0;
         let print_row = |StateRow { key, value, cut, error }: &StateRow| {
+            printed_rows += 1;
             let (member, text) = match (error, cut) {
                 (Some(error), _) => ("error", error),
                 (None, Some(cut)) => ("cut", cut),
@@ -252,6 +257,15 @@ impl List {
             print_line(format_args!(r#"{{"key":{key},"{member}":{}}}"#, quoted(text)))
         };
         limit.print_pages(read_page, print_row).await?;
+        // A misspelled field matches nothing, and a row shows what the fields are called.
+        if is_filtered && printed_rows == 0 {
+            let value_bytes = Some(EXAMPLE_BYTES_MAX);
+            let first = StateRowsArgs { conditions: Vec::new(), limit: Some(1), value_bytes, ..args };
+            if let Some(row) = reader.call(async |node| node.rows(first.clone()).await).await?.rows.first() {
+                let value = row.cut.as_deref().unwrap_or(row.value.get());
+                note(format_args!("no row matches; the value of the first one is {value}"));
+            }
+        }
         if incomplete_rows > 0 {
             let message = format!("{incomplete_rows} of these rows cannot be read, or are too large to be listed");
             return Err(Failure::new(message));

@@ -117,8 +117,7 @@ impl Backups {
         if Instant::now() < stream.rests_until {
             sleep_until(stream.rests_until).await;
         }
-        // `with_disk` only supplies the thread that may block.
-        let read = raft.with_disk(move || {
+        let read = raft.on_blocking_thread(move || {
             let began = Instant::now();
             let piece = stream.piece(offset);
             stream.rests_until = Instant::now() + rest_after(began.elapsed(), began - stream.rests_until);

@@ -193,7 +193,7 @@ impl DynLeaderClient {
                 }
             }
             if Instant::now() + LEADER_PAUSE >= end {
-                return Err(self.explained(last_error));
+                return Err(self.with_cause_if_leaderless(last_error));
             }
             tokio::time::sleep(LEADER_PAUSE).await;
         }
@@ -280,7 +280,7 @@ impl DynLeaderClient {
     }
 
     /// Replaces the error "no leader is known" with the problem of this node that causes it, if there is one.
-    fn explained(&self, error: ReplyErr) -> ReplyErr {
+    fn with_cause_if_leaderless(&self, error: ReplyErr) -> ReplyErr {
         let ReplyErr::WrongLeader { leader: None, submitted } = error else { return error };
         let leader = self.rsm.raft().status().leader;
         let problems = self.rsm.raft().problems();

@@ -152,7 +152,7 @@ impl Monitor {
         let rsm = self.rsm.clone();
         tokio::spawn(async move {
             // If this fails, the node does not lead any more.
-            let _ = rsm.note_time().await;
+            let _ = rsm.append_time_entry().await;
         });
     }
 

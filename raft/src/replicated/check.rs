@@ -367,8 +367,7 @@ impl Target for Copies<'_> {
     }
 
     fn current_caller(&self) -> Option<String> {
-        // The empty text is the name of the cluster: a test has none.
-        caller_name::current("")
+        caller_name::current_without_cluster()
     }
 
     fn frees_space(&self, method: &str) -> bool {

@@ -140,7 +140,7 @@ async fn fencing_token(rsm: &DynRsm, term: Term) -> u64 {
     loop {
         // The term may have no entry yet, so this writes one without effect. The read index is then at least that of
         // this entry, and belongs to `term` if the node is still in it.
-        let has_entry = rsm.note_time().await.is_ok();
+        let has_entry = rsm.append_time_entry().await.is_ok();
         if has_entry
             && let Ok(index) = rsm.read_index().await
             && rsm.raft().status().term == term

@@ -126,9 +126,12 @@ impl FrozenRows {
             && self.has_tables()
         {
             // Tombstones must reach the base too. Otherwise its rows would return once the frozen layers are gone.
-            // `is_lost` is always false, unless a test of the simulator has switched that bug on.
-            let is_lost = |change: &_| TableBug::RemovedRowReturns.is_seeded() && is_tombstone(change);
-            opened.base.write(index, &self.header, &mut self.changes().filter(|change| !is_lost(change)))?;
+            let is_lost_by_seeded_bug = |change: &_| TableBug::RemovedRowReturns.is_seeded() && is_tombstone(change);
+            opened.base.write(
+                index,
+                &self.header,
+                &mut self.changes().filter(|change| !is_lost_by_seeded_bug(change)),
+            )?;
         } else {
             // This creates the first base, or deletes the base after the last table is gone.
             self.store.replace_base(index, &self.header, &mut self.all_rows())?;
@@ -142,9 +145,8 @@ impl FrozenRows {
     pub(crate) fn spill(&self, index: Index) -> io::Result<()> {
         let _writing = self.store.begin_writing()?;
         if let Some(opened) = &self.lower.base {
-            // `is_lost` is always false, unless a test of the simulator has switched that bug on.
-            let is_lost = |change: &_| BoundBug::SpillLosesTombstones.is_seeded() && is_tombstone(change);
-            let mut changes = self.changes().filter(|change| !is_lost(change));
+            let is_lost_by_seeded_bug = |change: &_| BoundBug::SpillLosesTombstones.is_seeded() && is_tombstone(change);
+            let mut changes = self.changes().filter(|change| !is_lost_by_seeded_bug(change));
             self.store.write_ahead(opened, (index, &self.header), &mut changes)?;
         } else {
             self.store.replace_base(index, &self.header, &mut self.all_rows())?;

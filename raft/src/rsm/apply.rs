@@ -155,8 +155,8 @@ impl Applier {
         };
         self.waiters.close(&stopping());
         self.snapshotter.abort();
-        // Closing blocks, so `with_disk` runs it on another thread. That fails only while the runtime shuts down.
-        let _ = self.raft.with_disk(move || rows.close()).await;
+        // This fails only while the runtime shuts down.
+        let _ = self.raft.on_blocking_thread(move || rows.close()).await;
 
         // This node has other replies than a quorum. `withdraw` removes the marker that records them, which would keep
         // the right binary from starting. In any other case, `finish` waits for the marker's last write.

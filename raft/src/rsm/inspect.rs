@@ -97,8 +97,8 @@ impl DynRsm {
         // The permit comes before the read, so that only one page of rows is in memory at a time.
         let permit = self.inspections.clone().lock_owned().await;
         let page = self.with_state(|state| EncodedPage::read(state, name, selection, value_bytes)).await??;
-        // `with_disk` only supplies another thread. The permit stays with the work, even if the caller leaves.
-        let decoding = self.raft.with_disk(move || (page.decode(), permit));
+        // The permit stays with the work, even if the caller leaves.
+        let decoding = self.raft.on_blocking_thread(move || (page.decode(), permit));
         let (reply, _permit) = decoding.await.map_err(|_| stopping())?;
         Ok(reply)
     }

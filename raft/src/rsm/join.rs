@@ -417,8 +417,8 @@ impl MembershipKeeper {
     /// Changes the identity file. Returns whether the change is on the disk.
     async fn update_identity(&self, change: impl FnOnce(&mut NodeIdentity) + Send + 'static) -> bool {
         let file = self.identity.clone();
-        // `with_disk` runs the write on a thread that may block. The inner result is that of the write.
-        match self.raft.with_disk(move || file.update(change)).await {
+        // The inner result is that of the write.
+        match self.raft.on_blocking_thread(move || file.update(change)).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
                 tracing::error!(id = self.id, "cannot write the identity of this node: {error}");

@@ -179,8 +179,7 @@ impl LeaderTasks {
     /// It waits for `seen` (read) and not for `applied`, because a command that has panicked blocks the latter until
     /// this very leader decides about it.
     async fn decide(&self, term: Term, decision: Decision) -> Result<Index, ReplyErr> {
-        // `stamp` is the current log time.
-        let entry = decision.encode(term, self.handles.clock.stamp(term));
+        let entry = decision.encode(term, self.handles.clock.log_time_ms(term));
         let (index, _) = self.raft.propose(vec![entry]).await.map_err(refused)?;
         // The wait gives up, with `false`, only if the node stops.
         if !self.status.seen.reach(index).await {

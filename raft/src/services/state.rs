@@ -94,6 +94,7 @@ pub enum StateFieldKind {
 
 /// Which row or field to read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = serde_json::json!({ "table": "keys", "key": "colour" }))]
 #[non_exhaustive]
 pub struct StateGetArgs {
     /// The name of a table, a map or another field.
@@ -136,6 +137,7 @@ pub struct StateRow {
 
 /// Which rows to read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = serde_json::json!({ "table": "keys", "where": ["version > 1"], "limit": 50 }))]
 #[non_exhaustive]
 pub struct StateRowsArgs {
     /// The name of a table or a map.
@@ -187,6 +189,7 @@ pub struct StateRowsReply {
 
 /// Which timers to read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = serde_json::json!({ "limit": 50 }))]
 #[non_exhaustive]
 pub struct StateTimersArgs {
     /// Only the timers with this key, as given to `cx.timer`. Each service has at most one.
@@ -238,6 +241,7 @@ pub struct StateTimer {
 
 /// Which events to read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = serde_json::json!({ "limit": 50 }))]
 #[non_exhaustive]
 pub struct StateEventsArgs {
     /// The `next` of the previous page.

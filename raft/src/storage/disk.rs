@@ -220,7 +220,7 @@ impl Disk for RealDisk {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let path = self.regular_path(name)?;
-        let file = self.change(|| os::writable()?.truncate(true).open(&path))?;
+        let file = self.change(|| os::open_or_create()?.truncate(true).open(&path))?;
         Ok(Box::new(RealFile { file, name: os::Name::new(path) }))
     }
 
@@ -244,8 +244,7 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
-        // `writable` gives options that create the file if it is missing.
-        let file = os::writable()?.truncate(false).open(self.regular_path(LOCK_NAME)?)?;
+        let file = os::open_or_create()?.truncate(false).open(self.regular_path(LOCK_NAME)?)?;
         file.try_lock()?;
         // The directory is locked too, because someone may remove the lock file. Some network file systems cannot lock
         // a directory, so only a lock held by another process is an error.

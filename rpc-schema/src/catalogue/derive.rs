@@ -197,8 +197,8 @@ fn run(root: &Root, contract: &Contract, reserved: &[&String]) -> (Value, Map<St
 /// `Reply` becomes `Reply3`.
 fn real_names(root: &Root, contract: &Contract, definitions: &Map<String, Value>) -> BTreeMap<String, String> {
     let is_defined = |name: &&str| definitions.contains_key(*name);
-    // `bases` yields a name without some of its last digits: `Reply` for `Reply2`.
-    let suspects: Vec<&String> = definitions.keys().filter(|name| bases(name).any(|base| is_defined(&base))).collect();
+    let suspects: Vec<&String> =
+        definitions.keys().filter(|name| without_last_digits(name).any(|base| is_defined(&base))).collect();
     if suspects.is_empty() {
         return BTreeMap::new();
     }
@@ -211,7 +211,8 @@ fn real_names(root: &Root, contract: &Contract, definitions: &Map<String, Value>
             continue;
         }
         // Both runs have numbered the real name, so it is a base of both results, and another type has it.
-        let common_bases = bases(name).filter(|base| bases(second_name).any(|other| other == *base));
+        let common_bases =
+            without_last_digits(name).filter(|base| without_last_digits(second_name).any(|other| other == *base));
         if let Some(longest) = common_bases.filter(is_defined).last() {
             real_names.insert(name.clone(), longest.to_owned());
         }
@@ -245,7 +246,7 @@ fn leading_hex_byte(text: &[u8]) -> Option<u8> {
 
 /// The names from which schemars may have made `name` by adding a number, the shortest first: `Reply` and `Reply2` for
 /// `Reply23`. Such a number never begins with 0.
-fn bases(name: &str) -> impl Iterator<Item = &str> {
+fn without_last_digits(name: &str) -> impl Iterator<Item = &str> {
     let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
     (stem.len()..name.len()).filter(|&split| !name[split..].starts_with('0')).map(|split| &name[..split])
 }

@@ -32,8 +32,20 @@ pub struct DocumentInfo {
     pub(crate) version: Option<String>,
     description: Option<String>,
     servers: Vec<String>,
-    has_bearer_security: bool,
+    token: Token,
     field_numbers: FieldNumbers,
+    /// What the public documents say instead.
+    public: Option<Box<Self>>,
+}
+
+/// Whether calls have a bearer token.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Token {
+    #[default]
+    None,
+    /// It depends on how the server is started.
+    Optional,
+    Required,
 }
 
 impl DocumentInfo {
@@ -74,8 +86,30 @@ impl DocumentInfo {
     /// must check the header.
     #[must_use]
     pub fn bearer_security(mut self) -> Self {
-        self.has_bearer_security = true;
+        self.token = Token::Required;
         self
+    }
+
+    /// Says that a server may ask for a bearer token.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn optional_bearer_security(mut self) -> Self {
+        self.token = Token::Optional;
+        self
+    }
+
+    /// Sets what the public documents say. A node and its binary agree on that, although they have been released with
+    /// different titles for the other documents.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_public(mut self, info: Self) -> Self {
+        self.public = Some(Box::new(info));
+        self
+    }
+
+    pub(super) fn for_public(&self) -> Self {
+        let public = self.public.as_deref().unwrap_or(self);
+        Self { field_numbers: self.field_numbers.clone(), ..public.clone() }
     }
 
     /// Sets the numbers of fields in `.proto` files: those that the lock keeps, [`ContractLock::field_numbers`]. By
@@ -93,14 +127,26 @@ impl DocumentInfo {
         self.servers.iter().map(|url| json!({ "url": url })).collect()
     }
 
-    /// The security that every call needs, and the definition of the scheme, for an OpenAPI document.
-    pub(crate) fn security(&self) -> Option<(Value, Value)> {
-        if !self.has_bearer_security {
-            return None;
+    pub(crate) fn token(&self) -> Token {
+        self.token
+    }
+
+    /// The object `security` of an OpenAPI document. An empty list says that calls need nothing, where linters would
+    /// take a missing one for an oversight.
+    pub(crate) fn security(&self) -> Value {
+        match self.token {
+            Token::None => json!([]),
+            Token::Optional => json!([{}, { BEARER: [] }]),
+            Token::Required => json!([{ BEARER: [] }]),
         }
-        let requirement = json!([{ BEARER: [] }]);
-        let scheme = json!({ BEARER: { "type": "http", "scheme": "bearer" } });
-        Some((requirement, scheme))
+    }
+
+    /// The definitions of the schemes that [`DocumentInfo::security`] names.
+    pub(crate) fn security_schemes(&self) -> Option<Value> {
+        match self.token {
+            Token::None => None,
+            Token::Optional | Token::Required => Some(json!({ BEARER: { "type": "http", "scheme": "bearer" } })),
+        }
     }
 }
 

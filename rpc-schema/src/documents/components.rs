@@ -8,11 +8,13 @@
 //! | the schemas `true` and `false` | `{}` and `{"not": {}}`: some generators reject boolean schemas |
 //! | `additionalProperties` and `unevaluatedProperties` | `false` stays, `true` is dropped |
 //! | `items: false` after `prefixItems` | `maxItems` |
+//! | an integer with a format such as `uint32` | also the bounds of that format |
 //!
 //! Variants of enums need more than that: see `variants.rs`.
 
 use serde_json::{Map, Value, json};
 
+use super::keywords::bound_integer;
 use super::variants::{SCHEMAS, prepare_variants};
 use crate::Catalogue;
 use crate::references::{has_reference, is_data, subschemas_mut, with_references};
@@ -48,6 +50,7 @@ fn convert(schema: &mut Value, adapt: fn(&mut Map<String, Value>)) {
     keywords.retain(|keyword, value| !(is_data(keyword) && has_reference(value)));
     close_tuple(keywords);
     restore_booleans(keywords);
+    bound_integer(keywords);
     adapt(keywords);
     // A reference with siblings moves into `allOf`.
     if keywords.len() > 1 {

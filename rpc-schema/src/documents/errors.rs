@@ -54,28 +54,37 @@ impl Catalogue {
     /// What callers receive if `method` fails with an error of its own: an example for each code that the type of the
     /// error chooses. Empty if the method has no error type of its own.
     pub(crate) fn own_errors(&self, method: &MethodDescriptor) -> Vec<Value> {
+        let mut variants = self.own_error_variants(method);
+        // If the type lists no codes, the first example stands for all.
+        if error_codes(method).is_none() {
+            variants.truncate(1);
+        }
+        let mut by_code = BTreeMap::new();
+        for response in variants {
+            by_code.entry(response["code"].to_string()).or_insert(response);
+        }
+        by_code.into_values().collect()
+    }
+
+    /// The same with an example for each variant of the error.
+    pub(crate) fn own_error_variants(&self, method: &MethodDescriptor) -> Vec<Value> {
         let Some(error) = method.error else { return Vec::new() };
         let Some(message) = &self.messages(method).error else { return Vec::new() };
         let codes = error_codes(method);
-        let mut examples = BTreeMap::new();
+        let mut responses = Vec::new();
         for value in self.examples(&message.document) {
             // The error type itself turns the example value into the response that a server would send.
             let Some(response) = (error.response)(method, &value) else { continue };
-            let Some(code) = response["code"].as_str().map(str::to_owned) else { continue };
-            let is_shown = match &codes {
-                // A variant that wraps a failed call has no code of its own, but takes that of the error inside.
-                Some(codes) => codes.contains(&code.as_str()),
-                // If the type lists no codes, the first example stands for all.
-                None => examples.is_empty(),
-            };
-            if is_shown {
-                examples.entry(code).or_insert(response);
+            let Some(code) = response["code"].as_str() else { continue };
+            // A variant that wraps a failed call has no code of its own, but takes that of the error inside.
+            if codes.as_ref().is_none_or(|codes| codes.contains(&code)) {
+                responses.push(response);
             }
         }
-        if examples.is_empty() {
-            return vec![self.example_own_error(method, &message.document)];
+        if responses.is_empty() {
+            responses.push(self.example_own_error(method, &message.document));
         }
-        examples.into_values().collect()
+        responses
     }
 
     /// A made-up `failed_precondition` response with an example of the type `document` in its details. It is the

@@ -1,29 +1,34 @@
 //! A catalogue as one HTML page that needs no server, no other file and no network.
 //!
-//! The page is complete without its script. The script adds search, folding, buttons to copy, a switch between light
-//! and dark and, if the page comes from a live server, forms that call it. All text is escaped where it is written
-//! ([`escape`]), the script never turns text into HTML, and the policy forbids all scripts and styles except its own.
+//! The page is complete without its script. The script adds search, folding, types that unfold in place, tabs for the
+//! samples, a switch between light and dark and, if the page comes from a live server, forms that call it. All text is
+//! escaped where it is written ([`escape`]), the script never turns text into HTML, and the policy forbids all scripts
+//! and styles except its own.
 
+mod badges;
+mod method;
 mod parts;
 mod prose;
 
 use std::collections::BTreeMap;
 
-use parts::{fields, json_block, type_html};
-use prose::{inline, prose};
+use badges::{Badge, badges, compat_badge};
+use parts::fields;
+use prose::prose;
 
+use crate::catalogue::Token;
+use crate::catalogue::public::is_public;
 use crate::doc_comment::first_paragraph;
-use crate::documents::errors::{ERROR_DOCS, code_note};
+use crate::documents::errors::ERROR_DOCS;
 use crate::documents::grpc::Table;
-use crate::documents::keys::{http_note, takes_key};
+use crate::documents::keys::http_note;
 use crate::documents::markdown::EXAMPLE_URL;
 use crate::documents::outline::Outline;
+use crate::documents::samples::Samples;
 use crate::documents::state::StateTypes;
-use crate::documents::text::{call_option_badges, curl, method_anchor, reply_title, stream_badge, type_anchor};
-use crate::example::error_field;
+use crate::documents::text::{method_anchor, type_anchor};
 use crate::references::references;
-use crate::schema::Piece;
-use crate::{Catalogue, Code, Compat, Idempotency, Message, MethodDescriptor, ServiceDescriptor};
+use crate::{Catalogue, Code, ServiceDescriptor};
 
 const SCRIPT: &str = include_str!("html/page.js");
 const STYLE: &str = include_str!("html/page.css");
@@ -37,6 +42,14 @@ base-uri 'none'; form-action 'none'";
 /// Where a reader enters the token for the calls of the page.
 const TOKEN_FIELD: &str = "<p class=\"token\" hidden><label for=\"token\">Token for “Try it”</label>\
 <input id=\"token\" type=\"password\" autocomplete=\"off\"></p>\n";
+
+/// How the samples get a token.
+const TOKEN_NOTE: &str = "<p>If the server asks for a token, send <code>Authorization: Bearer TOKEN</code>. The Python \
+client has the option <code>token</code> for that, and the TypeScript client <code>headers</code>.</p>\n";
+
+/// Leads from the page with all services to the one for callers.
+const PUBLIC_NOTICE: &str = "<p class=\"notice\">This page and its clients also have the services for operators and \
+nodes. Send callers to <a href=\"public/docs\">the public page</a>.</p>";
 
 /// The icon of the page: braces, as around a JSON object.
 const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 32 32'%3E%3Crect \
@@ -56,7 +69,8 @@ impl Catalogue {
     pub fn html(&self) -> String {
         let title = escape(&self.title());
         let users = self.users();
-        let services: String = self.services().iter().map(|service| self.html_service(service)).collect();
+        let samples = Samples::new(self);
+        let services: String = self.services().iter().map(|service| self.html_service(service, &samples)).collect();
         let types: String = self.types().keys().map(|name| self.html_type(name, &users)).collect();
         format!(
             "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
@@ -67,16 +81,17 @@ impl Catalogue {
              <main id=\"main\" tabindex=\"-1\">\n{intro}\n{services}\
              <section id=\"types\" aria-labelledby=\"types-title\">\
              <h2 id=\"types-title\">Types</h2>\n{types}</section>\n\
-             {errors}\n{footer}\n</main>\n</div>\n<script>{SCRIPT}</script>\n</body>\n</html>\n",
+             {errors}\n<footer><p>Fingerprint <code>{fingerprint}</code></p></footer>\n</main>\n</div>\n\
+             <script>{SCRIPT}</script>\n</body>\n</html>\n",
             bar = bar(&title),
             contents = self.html_contents(),
             intro = self.html_intro(),
             errors = errors(),
-            footer = self.html_footer(),
+            fingerprint = self.fingerprint(),
         )
     }
 
-    /// The header of the page: title, description, counts, and any MCP address and token field.
+    /// The header of the page: title, description, counts, links to the clients, and any MCP address and token field.
     fn html_intro(&self) -> String {
         let methods: usize = self.services().iter().map(|service| service.methods.len()).sum();
         let description = self.description().map(|text| format!("<div class=\"prose\">{}</div>\n", prose(text)));
@@ -84,13 +99,14 @@ impl Catalogue {
             Some(version) => format!("Version {}: ", escape(version)),
             None => String::new(),
         };
-        let token = if self.info.security().is_some() { TOKEN_FIELD } else { "" };
+        let token = if self.info.token() == Token::None { String::new() } else { [TOKEN_NOTE, TOKEN_FIELD].concat() };
+        let documents = self.html_documents();
         let has_grpc = self.services().iter().any(|service| service.extensions().grpc().is_some());
         let grpc = if has_grpc { " Methods with a gRPC name also take gRPC, gRPC-Web and Connect calls." } else { "" };
         let tools = if self.offered_tools.is_empty() { String::new() } else { tools_address() };
         format!(
             "<header class=\"intro\"><h1>{}</h1>\n{}<p>{version}{}, {}, {}. Every method is \
-             <code>POST /method</code> with JSON arguments and a JSON reply.{grpc}</p>\n{tools}{token}\
+             <code>POST /method</code> with JSON arguments and a JSON reply.{grpc}</p>\n{tools}{documents}{token}\
              <p id=\"found\" class=\"found\" role=\"status\" hidden></p></header>",
             escape(&self.title()),
             description.unwrap_or_default(),
@@ -139,12 +155,12 @@ impl Catalogue {
     }
 
     /// The section of a service with all its methods, which are folded if it is internal.
-    fn html_service(&self, service: &'static ServiceDescriptor) -> String {
+    fn html_service(&self, service: &'static ServiceDescriptor, samples: &Samples<'_>) -> String {
         let name = escape(&self.service_name(service));
         // Servers and the schema commands report an invalid table.
         let table = Table::new(service).ok().flatten();
         let mut methods: String =
-            service.methods.iter().map(|method| self.html_method(service, method, table.as_ref())).collect();
+            service.methods.iter().map(|method| self.html_method(service, method, table.as_ref(), samples)).collect();
         let mut service_badges = Vec::new();
         if service.is_internal {
             let count = counted(service.methods.len(), "method");
@@ -160,65 +176,6 @@ impl Catalogue {
             state = StateTypes::new(service).map(|state| state_article(&name, &state)).unwrap_or_default(),
             badges = badges(&service_badges),
             docs = prose(service.docs) + &http_note(service).map(|note| prose(&note)).unwrap_or_default(),
-        )
-    }
-
-    /// The article of a method. `table` is the gRPC table of its service, if that has one.
-    fn html_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor, table: Option<&Table>) -> String {
-        let messages = self.messages(method);
-        let anchor = escape(&method_anchor(method.name));
-        let arguments = self.example(&messages.arguments.document);
-        let deprecated = method
-            .deprecated
-            .map(|reason| format!("<p class=\"warning\"><strong>Deprecated:</strong> {}</p>", inline(reason)));
-        let codes = code_note(method).map(|note| prose(&note)).unwrap_or_default();
-        let error = messages.error.as_ref().map(|error| self.html_message("Error of its own", error, &codes));
-        // These `data-` attributes tell the script of the page whether the reply is a stream, whether the method takes
-        // an idempotency key, and which field of a successful reply can report a refusal.
-        let stream = if method.is_stream() { " data-stream" } else { "" };
-        let keyed = if takes_key(service, method) { " data-keyed" } else { "" };
-        let refusal = error_field(&self.definitions()[&messages.reply.document], self.definitions())
-            .map(|field| format!(" data-refusal=\"{}\"", escape(field)));
-        let bearer = if self.info.security().is_some() { " --oauth2-bearer \"$TOKEN\"" } else { "" };
-        // The filter finds what a folded method shows, which is its first paragraph.
-        let search = format!("{} {} {}", method.name, method.aliases.join(" "), first_paragraph(method.docs));
-        format!(
-            "<article class=\"method\" id=\"{anchor}\" data-method=\"{name}\" data-search=\"{search}\"{data}>\n\
-             <div class=\"head\"><h3><a href=\"#{anchor}\"><span class=\"verb\">POST</span> /{name}</a></h3>\
-             {badges}</div>\n\
-             {deprecated}<div class=\"prose\">{docs}</div>{grpc}\n\
-             <div class=\"messages\">{taken}{reply}{error}</div>\n\
-             <div class=\"code\"><pre class=\"shell\"><code>{curl}</code></pre>\
-             <button type=\"button\" class=\"copy\" hidden>Copy</button></div>\n\
-             {form}</article>\n",
-            name = escape(method.name),
-            search = escape(&search.to_lowercase()),
-            data = refusal.unwrap_or_default() + stream + keyed,
-            badges = badges(&method_badges(service, method, self.tool_name(method))),
-            deprecated = deprecated.unwrap_or_default(),
-            docs = prose(method.docs),
-            grpc = table.and_then(|table| grpc_name(table, method)).unwrap_or_default(),
-            taken = self.html_message(self.arguments_title(method), &messages.arguments, ""),
-            reply = self.html_message(reply_title(method), &messages.reply, ""),
-            error = error.unwrap_or_default(),
-            curl = escape(&(curl(EXAMPLE_URL, method, &arguments) + bearer)),
-            // People should not try out internal methods: a vote for a new term, for example, deposes a leader.
-            form = if service.is_internal { "" } else { "<div class=\"try\" hidden></div>\n" },
-        )
-    }
-
-    /// A message with its fields and an example. `note` is HTML that comes before them.
-    fn html_message(&self, title: &str, message: &Message, note: &str) -> String {
-        let outline = self.message_outline(message);
-        // `document` is the name of the message's schema. Only a named type has an article to link to.
-        let is_type = self.types().contains_key(&message.document);
-        let name = if is_type { type_html(&[Piece::Type(&message.document)]) } else { String::new() };
-        // The first word of the title is the CSS class: `reply` for "Reply, item by item".
-        let class = title.split([' ', ',']).next().unwrap_or_default().to_lowercase();
-        format!(
-            "<section class=\"message {class}\"><h4>{title} {name}</h4>{note}{}{}</section>",
-            fields(&outline),
-            json_block(&self.example(&message.document))
         )
     }
 
@@ -267,14 +224,37 @@ impl Catalogue {
         users
     }
 
-    fn html_footer(&self) -> String {
+    /// The links to the other documents. Only a server has those, so the script shows them.
+    fn html_documents(&self) -> String {
+        let mut links = vec![
+            ("client.py".to_owned(), "Python client".to_owned()),
+            ("client.ts".to_owned(), "TypeScript client".to_owned()),
+            ("openapi.json".to_owned(), "OpenAPI".to_owned()),
+            ("openrpc.json".to_owned(), "OpenRPC".to_owned()),
+            ("schema.md".to_owned(), "Markdown".to_owned()),
+        ];
+        links.extend(self.proto_links());
+        let item =
+            |(path, name): &(String, String)| format!("<li><a href=\"{}\">{}</a></li>", escape(path), escape(name));
+        let items: String = links.iter().map(item).collect();
+        let has_other_services = !self.services().iter().all(|service| is_public(service));
+        let notice = if has_other_services { PUBLIC_NOTICE } else { "" };
         format!(
-            "<footer><p>Fingerprint <code>{}</code></p>\n<p class=\"documents\" hidden>Also as \
-             <a href=\"openapi.json\">OpenAPI</a>, <a href=\"openrpc.json\">OpenRPC</a>, \
-             <a href=\"client.ts\">TypeScript</a>, <a href=\"client.py\">Python</a>, \
-             <a href=\"schema.md\">Markdown</a>.</p></footer>",
-            self.fingerprint()
+            "<div class=\"documents\" hidden>{notice}<ul aria-label=\"Clients and descriptions\">{items}</ul></div>\n"
         )
+    }
+
+    /// The path and the name of each `.proto` file for gRPC, or else of each for Connect.
+    fn proto_links(&self) -> Vec<(String, String)> {
+        let grpc_files = self.grpc_files().unwrap_or_default();
+        let directory = if grpc_files.is_empty() { "proto" } else { "grpc" };
+        let files = if grpc_files.is_empty() { self.proto_files() } else { grpc_files };
+        let mut links = Vec::new();
+        for (path, _) in files.iter().filter(|(path, _)| path.ends_with(".proto")) {
+            let name = path.rsplit('/').next().unwrap_or(path);
+            links.push((format!("{directory}/{path}"), name.to_owned()));
+        }
+        links
     }
 }
 
@@ -297,13 +277,6 @@ fn state_article(service: &str, state: &StateTypes) -> String {
 /// The paragraph with the address of the MCP tools. The script replaces the URL with that of a live server.
 fn tools_address() -> String {
     format!("<p>Assistants reach the tools by MCP at <code id=\"mcp\">{EXAMPLE_URL}/mcp</code>.</p>\n")
-}
-
-/// The paragraph with the full name of a method in gRPC.
-fn grpc_name(table: &Table, method: &MethodDescriptor) -> Option<String> {
-    let entry = table.methods.iter().find(|entry| entry.descriptor.name == method.name)?;
-    let name = entry.names.first()?;
-    Some(format!("<p class=\"grpc\">gRPC: <code>{}/{}</code></p>", escape(&table.path()), escape(name)))
 }
 
 /// A count with its noun, such as `1 method` and `2 methods`.
@@ -338,61 +311,6 @@ fn errors() -> String {
          <th scope=\"col\">Meaning</th></tr></thead><tbody>{rows}</tbody></table></div></section>",
         prose(ERROR_DOCS)
     )
-}
-
-/// A property of a service or a method in a few words.
-struct Badge {
-    /// The CSS class, which gives it its colour.
-    class: &'static str,
-    text: String,
-}
-
-impl Badge {
-    fn new(class: &'static str, text: impl Into<String>) -> Self {
-        Self { class, text: text.into() }
-    }
-
-    fn plain(text: impl Into<String>) -> Self {
-        Self::new("plain", text)
-    }
-}
-
-fn compat_badge(service: &ServiceDescriptor) -> Badge {
-    match service.compat {
-        Compat::Full => Badge::new("compat", "full compatibility"),
-        Compat::Backward => Badge::new("compat", "backward compatible"),
-        Compat::None => Badge::new("loose", "no compatibility promised"),
-    }
-}
-
-/// The properties of a method. `tool` is its name as a tool, if it is one.
-fn method_badges(service: &ServiceDescriptor, method: &MethodDescriptor, tool: Option<&str>) -> Vec<Badge> {
-    let mut badges = vec![match method.idempotency {
-        Idempotency::None => Badge::new("changes", "changes state"),
-        Idempotency::Idempotent => Badge::new("idempotent", "idempotent"),
-        Idempotency::ReadOnly => Badge::new("read", "read only"),
-    }];
-    if let Some(name) = tool {
-        badges.push(Badge::new("tool", format!("tool {name}")));
-    }
-    if takes_key(service, method) {
-        badges.push(Badge::plain("takes an idempotency key"));
-    }
-    if method.deprecated.is_some() {
-        badges.push(Badge::new("deprecated", "deprecated"));
-    }
-    if let Some(stream) = method.stream {
-        badges.push(Badge::plain(stream_badge(stream)));
-    }
-    badges.push(compat_badge(service));
-    badges.extend(call_option_badges(method).into_iter().map(Badge::plain));
-    badges.extend(method.aliases.iter().map(|alias| Badge::plain(format!("also {alias}"))));
-    badges
-}
-
-fn badges(badges: &[Badge]) -> String {
-    let item = |Badge { class, text }: &Badge| format!("<li class=\"{class}\">{}</li>", escape(text));
-    format!("<ul class=\"badges\">{}</ul>", badges.iter().map(item).collect::<String>())
 }
 
 /// Escapes `text` for HTML elements and attributes.

@@ -11,7 +11,7 @@ impl Catalogue {
     pub fn index(&self) -> Value {
         let types = self.document_names().into_iter().map(|name| {
             let description = self.types().get(name).and_then(|schema| schema.get("description"));
-            json!({ "name": name, "description": description, "href": href(name) })
+            json!({ "name": name, "description": description, "href": self.href(name) })
         });
         json!({
             "fingerprint": self.fingerprint(),
@@ -50,9 +50,9 @@ impl Catalogue {
             "urgent": method.urgent,
             "stream": method.stream.map(stream),
             "parameters": fields,
-            "arguments": link(&messages.arguments),
-            "reply": link(&messages.reply),
-            "error": messages.error.as_ref().map(link),
+            "arguments": self.link(&messages.arguments),
+            "reply": self.link(&messages.reply),
+            "error": messages.error.as_ref().map(|error| self.link(error)),
         });
         if self.takes_stream(method) {
             described["client_stream"] = json!(true);
@@ -66,12 +66,14 @@ impl Catalogue {
         }
         described
     }
-}
 
-fn link(message: &Message) -> Value {
-    json!({ "type": message.document, "href": href(&message.document) })
-}
+    fn link(&self, message: &Message) -> Value {
+        json!({ "type": message.document, "href": self.href(&message.document) })
+    }
 
-fn href(name: &str) -> String {
-    format!("_schema/types/{name}.json")
+    /// The index is at `_schema`, or at `_schema/public`.
+    fn href(&self, name: &str) -> String {
+        let index = if self.is_public { "public" } else { "_schema" };
+        format!("{index}/types/{name}.json")
+    }
 }

@@ -3,6 +3,7 @@
 mod adapt;
 mod errors;
 mod keys;
+mod public;
 mod version_3_0;
 
 use std::collections::BTreeSet;
@@ -11,13 +12,12 @@ use serde_json::{Map, Value, json};
 
 use super::variants::SCHEMAS;
 use crate::catalogue::Catalogue;
-use crate::check::check_definition;
-use crate::doc_comment::summary;
 use crate::documents::errors::error_codes;
 use crate::documents::keys::keep_seconds;
 use crate::documents::{stream, without_nulls};
 use crate::references::has_reference;
 use crate::schema::Type;
+use crate::validate::check_definition;
 use crate::{Message, MethodDescriptor, ServiceDescriptor};
 use adapt::adapted;
 
@@ -67,8 +67,8 @@ impl Catalogue {
         self.openapi_document(if has_streams { Version::V3_2 } else { Version::V3_1 })
     }
 
-    /// The OpenAPI document in version 3.1, for tools that do not read 3.2. It says that a reply is a stream, but does
-    /// not describe the items.
+    /// The OpenAPI document in version 3.1, for tools that do not read 3.2. It describes a stream as a text, with the
+    /// schema of its items in `x-item`.
     pub fn openapi_3_1(&self) -> Value {
         self.openapi_document(Version::V3_1)
     }
@@ -83,26 +83,28 @@ impl Catalogue {
         };
         let mut servers = self.info.servers();
         if servers.is_empty() {
-            // The URL is relative to that of the document, `_schema/openapi.json`.
-            servers.push(json!({ "url": "..", "description": "Where this document comes from." }));
+            // `..` is relative to `_schema/openapi.json`, and so right wherever the server is mounted. But tools for
+            // readers put it into their samples as it is.
+            let url = if self.is_public { "/" } else { ".." };
+            servers.push(json!({ "url": url, "description": "Where this document comes from." }));
         }
-        let (security, schemes) = self.info.security().unzip();
-        without_nulls(json!({
+        let document = without_nulls(json!({
             "openapi": match version {
                 Version::V3_1 => "3.1.1",
                 Version::V3_2 => "3.2.0",
             },
             "info": self.info_object(Some(description)),
             "servers": servers,
-            "security": security,
+            "security": self.info.security(),
             "tags": self.openapi_tags(),
             "paths": paths.collect::<Map<_, _>>(),
             "components": without_nulls(json!({
                 "schemas": self.openapi_schemas(),
                 "responses": errors::shared_responses(),
-                "securitySchemes": schemes,
+                "securitySchemes": self.info.security_schemes(),
             })),
-        }))
+        }));
+        if self.is_public { public::in_public_form(document) } else { document }
     }
 
     /// The `POST` operation of a method.
@@ -133,7 +135,8 @@ impl Catalogue {
         without_nulls(json!({
             "operationId": method.name,
             "tags": [self.service_name(service)],
-            "summary": docs.map(summary),
+            // Tools show this in their menus and headings.
+            "summary": method.name,
             "description": docs,
             "deprecated": method.deprecated.map(|_| true),
             "x-deprecated": method.deprecated,
@@ -184,13 +187,22 @@ impl Catalogue {
     }
 
     /// The `content` of a response that is a stream of `item`, in both media types that the header `Accept` can choose.
-    /// Version 3.1 has no `itemSchema`, so there the body is only described as text.
+    /// Version 3.1 has no `itemSchema`, so there the body is described as text, and `x-item` has the schema.
     fn stream_content(&self, item: &Message, version: Version) -> Value {
+        let has_schema = !self.is_null(item);
+        let item = if has_schema {
+            json!({ "$ref": format!("{SCHEMAS}{}", item.document) })
+        } else {
+            json!({ "type": "null" })
+        };
         if version == Version::V3_1 {
-            let text = json!({ "schema": { "type": "string", "description": "One item after the other." } });
+            let schema = json!({ "type": "string", "description": "One item after the other." });
+            let mut text = json!({ "schema": schema });
+            if has_schema {
+                text["x-item"] = item;
+            }
             return json!({ "text/event-stream": text, "application/jsonl": text });
         }
-        let item = json!({ "$ref": format!("{SCHEMAS}{}", item.document) });
         let id = json!({ "type": "string", "description": "The position of the item." });
         json!({
             "text/event-stream": { "itemSchema": {

@@ -8,8 +8,10 @@ mod text;
 mod types;
 
 use self::method::{Method, Mode};
+pub(super) use self::text::string as string_literal;
 use self::text::{docstring, list, string};
 use self::types::Types;
+use crate::documents::samples::ExampleCalls;
 use crate::{Catalogue, ServiceDescriptor};
 
 const IMPORTS: &str = include_str!("python/runtime/imports.py");
@@ -54,23 +56,7 @@ impl Catalogue {
     /// - A name that is reserved by the language or the client gets a `_`.
     pub fn python(&self) -> String {
         let mut types = Types::new(self);
-        let mut attributes = names::for_services();
-        let mut services = Vec::new();
-        for &descriptor in self.services() {
-            let name = self.service_name(descriptor);
-            let mut members = names::for_members();
-            let mut methods = Vec::new();
-            for method in descriptor.methods {
-                methods.push(Method::new(self, descriptor, method, &mut members, &mut types));
-            }
-            services.push(Service {
-                descriptor,
-                attribute: attributes.claim(&names::member(&name)),
-                blocking_class: types.names.claim(&names::class(&format!("{name}Service"))),
-                async_class: types.names.claim(&names::class(&format!("Async{name}Service"))),
-                methods,
-            });
-        }
+        let services = self.python_services(&mut types);
         let exports = exports(&types, &services);
         let mut blocks = types.into_declarations();
         blocks.push(services.iter().flat_map(|service| &service.methods).map(Method::constant).collect());
@@ -84,6 +70,39 @@ impl Catalogue {
         // No layout suits every project's settings, so formatters leave the file alone.
         let head = format!("{about}\n# fmt: off\n{IMPORTS}\n{exports}");
         format!("{head}\n{runtime}\n\n# The messages and the services.\n\n\n{generated}\n\n{CLIENTS}")
+    }
+
+    /// Names the services and their methods. `types` has the names of the module.
+    fn python_services(&self, types: &mut Types<'_>) -> Vec<Service> {
+        let mut attributes = names::for_services();
+        let mut services = Vec::new();
+        for &descriptor in self.services() {
+            let name = self.service_name(descriptor);
+            let mut members = names::for_members();
+            let mut methods = Vec::new();
+            for method in descriptor.methods {
+                methods.push(Method::new(self, descriptor, method, &mut members, types));
+            }
+            services.push(Service {
+                descriptor,
+                attribute: attributes.claim(&names::member(&name)),
+                blocking_class: types.names.claim(&names::class(&format!("{name}Service"))),
+                async_class: types.names.claim(&names::class(&format!("Async{name}Service"))),
+                methods,
+            });
+        }
+        services
+    }
+
+    pub(super) fn python_calls(&self) -> ExampleCalls {
+        let mut calls = ExampleCalls::new();
+        for service in self.python_services(&mut Types::new(self)) {
+            for (descriptor, method) in service.descriptor.methods.iter().zip(&service.methods) {
+                let call = method.call_with(&self.example_arguments(descriptor));
+                calls.insert(descriptor.name, format!("client.{}.{call}", service.attribute));
+            }
+        }
+        calls
     }
 
     fn python_docstring(&self) -> String {

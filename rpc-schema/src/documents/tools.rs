@@ -3,16 +3,13 @@
 use serde_json::{Map, Value, json};
 
 use super::keys::{in_words, takes_key};
+use super::keywords::{bound_integer, drop_nonstandard};
 use crate::catalogue::tools::MarkedTool;
 use crate::references::{JsonDefinitions, reachable, references, subschemas_mut, target};
 use crate::{Catalogue, Idempotency, Message, MethodDescriptor};
 
 /// How many references one schema inlines. Types that each use the next one twice would make it grow exponentially.
 const INLINED_MAX: usize = 500;
-
-/// The formats that stay. Validators warn of others, such as `uint64`.
-const FORMATS: [&str; 10] =
-    ["date", "date-time", "duration", "email", "hostname", "ipv4", "ipv6", "time", "uri", "uuid"];
 
 /// The keywords that allow and forbid nothing.
 const ANNOTATIONS: [&str; 7] = ["default", "deprecated", "description", "examples", "readOnly", "title", "writeOnly"];
@@ -167,10 +164,7 @@ impl Inliner<'_> {
             other => return other,
         };
         add_32_bit_bounds(&mut keywords);
-        keywords.retain(|keyword, value| {
-            let is_unknown_format = keyword == "format" && !FORMATS.iter().any(|format| value == format);
-            !keyword.starts_with("x-") && !is_unknown_format
-        });
+        drop_nonstandard(&mut keywords);
         let has_own_rules = keywords.keys().any(|keyword| keyword != "$ref" && !is_annotation(keyword));
         match definition {
             // The definition takes the place of the reference, and keeps the annotations that stood beside that.
@@ -205,14 +199,11 @@ impl Inliner<'_> {
 }
 
 /// Keeps the range of an integer of 32 bits, whose format is dropped. Narrower integers have their bounds already.
+/// Wider bounds would only fill the context of a model.
 fn add_32_bit_bounds(keywords: &mut Map<String, Value>) {
-    let range = match keywords.get("format").and_then(Value::as_str) {
-        Some("int32") => i64::from(i32::MIN)..=i64::from(i32::MAX),
-        Some("uint32") => 0..=i64::from(u32::MAX),
-        _ => return,
-    };
-    keywords.entry("minimum").or_insert(json!(range.start()));
-    keywords.entry("maximum").or_insert(json!(range.end()));
+    if keywords.get("format").is_some_and(|format| format == "int32" || format == "uint32") {
+        bound_integer(keywords);
+    }
 }
 
 fn is_annotation(keyword: &str) -> bool {

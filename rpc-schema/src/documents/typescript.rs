@@ -6,10 +6,12 @@ mod types;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use names::{camel, document_names};
+use names::camel;
 use types::{Types, comment_lines, key};
 
 use crate::documents::keys::keep_seconds;
+use crate::documents::names::document_names;
+use crate::documents::samples::{ExampleCalls, TYPESCRIPT, literal};
 use crate::documents::text::badge_list;
 use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
 
@@ -63,13 +65,29 @@ impl Catalogue {
         out + &RUNTIME.join("\n")
     }
 
+    /// The field of `Client` for each service.
+    fn service_fields(&self) -> Vec<String> {
+        let mut names = names::for_members();
+        self.services().iter().map(|service| names.claim(&camel(&self.service_name(service)))).collect()
+    }
+
+    pub(super) fn typescript_calls(&self) -> ExampleCalls {
+        let mut calls = ExampleCalls::new();
+        for (service, field) in self.services().iter().zip(self.service_fields()) {
+            for (method, name) in service.methods.iter().zip(method_names(service)) {
+                let message = literal(&self.example_arguments(method), &TYPESCRIPT);
+                let argument = if self.takes_stream(method) { format!("[{message}]") } else { message };
+                calls.insert(method.name, format!("client.{field}.{name}({argument})"));
+            }
+        }
+        calls
+    }
+
     /// The class `Client`, with a field for each service. `services` has the name of the class of each.
     fn typescript_client(&self, services: &[(&ServiceDescriptor, String)]) -> String {
-        let mut names = names::for_members();
         let mut declarations = String::new();
         let mut assignments = String::new();
-        for (service, class) in services {
-            let field = names.claim(&camel(&self.service_name(service)));
+        for ((service, class), field) in services.iter().zip(self.service_fields()) {
             let docs: Vec<String> = service.docs.lines().map(str::to_owned).collect();
             declarations.push_str(&format!("{}  readonly {field}: {class};\n", comment_lines(&docs, "  ")));
             assignments.push_str(&format!("    this.{field} = new {class}(transport);\n"));
@@ -89,12 +107,8 @@ impl Catalogue {
         if service.is_internal {
             docs.push("Internal: only other parts of the same system call this service.".to_owned());
         }
-        let mut names = names::for_members();
-        let prefix = format!("{}.", service.prefix);
         let mut methods = String::new();
-        for method in service.methods {
-            let unprefixed = method.name.strip_prefix(&prefix).unwrap_or(method.name);
-            let name = names.claim(&camel(unprefixed));
+        for (method, name) in service.methods.iter().zip(method_names(service)) {
             methods.push_str(&self.typescript_method(service, method, &name, types));
         }
         format!(
@@ -175,6 +189,14 @@ impl Catalogue {
              return error instanceof RpcError && error.method === method && error.error !== undefined;\n}}\n"
         )
     }
+}
+
+/// The name of each method in the class of its service.
+fn method_names(service: &ServiceDescriptor) -> Vec<String> {
+    let mut names = names::for_members();
+    let prefix = format!("{}.", service.prefix);
+    let unprefixed = service.methods.iter().map(|method| method.name.strip_prefix(&prefix).unwrap_or(method.name));
+    unprefixed.map(|name| names.claim(&camel(name))).collect()
 }
 
 /// What the transport must know about a method, as the fields of an object.

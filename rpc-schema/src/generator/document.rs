@@ -8,9 +8,9 @@ use super::numbers::fits_float_type;
 use super::pattern::Matchers;
 use super::texts::resembles_format;
 use crate::ViolationKind;
-use crate::check::{ExtraRule, check_with};
 use crate::example::{Heights, height, heights};
 use crate::schema::{Definitions, ROOT, Schema};
+use crate::validate::{ExtraRule, check_with};
 
 /// A schema with all that it refers to.
 #[derive(Debug)]

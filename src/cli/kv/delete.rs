@@ -17,8 +17,10 @@ use crate::cli::output::{note, print_line};
 /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist; 4 the key has another version, or
 /// not the revision; 5 the delete may or may not have been applied.
 #[derive(clap::Args)]
-#[command(override_usage = "traitwire kv delete [OPTIONS] KEY <--version VERSION|--revision REVISION|--force>\n       \
-    traitwire kv delete [OPTIONS] KEY --prefix")]
+#[command(
+    override_usage = "traitwire kv delete [OPTIONS] KEY <--version VERSION|--revision REVISION|--force>\n       \
+    traitwire kv delete [OPTIONS] KEY --prefix"
+)]
 #[command(group = clap::ArgGroup::new("which").required(true))]
 pub(in crate::cli) struct Delete {
     /// The key.

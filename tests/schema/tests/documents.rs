@@ -180,6 +180,7 @@ fn files_are_the_same_each_time_and_are_the_documents() {
         [
             "client.py",
             "client.ts",
+            "contract.json",
             "docs.html",
             "index.json",
             "openapi-3.0.json",
@@ -437,7 +438,7 @@ fn the_page_folds_internal_services_and_offers_no_form_for_them() {
     assert!(article("shop.buy").contains("class=\"try\""));
     assert!(!article("gossip.tell").contains("class=\"try\"") && !article("audit.note").contains("class=\"try\""));
     let (public, internal) = page.split_once("id=\"service-Gossip\"").unwrap();
-    assert!(!public.split_once("<main").unwrap().1.contains("<details"));
+    assert!(!public.split_once("<main").unwrap().1.contains("<details class=\"internal\""));
     assert_eq!(internal.matches("<details class=\"internal\"").count(), 2);
 }
 

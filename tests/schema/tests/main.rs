@@ -14,6 +14,7 @@ mod extensions;
 mod index;
 mod keys;
 mod pages;
+mod public;
 mod summaries;
 mod testing;
 mod type_names;

@@ -51,7 +51,7 @@ fn text_of(html: &str) -> String {
     for part in body.split('<').skip(1) {
         let (tag, words) = part.split_once('>').unwrap();
         let name = tag.trim_start_matches('/').split(' ').next().unwrap();
-        let breaks = ["article", "dd", "div", "dt", "h1", "h2", "h3", "h4", "li", "p", "pre", "section", "tr", "td"];
+        let breaks = ["article", "dd", "div", "dt", "figcaption", "h1", "h2", "h3", "h4", "li", "p", "pre", "section", "summary", "tr", "td"];
         if breaks.contains(&name) {
             text.push('\n');
         }
@@ -126,9 +126,9 @@ fn the_page_needs_nothing_else_and_its_links_lead_somewhere() {
     };
     assert_eq!(attributes("src"), Vec::<String>::new());
     let ids = attributes("id");
+    let files = hard().files();
     for link in attributes("href") {
-        let is_document =
-            ["openapi.json", "openrpc.json", "client.ts", "client.py", "schema.md"].contains(&link.as_str());
+        let is_document = files.iter().any(|(path, _)| *path == link);
         let leads = link.strip_prefix('#').is_some_and(|id| ids.iter().any(|known| known == id));
         assert!(leads || is_document || link.starts_with("data:"), "{link} leads nowhere");
     }

@@ -4,6 +4,7 @@ mod call;
 pub(crate) mod cli;
 mod compat;
 mod debug_wal;
+mod descriptions;
 mod page;
 mod process;
 mod schema;

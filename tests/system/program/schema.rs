@@ -17,8 +17,8 @@ fn http_client() -> reqwest::Client {
 
 #[test]
 fn the_documents_that_are_checked_in_are_fresh() {
-    // `schema export` writes the first three too, but git ignores them. The README is not generated.
-    let ignored = ["docs.html", "openapi-3.0.json", "openapi-3.1.json", "README.md"];
+    // `schema export` writes the first four too, but git ignores them. The README is not generated.
+    let ignored = ["contract.json", "docs.html", "openapi-3.0.json", "openapi-3.1.json", "README.md"];
     assert_documents_are_fresh_except(SERVICES, "rpc-schema/schemas", &ignored);
 }
 
@@ -33,7 +33,7 @@ fn every_method_and_every_document_is_described() {
             let docs = method.docs.lines().next().unwrap();
             let text = catalogue.show(method.name, "http://x").unwrap();
             assert!(text.contains(docs), "{text}");
-            let is_whole = |path: &str| !path.contains('/') && path != "tools.json";
+            let is_whole = |path: &str| !path.contains('/') && !["tools.json", "contract.json"].contains(&path);
             for (path, text) in files.iter().filter(|(path, _)| is_whole(path)) {
                 assert!(text.contains(method.name) && text.contains(&escaped(path, docs)), "{path}: {}", method.name);
             }

@@ -350,6 +350,8 @@ async fn a_filter_tests_the_whole_value_and_the_reply_has_its_beginning() {
     let arguments = json!({ "table": "open", "where": ["task contains xxx", "attempt < 1"], "value_bytes": 20 });
     let page = jobs.call("backup.state.rows", arguments).await;
     assert_eq!(page["scanned"], 3);
+    let misspelled = jobs.run("state list open --where attempts>0").await;
+    misspelled.assert_fails(exit::SUCCESS, r#"the first one is {"number":1,"task":"print","attempt":1"#);
     assert_eq!(page["rows"].as_array().unwrap().len(), 1, "{page}");
     assert_eq!(page["rows"][0]["cut"].as_str().unwrap().len(), 20, "{page}");
 }

@@ -23,7 +23,10 @@ const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// The documents of a server.
 pub(in crate::server) struct Documents {
-    catalogue: Catalogue,
+    /// All services, below `_schema`.
+    whole: Description,
+    /// Those for callers, below `_schema/public`.
+    public: Description,
     pub(in crate::server) tools: Vec<Tool>,
     /// The name and the version of the server, for callers of tools.
     pub(in crate::server) tool_server: Box<RawValue>,
@@ -31,10 +34,15 @@ pub(in crate::server) struct Documents {
     written: RwLock<HashMap<String, Document>>,
     /// Held while a document is written, so that many requests for it do not write it many times.
     writing: tokio::sync::Mutex<()>,
-    /// The files for Protobuf by their paths, which are made together.
-    protobuf: OnceLock<BTreeMap<String, String>>,
     /// The methods by their paths in the Connect protocol. They are derived when the first of them is called.
     connect: OnceLock<HashMap<String, Arc<ConnectMethod>>>,
+}
+
+/// What one set of documents is made from.
+struct Description {
+    catalogue: Catalogue,
+    /// The files for Protobuf by their paths, which are made together.
+    protobuf: OnceLock<BTreeMap<String, String>>,
 }
 
 /// A document as it is sent.
@@ -63,10 +71,10 @@ impl Documents {
         Self {
             tools: catalogue.tools(),
             tool_server: to_raw_value(&catalogue.tool_server()).expect("it is JSON"),
-            catalogue,
+            public: Description::new(catalogue.public()),
+            whole: Description::new(catalogue),
             written: RwLock::default(),
             writing: tokio::sync::Mutex::default(),
-            protobuf: OnceLock::new(),
             connect: OnceLock::new(),
         }
     }
@@ -100,46 +108,10 @@ impl Documents {
 
     /// Generates the document at a path; `None` if there is none.
     fn write(&self, path: &str) -> Option<Document> {
-        let catalogue = &self.catalogue;
-        Some(match path {
-            "_schema" => json(&catalogue.index()),
-            "_schema/openrpc.json" => json(&catalogue.openrpc()),
-            "_schema/openapi.json" => json(&catalogue.openapi()),
-            "_schema/openapi-3.0.json" => json(&catalogue.openapi_3_0()),
-            "_schema/openapi-3.1.json" => json(&catalogue.openapi_3_1()),
-            "_schema/contract.json" => json(&catalogue.contract()),
-            "_schema/tools.json" => json(&catalogue.tool_list()?),
-            "_schema/fingerprint" => json(&json!({ "fingerprint": catalogue.fingerprint() })),
-            "_schema/docs" => page(catalogue.html()),
-            "_schema/client.py" => plain(PLAIN_TEXT, catalogue.python()),
-            "_schema/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),
-            "_schema/schema.md" => plain("text/markdown; charset=utf-8", catalogue.markdown()),
-            // A directory lists the files below it.
-            "_schema/proto" | "_schema/grpc" => {
-                let files = self.protobuf().keys().filter_map(|file| file.strip_prefix(path)?.strip_prefix('/'));
-                plain(PLAIN_TEXT, files.map(|file| format!("{file}\n")).collect::<String>())
-            }
-            _ => match path.strip_prefix("_schema/types/") {
-                Some(file) => json(&catalogue.type_document(file.strip_suffix(".json")?)?),
-                None => plain(PLAIN_TEXT, self.protobuf().get(path)?.clone()),
-            },
-        })
-    }
-
-    /// The files for Protobuf and gRPC by their paths. The first call generates all of them.
-    fn protobuf(&self) -> &BTreeMap<String, String> {
-        self.protobuf.get_or_init(|| {
-            let mut files = BTreeMap::new();
-            for (path, text) in self.catalogue.proto_files() {
-                files.insert(format!("_schema/proto/{path}"), text);
-            }
-            if cfg!(feature = "grpc") {
-                for (path, text) in self.catalogue.grpc_files().unwrap_or_default() {
-                    files.insert(format!("_schema/grpc/{path}"), text);
-                }
-            }
-            files
-        })
+        match path.strip_prefix("_schema/public") {
+            Some(rest) => self.public.write(rest),
+            None => self.whole.write(path.strip_prefix("_schema")?),
+        }
     }
 
     /// The method at a path of the Connect protocol; `None` if there is none.
@@ -164,8 +136,59 @@ impl Documents {
     }
 
     fn connect_methods(&self) -> &HashMap<String, Arc<ConnectMethod>> {
-        let all = || self.catalogue.connect_methods().into_iter().map(|(path, method)| (path, Arc::new(method)));
+        let catalogue = &self.whole.catalogue;
+        let all = || catalogue.connect_methods().into_iter().map(|(path, method)| (path, Arc::new(method)));
         self.connect.get_or_init(|| all().collect())
+    }
+}
+
+impl Description {
+    fn new(catalogue: Catalogue) -> Self {
+        Self { catalogue, protobuf: OnceLock::new() }
+    }
+
+    /// Generates the document at a path that is relative to the index, and so is empty or begins with `/`.
+    fn write(&self, path: &str) -> Option<Document> {
+        let catalogue = &self.catalogue;
+        Some(match path {
+            "" => json(&catalogue.index()),
+            "/openrpc.json" => json(&catalogue.openrpc()),
+            "/openapi.json" => json(&catalogue.openapi()),
+            "/openapi-3.0.json" => json(&catalogue.openapi_3_0()),
+            "/openapi-3.1.json" => json(&catalogue.openapi_3_1()),
+            "/contract.json" => json(&catalogue.contract()),
+            "/tools.json" => json(&catalogue.tool_list()?),
+            "/fingerprint" => json(&json!({ "fingerprint": catalogue.fingerprint() })),
+            "/docs" => page(catalogue.html()),
+            "/client.py" => plain(PLAIN_TEXT, catalogue.python()),
+            "/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),
+            "/schema.md" => plain("text/markdown; charset=utf-8", catalogue.markdown()),
+            // A directory lists the files below it.
+            "/proto" | "/grpc" => {
+                let files = self.protobuf().keys().filter_map(|file| file.strip_prefix(path)?.strip_prefix('/'));
+                plain(PLAIN_TEXT, files.map(|file| format!("{file}\n")).collect::<String>())
+            }
+            _ => match path.strip_prefix("/types/") {
+                Some(file) => json(&catalogue.type_document(file.strip_suffix(".json")?)?),
+                None => plain(PLAIN_TEXT, self.protobuf().get(path)?.clone()),
+            },
+        })
+    }
+
+    /// The files for Protobuf and gRPC by their paths. The first call generates all of them.
+    fn protobuf(&self) -> &BTreeMap<String, String> {
+        self.protobuf.get_or_init(|| {
+            let mut files = BTreeMap::new();
+            for (path, text) in self.catalogue.proto_files() {
+                files.insert(format!("/proto/{path}"), text);
+            }
+            if cfg!(feature = "grpc") {
+                for (path, text) in self.catalogue.grpc_files().unwrap_or_default() {
+                    files.insert(format!("/grpc/{path}"), text);
+                }
+            }
+            files
+        })
     }
 }
 

@@ -21,7 +21,7 @@ use crate::error::{Code, Executed, RpcError, RpcResult};
 use crate::log::{Excerpt, with_causes};
 use crate::transport::http_client::CONNECT_TIMEOUT;
 use crate::transport::items::ItemsBody;
-use crate::transport::receive::{advised, is_refused_by_alert};
+use crate::transport::receive::{is_refused_by_alert, with_advice};
 
 /// How long a server with open calls may be silent before it gets a ping. By default, gRPC servers close connections
 /// that ping more often than every five minutes.
@@ -121,7 +121,7 @@ impl Connector {
                 let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
                 connected.map_err(|error| {
                     // The error and its causes as text, with advice for common mistakes in TLS or the URL.
-                    let why = advised(with_causes(&*error));
+                    let why = with_advice(with_causes(&*error));
                     RpcError::unavailable(format!("cannot connect to {}: {why}", self.base)).not_executed()
                 })?
             }
@@ -172,7 +172,7 @@ async fn handshake(
 /// The error of a call whose stream or connection has ended without a status.
 pub(super) fn stream_error(error: &hyper::Error) -> RpcError {
     let cause = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
-    let text = advised(with_causes(error));
+    let text = with_advice(with_causes(error));
     // Only a reason that the server has sent says more about the call than that its connection broke.
     let Some(remote) = cause.filter(|cause| cause.is_remote()) else {
         let broken = RpcError::unavailable(text);

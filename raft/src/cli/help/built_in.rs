@@ -28,11 +28,11 @@ const KUBERNETES: &[&str] = &["generate kubernetes"];
 const HEADINGS: &[Heading] = &[
     heading(USUAL, &["serve"], &["data", "listen", "memory", "check"]),
     heading(USUAL, KUBERNETES, &["image", "name", "namespace", "settings", "no-save"]),
-    heading("Cluster", &["serve"], &["peers", "join", "id", "cluster", "bootstrap"]),
+    heading("Cluster", &["serve"], &["peers", "join", "id", "cluster", "bootstrap", "keep-quorum"]),
     heading("Security", &["serve"], &["ca", "cert", "key", "tokens", "client-auth", "insecure"]),
     heading("Logs and metrics", NODES, &["log-level", "log-format", "metrics-listen"]),
     rare("Browsers, proxies and assistants", NODES, &["allow-origin", "allow-host", "idle-timeout", "mcp"]),
-    rare("Stopping", NODES, &["keep-quorum", "stop-with-stdin"]),
+    rare("Stopping", NODES, &["stop-with-stdin"]),
     rare("Upgrades", NODES, &["hold-version", "drop-field", "accept-changed-results"]),
     rare("Resources", NODES, &["quota-bytes", "threads", "snapshot-log-bytes", "snapshot-ratio", "log-cache-bytes"]),
     rare("Elections", NODES, &["election-timeout", "heartbeat"]),

@@ -3,7 +3,7 @@
 use clap::{Arg, Command};
 
 use super::built_in::{ABOUT_VARIABLES, BUILT_IN, CONNECTION};
-use super::{named, named_with_commands};
+use super::{named_with_commands, with_program_name};
 use crate::cli::application::application;
 use crate::cli::manual::{Group, Heading, Manual, USUAL, is_within};
 use crate::program_name::program_name;
@@ -29,10 +29,10 @@ pub(super) fn describe_program(program: Command) -> Command {
     });
     let manuals: Vec<_> = application().manual.into_iter().chain([&BUILT_IN]).collect();
     let examples = examples(&manuals, "").unwrap_or_default();
-    let more = named("`traitwire COMMAND -h` sums up a command, and `--help` has its details.");
+    let more = with_program_name("`traitwire COMMAND -h` sums up a command, and `--help` has its details.");
     program
         .after_help(format!("{examples}\n\n{more}"))
-        .after_long_help(format!("{examples}\n\n{more}\n\n{}", named(ABOUT_VARIABLES)))
+        .after_long_help(format!("{examples}\n\n{more}\n\n{}", with_program_name(ABOUT_VARIABLES)))
 }
 
 /// The list of commands. The application's own ones come first in a built-in group that they join, and their own
@@ -74,7 +74,9 @@ fn describe(mut command: Command, path: &str, manuals: &[&Manual]) -> Command {
     {
         let written = manuals.iter().find_map(|manual| manual.summary_of_command(path));
         let long_about = command.get_long_about().cloned().unwrap_or_else(|| about.clone().into());
-        command = command.about(written.map_or_else(|| beginning(&about).to_owned(), named)).long_about(long_about);
+        command = command
+            .about(written.map_or_else(|| beginning(&about).to_owned(), with_program_name))
+            .long_about(long_about);
     }
     if let Some(examples) = examples(manuals, path) {
         command = command.after_help(examples);
@@ -114,7 +116,7 @@ fn with_summary(argument: Arg, path: &str, manuals: &[&Manual]) -> Arg {
     }
     let written =
         manuals.iter().copied().chain([&BUILT_IN]).find_map(|manual| manual.summary_of_argument(path, &argument));
-    let summary = written.map_or_else(|| beginning(&help.to_string()).to_owned(), named);
+    let summary = written.map_or_else(|| beginning(&help.to_string()).to_owned(), with_program_name);
     let long_help = argument.get_long_help().cloned().unwrap_or(help);
     argument.help(summary).long_help(long_help)
 }
@@ -122,7 +124,7 @@ fn with_summary(argument: Arg, path: &str, manuals: &[&Manual]) -> Arg {
 /// Moves those options of a heading that the command has below it.
 fn with_heading(mut command: Command, heading: &Heading) -> Command {
     for (position, name) in heading.options.iter().enumerate() {
-        let name = application().own_option(name);
+        let name = application().unclaimed_option_name(name);
         let is_wanted = |option: &&Arg| option.get_long() == Some(&name) && option.get_help_heading().is_none();
         let Some(id) = command.get_arguments().find(is_wanted).map(|option| option.get_id().clone()) else { continue };
         // `mut_arg` moves the option to the end, and clap shows the headings in the order of their options.

@@ -11,7 +11,7 @@ use traitwire::{Retry, RpcError};
 
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::{Failure, MAYBE, USAGE};
-use crate::client::routing::closing;
+use crate::client::routing::on_new_connections;
 use crate::services::member::{MemberErr, MemberList, Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{OverviewArgs, OverviewReply, Rsm as _, RsmStub};
@@ -47,9 +47,9 @@ pub(super) struct Calls {
 impl Calls {
     /// Prepares calls to the nodes of `--endpoints`. Each call may take `time`, with all its attempts.
     pub(super) fn new(endpoints: &Endpoints, time: Duration) -> Self {
-        // `None` gives the clients no deadline of their own. `closing` gives each request a new connection, on which a
-        // load balancer may choose another node.
-        let given = endpoints.clients(None).map(|(_, client)| MembersStub::new(client.with(closing()))).collect();
+        // The clients get no deadline of their own. A load balancer may choose another node for each connection.
+        let given =
+            endpoints.clients(None).map(|(_, client)| MembersStub::new(client.with(on_new_connections()))).collect();
         Self {
             endpoints: endpoints.clone(),
             given,

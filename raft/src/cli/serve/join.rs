@@ -8,7 +8,7 @@ use traitwire::log::Excerpt;
 
 use crate::cli::failure::Failure;
 use crate::cli::http::HttpClient;
-use crate::client::routing::closing;
+use crate::client::routing::on_new_connections;
 use crate::services::member::{MemberErr, MemberList, Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::url::ServerUrl;
@@ -34,7 +34,8 @@ pub(super) async fn ask(
     cluster: Option<&str>,
     http: &HttpClient,
 ) -> Result<Joining, Failure> {
-    let stub = MembersStub::new(http.client(url.as_str()).retry(Retry::only_declared()).build().with(closing()));
+    let stub =
+        MembersStub::new(http.client(url.as_str()).retry(Retry::only_declared()).build().with(on_new_connections()));
     let end = Instant::now() + ASK_TIME;
     let mut is_reported = false;
     loop {

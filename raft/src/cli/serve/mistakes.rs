@@ -7,7 +7,7 @@ use traitwire::log::Excerpt;
 
 use super::{DEFAULT_DATA, Serve};
 use crate::cli::failure::Failure;
-use crate::cli::help::named;
+use crate::cli::help::with_program_name;
 use crate::cli::variables;
 
 impl Serve {
@@ -25,8 +25,7 @@ impl Serve {
             // `meant` is the known variable, without its prefix, that the unknown one resembles.
             let is_missed = match unknown.meant.as_deref() {
                 Some("PEERS" | "JOIN") => is_alone,
-                // `named` puts the name of this binary into the default path.
-                Some("DATA") => self.data == Path::new(&named(DEFAULT_DATA)),
+                Some("DATA") => self.data == Path::new(&with_program_name(DEFAULT_DATA)),
                 Some(_) | None => false,
             };
             if is_missed {

@@ -109,21 +109,21 @@ impl NodeOptions {
         if self.hold_version {
             arguments.push("--hold-version".into());
         }
-        // `own_option` gives `node-threads` or `node-mcp` if a setting of the application has the plain name.
         if let Some(threads) = self.threads {
-            arguments.push(format!("--{}={threads}", application().own_option("threads")).into());
+            arguments.push(format!("--{}={threads}", application().unclaimed_option_name("threads")).into());
         }
         if let Some(timeout) = self.idle_timeout {
-            arguments.push(format!("--{}={}", application().own_option("idle-timeout"), time(timeout)).into());
+            arguments
+                .push(format!("--{}={}", application().unclaimed_option_name("idle-timeout"), time(timeout)).into());
         }
         if self.opt_in_tools {
-            arguments.push(format!("--{}", application().own_option("mcp")).into());
+            arguments.push(format!("--{}", application().unclaimed_option_name("mcp")).into());
         }
         if self.accepts_changed_results {
-            arguments.push(format!("--{}", application().own_option("accept-changed-results")).into());
+            arguments.push(format!("--{}", application().unclaimed_option_name("accept-changed-results")).into());
         }
         for name in &self.dropped_fields {
-            arguments.push(format!("--{}={name}", application().own_option("drop-field")).into());
+            arguments.push(format!("--{}={name}", application().unclaimed_option_name("drop-field")).into());
         }
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
         for origin in items(&self.allow_origin) {

@@ -11,7 +11,7 @@ use traitwire::{Bytes, Call, ClientCertificate, Code, Layer, Next, RpcError, Rpc
 use super::Serve;
 use crate::Caller;
 use crate::cli::failure::Failure;
-use crate::cli::help::named;
+use crate::cli::help::with_program_name;
 use crate::cli::http::CertificateFiles;
 use crate::cli::token;
 use crate::program_name::program_name;
@@ -32,8 +32,9 @@ impl Serve {
     pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
         let CertificateFiles { cert, key, ca } = self.certificates.clone();
         if cert.is_some() != ca.is_some() {
-            // `named` replaces `traitwire` with the name of this binary.
-            return Err(Failure::usage(named("--cert, --key and --ca are needed together: see `traitwire cert`")));
+            return Err(Failure::usage(with_program_name(
+                "--cert, --key and --ca are needed together: see `traitwire cert`",
+            )));
         }
         if cert.is_none() {
             return Ok(None);
@@ -64,7 +65,7 @@ impl Serve {
             }
             TlsError::Thread(_) | TlsError::Incomplete(_) => return Failure::usage(error),
         };
-        Failure::usage(format_args!("{error}; {}", named(remedy)))
+        Failure::usage(format_args!("{error}; {}", with_program_name(remedy)))
     }
 
     pub(super) fn client_auth(&self) -> ClientAuth {
@@ -117,7 +118,7 @@ impl RequireToken {
             tracing::warn!(suppressed, "refused a call without a token (--client-auth none)");
         }
         let message = "a token is needed, because this node runs with `--client-auth none`: see `traitwire token`";
-        Err(RpcError::new(Code::Unauthenticated, named(message)).not_executed())
+        Err(RpcError::new(Code::Unauthenticated, with_program_name(message)).not_executed())
     }
 }
 

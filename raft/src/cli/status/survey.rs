@@ -12,7 +12,7 @@ use traitwire::{Call, Code, RpcClient, RpcError, RpcResult};
 
 use super::Status;
 use crate::cli::application::application;
-use crate::client::routing::closing;
+use crate::client::routing::on_new_connections;
 use crate::services::member::{MemberList, Members as _, MembersStub};
 use crate::services::raft::NodeId;
 use crate::services::rsm::{KeyHolder, OverviewArgs, OverviewReply, Rsm as _, RsmStub, StatusReply};
@@ -87,9 +87,10 @@ impl Status {
     /// Asks the given servers, lets one of them list the members, and then asks the members that are still missing.
     pub(super) async fn survey(&self) -> Survey {
         // A single URL may be a load balancer, so `best` repeats the request there until a node knows the leader.
-        // `closing` gives each request a new connection, on which the balancer may pick another node. The clients get
-        // no deadline, since `best` limits the time.
-        let given: Vec<_> = self.endpoints.clients(None).map(|(url, client)| (url, client.with(closing()))).collect();
+        // The balancer may pick another node for each connection. The clients get no deadline, since `best` limits the
+        // time.
+        let given: Vec<_> =
+            self.endpoints.clients(None).map(|(url, client)| (url, client.with(on_new_connections()))).collect();
         let asked = given.iter().map(|(url, client)| async move {
             let answer = self.best(|| self.ask(client), is_conclusive).await;
             (url.clone(), answer)

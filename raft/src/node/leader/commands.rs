@@ -139,8 +139,7 @@ impl DynLeaderClient {
             // The session is this node's, and means nothing to the caller.
             last_error = ReplyErr::Exhausted("too many commands of this node wait for the leader: retry later".into());
         }
-        // `explained` replaces "no leader is known" with the problem of this node that causes it, if there is one.
-        Err(pending.after_all_copies(self.explained(last_error)))
+        Err(pending.after_all_copies(self.with_cause_if_leaderless(last_error)))
     }
 
     /// Notes a failed attempt. Returns whether another one may succeed, and cannot take effect twice. If the leader no

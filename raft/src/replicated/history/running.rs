@@ -224,8 +224,7 @@ impl Server for Recorder {
         while let Some(timer) = runner.runner.effects.take_due(now_ms) {
             runner.record_timer(lines, &timer)?;
         }
-        // The empty text is the name of the cluster: a test has none.
-        let reply = runner.record(lines, Step::Command, call, caller_name::current(""))?;
+        let reply = runner.record(lines, Step::Command, call, caller_name::current_without_cluster())?;
         // The reply holds the method's value or its error, as JSON. `read_outcome` turns it into a result.
         let outcome = serde_json::value::RawValue::from_string(reply);
         read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)

@@ -331,8 +331,8 @@ impl Applier {
         self.status.set_rebuilding(true);
         let state = self.state.clone();
         let restore = move || state.lock().restore(index, term, io::BufReader::new(snapshot));
-        // `with_disk` runs the restore on another thread. A failure of that thread counts as one of the restore.
-        match self.raft.with_disk(restore).await.map_err(io::Error::other).flatten() {
+        // A failure of the thread counts as one of the restore.
+        match self.raft.on_blocking_thread(restore).await.map_err(io::Error::other).flatten() {
             Ok(()) => {}
             Err(_) if superseded.is_some_and(|superseded| superseded.get()) => return Ok(None),
             Err(error) => return Err(failed(error)),

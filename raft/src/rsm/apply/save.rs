@@ -79,7 +79,7 @@ impl SaveJob {
         let index = self.index;
         for attempt in 1..=FLUSH_ATTEMPTS {
             // Dropping the rows blocks too, so the flush comes back from that thread only if it has failed.
-            let work = self.raft.with_disk(move || flush.run(index).map_err(|error| (error, Box::new(flush))));
+            let work = self.raft.on_blocking_thread(move || flush.run(index).map_err(|error| (error, Box::new(flush))));
             let (error, failed) = match work.await {
                 Ok(Ok(())) => return true,
                 Ok(Err(failure)) => failure,

@@ -20,7 +20,7 @@ impl Applier {
         while self.handles.tables.fills_memory() {
             let spill = self.state.lock().freeze_for_spill();
             // The spill is dropped on that thread too, because freeing its rows takes time.
-            let spilled = self.raft.with_disk(move || spill.run()).await;
+            let spilled = self.raft.on_blocking_thread(move || spill.run()).await;
             let Err(error) = spilled.map_err(std::io::Error::other).flatten() else { break };
             if self.handles.tables.store.is_closed() {
                 return Ok(false);

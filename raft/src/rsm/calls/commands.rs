@@ -175,7 +175,7 @@ impl DynRsm {
     }
 
     /// Appends an entry that only records the current time.
-    pub(crate) async fn note_time(&self) -> Result<(), ReplyErr> {
+    pub(crate) async fn append_time_entry(&self) -> Result<(), ReplyErr> {
         self.know_commands(&[]).await
     }
 }

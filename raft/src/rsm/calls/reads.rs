@@ -115,7 +115,7 @@ impl DynRsm {
                 // thread that has allocated it frees it. The permit stays with the work, whether or not the caller
                 // still waits.
                 let buffer = String::with_capacity(expected_bytes);
-                let encoding = self.raft.with_disk(move || (encode_answer(&mut value, buffer), value, permit));
+                let encoding = self.raft.on_blocking_thread(move || (encode_answer(&mut value, buffer), value, permit));
                 let (answer, _value, _permit) = encoding.await.map_err(|_| stopping())?;
                 answer
             }

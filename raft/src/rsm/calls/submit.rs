@@ -261,7 +261,7 @@ impl DynRsm {
 
     /// The log time for a new entry.
     pub(super) fn stamp_ms(&self) -> u64 {
-        self.handles.clock.stamp(self.raft.status().term)
+        self.handles.clock.log_time_ms(self.raft.status().term)
     }
 
     /// Proposes entries, waits for their outcomes, and counts those that fail in the metrics.

@@ -49,9 +49,9 @@ impl LeaderTasks {
     pub(super) async fn free_keys(&self, term: Term) {
         loop {
             let first_expiry_ms = self.status.summary().state.keys.frees_at_ms;
-            // `stamp` is the current log time, and `decide` writes the entry. The next round must wait until that is
-            // applied, or the summary would still show the keys that it frees.
-            if first_expiry_ms.is_some_and(|at_ms| at_ms <= self.handles.clock.stamp(term))
+            // The next round must wait until this entry is applied, or the summary would still show the keys that it
+            // frees.
+            if first_expiry_ms.is_some_and(|at_ms| at_ms <= self.handles.clock.log_time_ms(term))
                 && let Ok(index) = self.decide(term, Decision::FreeKeys).await
                 && self.status.applied.reach(index).await
             {

@@ -56,7 +56,7 @@ impl LeaderTasks {
             // The next entry is written when the timer is due, or earlier just to record the log time: a new leader
             // continues from the time of the last entry (`recorded_ms`), so any time after that would delay the timer.
             let recorded_ms = clock.applied_ms();
-            let now_ms = clock.stamp(term);
+            let now_ms = clock.log_time_ms(term);
             let wait_ms = next_entry_ms(recorded_ms, due_ms).saturating_sub(now_ms);
             // The calendar maps log time to dates. If it is off from the system time, a date may have passed unnoticed.
             // An entry corrects it.

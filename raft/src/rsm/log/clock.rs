@@ -71,7 +71,7 @@ impl LogClock {
 
     /// The log time for a new entry of this node, which leads in `term`. The first call in a term starts that term's
     /// clock, at the time of the last applied entry. The result is never below that of an applied entry.
-    pub(in crate::rsm) fn stamp(&self, term: Term) -> u64 {
+    pub(in crate::rsm) fn log_time_ms(&self, term: Term) -> u64 {
         let mut term_clock = self.term_clock.lock();
         // Another thread may have come first, with a later time or term. So the time is read under the lock, and the
         // clock of a later term stays.
@@ -100,7 +100,7 @@ impl LogClock {
         loop {
             // Only the side effects of `stamp` are needed: it starts the clock of the term, and leaves out a gap since
             // `read_at`. So it comes before `read_at` is renewed.
-            self.stamp(term);
+            self.log_time_ms(term);
             if let Some(term_clock) = &mut *self.term_clock.lock() {
                 term_clock.read_at = Some(Instant::now());
             }
@@ -117,16 +117,16 @@ mod tests {
     async fn the_time_of_a_paused_leader_does_not_count() {
         let clock = LogClock::default();
         let _never = tokio::time::timeout(50 * TICK, clock.tick(1)).await;
-        assert_eq!(clock.stamp(1), 5_000, "an idle leader counts");
+        assert_eq!(clock.log_time_ms(1), 5_000, "an idle leader counts");
         tokio::time::advance(Duration::from_secs(40)).await;
-        assert_eq!(clock.stamp(1), 5_100);
+        assert_eq!(clock.log_time_ms(1), 5_100);
         tokio::time::advance(3 * TICK).await;
-        assert_eq!(clock.stamp(1), 5_400);
+        assert_eq!(clock.log_time_ms(1), 5_400);
         for _ in 0..97 {
             tokio::time::advance(TICK).await;
-            clock.stamp(1);
+            clock.log_time_ms(1);
         }
-        assert_eq!(clock.stamp(1), 6_100, "ten seconds with stamps, and without ticks");
+        assert_eq!(clock.log_time_ms(1), 6_100, "ten seconds with stamps, and without ticks");
     }
 
     #[tokio::test(start_paused = true)]
@@ -134,23 +134,23 @@ mod tests {
         let second = Duration::from_secs(1);
         let [old, new] = [(); 2].map(|()| LogClock::default());
         tokio::time::advance(second).await;
-        assert_eq!(old.stamp(1), 0, "the clock starts with the first entry");
+        assert_eq!(old.log_time_ms(1), 0, "the clock starts with the first entry");
         tokio::time::advance(second).await;
-        let stamp = old.stamp(1);
+        let stamp = old.log_time_ms(1);
         assert_eq!((stamp, new.advance(stamp), new.advance(3)), (1_000, 1_000, 1_000));
         tokio::time::advance(60 * second).await;
-        assert_eq!(new.stamp(2), 1_000, "nobody led for a minute");
+        assert_eq!(new.log_time_ms(2), 1_000, "nobody led for a minute");
         tokio::time::advance(second).await;
-        assert_eq!(new.stamp(2), 2_000);
+        assert_eq!(new.log_time_ms(2), 2_000);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_clock_runs_on_after_entries_that_a_leader_applies_late() {
         let clock = LogClock::default();
-        assert_eq!(clock.stamp(3), 0, "it leads, and has applied nothing yet");
+        assert_eq!(clock.log_time_ms(3), 0, "it leads, and has applied nothing yet");
         clock.advance(3_600_000);
-        assert_eq!(clock.stamp(3), 3_600_000);
+        assert_eq!(clock.log_time_ms(3), 3_600_000);
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert_eq!(clock.stamp(3), 3_602_000);
+        assert_eq!(clock.log_time_ms(3), 3_602_000);
     }
 }

@@ -64,7 +64,7 @@ async fn audit(rsm: &DynRsm, store: &Arc<RowStore>, types: &RowTypes) -> Option<
                 decoder.step(&store, Direction::Forward, STEP_BYTES, &mut found).ok()?;
                 Some((decoder, found))
             };
-            (decoder, found) = rsm.raft.with_disk(step).await.ok()??;
+            (decoder, found) = rsm.raft.on_blocking_thread(step).await.ok()??;
             if !decoder.is_done() {
                 sleep(STEP_PAUSE).await;
             }

@@ -39,7 +39,7 @@ async fn watch_contents(rsm: &DynRsm) {
 /// Verifies a file, with a pause after each megabyte.
 async fn verify(rsm: &DynRsm, mut verifier: FileVerifier, pause: Duration) {
     // Each step verifies one piece, and hands the verifier back unless the file has ended or is damaged.
-    while let Ok(Some(unfinished)) = rsm.raft.with_disk(move || verifier.step()).await {
+    while let Ok(Some(unfinished)) = rsm.raft.on_blocking_thread(move || verifier.step()).await {
         verifier = unfinished;
         sleep(pause).await;
     }
@@ -82,7 +82,7 @@ async fn list_files(rsm: &DynRsm) -> Vec<FileVerifier> {
     if !store.has_files() {
         return Vec::new();
     }
-    rsm.raft.with_disk(move || store.file_verifiers()).await.unwrap_or_default()
+    rsm.raft.on_blocking_thread(move || store.file_verifiers()).await.unwrap_or_default()
 }
 
 /// Reports damaged rows as a problem of the node, which makes a leader hand over, or clears that problem if there are

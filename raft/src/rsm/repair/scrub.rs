@@ -179,7 +179,7 @@ impl Scrub {
         work: impl FnOnce(&dyn Disk) -> Result<Option<T>, StorageError> + Send + 'static,
     ) -> Result<Option<T>, StorageError> {
         let disk = self.disk.clone();
-        self.rsm.raft.with_disk(move || work(&*disk)).await.unwrap_or(Ok(None))
+        self.rsm.raft.on_blocking_thread(move || work(&*disk)).await.unwrap_or(Ok(None))
     }
 }
 
@@ -224,8 +224,7 @@ impl Scrub {
                 // The snapshot must contain an entry of the new segment. A follower gets one within ten seconds, when
                 // its leader begins a check. A leader writes one, and asks again later if it cannot commit that now.
                 if rsm.raft.is_leader() {
-                    // `note_time` appends an entry that only records the time, and so changes no data.
-                    let _ = timeout(REPAIR_PAUSE, rsm.note_time()).await;
+                    let _ = timeout(REPAIR_PAUSE, rsm.append_time_entry()).await;
                 }
                 // This index may still be in an old segment. The next round notices that, and requests a later one.
                 requests.request(SnapshotReason::Repair, rsm.applied_index());

@@ -121,7 +121,7 @@ impl SpaceMonitor {
         };
         let disk = self.disk.clone();
         // This fails only while the runtime shuts down.
-        let _ = self.rsm.raft.with_disk(move || change(&*disk)).await;
+        let _ = self.rsm.raft.on_blocking_thread(move || change(&*disk)).await;
     }
 
     /// Gathers the inputs of the policy: the size of the state, the use of the disk, the limits of this node and of the
@@ -131,7 +131,7 @@ impl SpaceMonitor {
         // This is read before the disk. A snapshot that ends in between is then counted twice, and not missed.
         let unsaved_log_bytes = self.rsm.status.summary().snapshots.unsaved_log_bytes;
         let disk = self.disk.clone();
-        let usage = match self.rsm.raft.with_disk(move || Usage::measure(&*disk)).await {
+        let usage = match self.rsm.raft.on_blocking_thread(move || Usage::measure(&*disk)).await {
             Ok(Ok(usage)) => usage,
             // A disk that cannot be listed sets no limit.
             Ok(Err(_)) | Err(_) => Usage::default(),

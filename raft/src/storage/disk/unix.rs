@@ -31,7 +31,7 @@ pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
 }
 
 /// Options that create a file for its owner alone, or open it.
-pub(super) fn writable() -> io::Result<OpenOptions> {
+pub(super) fn open_or_create() -> io::Result<OpenOptions> {
     let mut options = File::options();
     options.read(true).write(true).create(true).mode(FILE_MODE);
     Ok(options)

@@ -10,7 +10,7 @@ pub(super) fn create_directory(_: &Path) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(super) fn writable() -> io::Result<OpenOptions> {
+pub(super) fn open_or_create() -> io::Result<OpenOptions> {
     Err(unsupported())
 }
 

@@ -15,10 +15,18 @@ function element(name, properties = {}, ...children) {
 
 /** The server that gave this page; nothing where it is a file, or stands on a server that is not the services' own. */
 function liveServer() {
-  const end = "/_schema/docs";
-  const path = location.pathname.replace(/\/$/, "");
-  if (!location.protocol.startsWith("http") || !path.endsWith(end)) return null;
-  return location.origin + path.slice(0, -end.length);
+  const mount = location.pathname.match(/^(.*)\/_schema(?:\/public)?\/docs\/?$/)?.[1];
+  if (!location.protocol.startsWith("http") || mount === undefined) return null;
+  return location.origin + mount;
+}
+
+/** A choice of the reader from an earlier visit. Files may have no storage. */
+function remembered(name) {
+  try { return localStorage.getItem(name); } catch { return null; }
+}
+
+function remember(name, value) {
+  try { localStorage.setItem(name, value); } catch { /* It holds until the page is left. */ }
 }
 
 // Light and dark.
@@ -26,11 +34,7 @@ function liveServer() {
 function setUpTheme() {
   const button = $("#theme");
   const system = matchMedia("(prefers-color-scheme: dark)");
-  const stored = () => {
-    // Files may have no storage.
-    try { return localStorage.getItem("theme"); } catch { return null; }
-  };
-  const chosen = stored();
+  const chosen = remembered("theme");
   if (chosen === "dark" || chosen === "light") document.documentElement.dataset.theme = chosen;
   const current = () => document.documentElement.dataset.theme ?? (system.matches ? "dark" : "light");
   const show = () => {
@@ -41,7 +45,7 @@ function setUpTheme() {
   button.addEventListener("click", () => {
     const theme = current() === "dark" ? "light" : "dark";
     document.documentElement.dataset.theme = theme;
-    try { localStorage.setItem("theme", theme); } catch { /* It holds until the page is left. */ }
+    remember("theme", theme);
     show();
   });
   system.addEventListener("change", show);
@@ -148,7 +152,7 @@ function setUpFolding() {
 
 /** Opens `target` and the service that holds it; true if one was closed. */
 function unfold(target) {
-  const own = target?.matches("article") ? $("details", target) : null;
+  const own = target?.matches("article.folding") ? $("details", target) : null;
   const closed = [own, target?.closest("details.internal")].filter((details) => details && !details.open);
   for (const details of closed) details.open = true;
   return closed.length > 0;
@@ -198,16 +202,76 @@ async function copyText(text, node) {
   }
 }
 
-function setUpCopying() {
-  for (const button of $$("button.copy")) {
-    const code = $("code", button.parentElement);
-    button.setAttribute("aria-label", "Copy the command line");
-    button.addEventListener("click", async () => {
-      button.textContent = (await copyText(code.textContent, code)) ? "Copied" : "Selected";
-      setTimeout(() => { button.textContent = "Copy"; }, 1500);
-    });
-    button.hidden = false;
+// Samples.
+
+/** Turns the samples of each method into tabs. A choice of language holds for the whole page, and for the next visit. */
+function setUpSamples() {
+  const choose = (language) => {
+    for (const figure of $$(".samples figure")) figure.hidden = figure.dataset.language !== language;
+    for (const tab of $$(".samples .tab")) tab.setAttribute("aria-pressed", tab.textContent === language);
+  };
+  for (const samples of $$(".samples")) {
+    const tabs = element("div", { className: "tabs" });
+    for (const figure of $$("figure", samples)) {
+      const caption = $("figcaption", figure);
+      const language = caption.textContent;
+      figure.dataset.language = language;
+      caption.hidden = true;
+      const tab = element("button", { type: "button", className: "tab", textContent: language });
+      tab.addEventListener("click", () => {
+        // The samples above change their heights, and this one must stay under the pointer.
+        const top = tab.getBoundingClientRect().top;
+        choose(language);
+        scrollBy({ top: tab.getBoundingClientRect().top - top, behavior: "instant" });
+        remember("language", language);
+      });
+      tabs.append(tab);
+    }
+    tabs.append(copyButton(samples));
+    samples.prepend(tabs);
   }
+  const languages = $$(".samples figure").map((figure) => figure.dataset.language);
+  choose(languages.includes(remembered("language")) ? remembered("language") : languages[0]);
+}
+
+function copyButton(samples) {
+  const button = element("button", { type: "button", className: "copy", textContent: "Copy" });
+  button.setAttribute("aria-label", "Copy the sample");
+  button.addEventListener("click", async () => {
+    const code = $("figure:not([hidden]) code", samples);
+    button.textContent = (await copyText(code.textContent, code)) ? "Copied" : "Selected";
+    setTimeout(() => { button.textContent = "Copy"; }, 1500);
+  });
+  return button;
+}
+
+// Types in place.
+
+/** The parts of a type's article that say what its values look like. */
+const SHAPE = ":is(.whole, .fields, .one-of, .branches)";
+
+/** Lets each type that is named within `root` unfold below its name. It is copied only then, since types can be recursive. */
+function addNestedTypes(root) {
+  for (const text of $$(":is(dd, .whole, .branches > li) > .type-text", root)) {
+    const names = new Set($$("a", text).map((link) => link.textContent));
+    for (const name of names) {
+      const article = document.getElementById(`type-${name}`);
+      if (!article) continue;
+      const details = element("details", { className: "nested" }, element("summary", { textContent: name }));
+      details.addEventListener("toggle", () => fillNestedType(details, article), { once: true });
+      // A message that is only a type would otherwise show nothing but a name.
+      details.open = text.matches(".message > .whole > *");
+      text.parentElement.append(details);
+    }
+  }
+}
+
+function fillNestedType(details, article) {
+  const parts = $$(`:scope > ${SHAPE}, :scope > details:not(.nested) > ${SHAPE}`, article);
+  const copy = element("div", {}, ...parts.map((part) => part.cloneNode(true)));
+  for (const nested of $$("details.nested", copy)) nested.remove();
+  addNestedTypes(copy);
+  details.append(copy);
 }
 
 // Calling the server.
@@ -315,7 +379,7 @@ function idField(method) {
 function form(server, article) {
   const { method } = article.dataset;
   const { prefix, pattern } = idField(method);
-  const printed = $(".message.arguments pre.json", article).textContent;
+  const printed = $(".try", article).dataset.example;
   const example = printed.replace(pattern, (invented) => givenIds.get(prefix) ?? invented);
   const rows = Math.min(Math.max(example.split("\n").length, 3), 16);
   const input = element("textarea", { value: example, rows, spellcheck: false, name: "arguments" });
@@ -408,10 +472,9 @@ function form(server, article) {
 
 function setUpForms(server) {
   $("#mcp")?.replaceChildren(`${server}/mcp`);
-  const placeholder = $("pre.shell code")?.textContent.match(/'(https?:\/\/[^/']+)\//)?.[1];
+  const placeholder = $(".samples code")?.textContent.match(/'(https?:\/\/[^/']+)\//)?.[1];
+  for (const code of $$(".samples code")) code.textContent = code.textContent.replace(placeholder, () => server);
   for (const article of $$("article.method")) {
-    const code = $("pre.shell code", article);
-    code.textContent = code.textContent.replace(placeholder, server);
     const place = $(".try", article);
     // Internal methods have no form.
     if (!place) continue;
@@ -433,6 +496,7 @@ setUpTheme();
 setUpFolding();
 setUpSearch();
 setUpContents();
-setUpCopying();
+setUpSamples();
+addNestedTypes($("main"));
 const server = liveServer();
 if (server !== null) setUpForms(server);

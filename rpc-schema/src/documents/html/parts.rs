@@ -24,7 +24,7 @@ pub(super) fn type_html(pieces: &[Piece<'_>]) -> String {
 pub(super) fn fields(outline: &Outline<'_>) -> String {
     let mut out = String::new();
     if let Some(whole) = &outline.whole {
-        out.push_str(&format!("<p class=\"whole\">{}</p>", type_html(whole)));
+        out.push_str(&format!("<div class=\"whole\">{}</div>", type_html(whole)));
     }
     if !outline.fields.is_empty() {
         let fields: String = outline.fields.iter().map(field).collect();

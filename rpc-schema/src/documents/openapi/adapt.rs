@@ -5,20 +5,17 @@
 //! | strings in a `oneOf`, each with a description | one `enum`: openapi-python-client only reads the first otherwise |
 //! | `patternProperties` with one pattern, and nothing else | `additionalProperties` and `propertyNames` |
 //!
-//! See `components.rs` for the rest. Integers also get the bounds of their formats, for tools that make values from
-//! schemas.
+//! See `components.rs` for the rest.
 
-use serde_json::{Map, Number, Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::documents::components::component;
-use crate::schema::format_range;
 
 /// `schema` as a component of an OpenAPI document.
 pub(super) fn adapted(schema: &Value) -> Value {
     component(schema, |keywords| {
         join_strings(keywords);
         open_pattern(keywords);
-        bound_integer(keywords);
     })
 }
 
@@ -37,16 +34,6 @@ fn open_pattern(keywords: &mut Map<String, Value>) {
         keywords.shift_remove("patternProperties");
         keywords.insert("additionalProperties".to_owned(), schema);
         keywords.insert("propertyNames".to_owned(), json!({ "pattern": pattern }));
-    }
-}
-
-/// Gives an integer of 32 or 64 bits the bounds of its format, unless it has its own.
-fn bound_integer(keywords: &mut Map<String, Value>) {
-    let format = keywords.get("format").and_then(Value::as_str).unwrap_or_default();
-    if let (Some(min), Some(max)) = format_range(format) {
-        let bound = |bound| Number::from_i128(bound).map_or(Value::Null, Value::Number);
-        keywords.entry("minimum").or_insert(bound(min));
-        keywords.entry("maximum").or_insert(bound(max));
     }
 }
 

@@ -143,7 +143,9 @@ fn convert_bound(keywords: &mut Map<String, Value>, inclusive: &str, exclusive: 
         keywords.insert(inclusive.to_owned(), bound);
         keywords.insert(exclusive.to_owned(), json!(true));
     }
-    if keywords.get(inclusive).is_some_and(|bound| bound.is_u64() && !bound.is_i64()) {
+    let is_of_128_bits = keywords.get("format").is_some_and(|format| format == "int128" || format == "uint128");
+    let is_too_wide = |bound: &Value| !bound.is_i64() && (bound.is_u64() || is_of_128_bits);
+    if keywords.get(inclusive).is_some_and(is_too_wide) {
         keywords.shift_remove(inclusive);
         keywords.shift_remove(exclusive);
     }

@@ -1,11 +1,14 @@
 //! One method of a service, in the blocking client and in the async one.
 
+use serde_json::Value;
+
 use super::hint::Hint;
 use super::text::{docstring, list, string};
 use super::types::Types;
 use super::{bytes, names};
 use crate::documents::keys::{keep_seconds, takes_key};
 use crate::documents::names::Names;
+use crate::documents::samples::{PYTHON, literal, wrapped};
 use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
 
 /// Which of the two clients is written.
@@ -70,7 +73,7 @@ impl Method {
         let arguments = &messages.arguments.document;
         let mut scope = names::for_members();
         let mut facts = facts(service, method);
-        let bytes_form = bytes::form_in(&catalogue.message_document(&messages.arguments));
+        let bytes_form = catalogue.derived_document(arguments).as_ref().and_then(bytes::form_in);
         facts.extend(bytes_form.map(|form| format!("bytes_as={}", string(form))));
         let input = if catalogue.takes_stream(method) {
             facts.push("takes_items=True".to_owned());
@@ -110,6 +113,22 @@ impl Method {
 
     pub(super) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The source of a call of this method that sends `message`.
+    pub(super) fn call_with(&self, message: &Value) -> String {
+        let arguments = match &self.input {
+            Input::Message(_) => literal(message, &PYTHON),
+            Input::Items(_) => format!("[{}]", literal(message, &PYTHON)),
+            Input::Fields(fields) => {
+                let keyword = |field: &Parameter| {
+                    let value = literal(message.get(&field.key)?, &PYTHON);
+                    Some(format!("{}={value}", field.name))
+                };
+                wrapped(&fields.iter().filter_map(keyword).collect::<Vec<_>>(), &PYTHON)
+            }
+        };
+        format!("{}({arguments})", self.name)
     }
 
     pub(super) fn constant(&self) -> String {

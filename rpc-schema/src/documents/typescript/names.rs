@@ -1,7 +1,5 @@
 //! Names of type documents, services and methods in TypeScript, without duplicates.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::catalogue::pascal;
 use crate::documents::names::Names;
 
@@ -37,20 +35,6 @@ pub(super) fn for_members() -> Names {
     Names::without(&[OBJECT_MEMBERS])
 }
 
-/// Maps the name of each type document to a TypeScript name that it claims in `names`: `get.reply` to `GetReply`.
-/// Documents without a dot claim first, so that a Rust type `GetReply` keeps its name in such a clash.
-pub(super) fn document_names<'a>(documents: &BTreeSet<&'a str>, names: &mut Names) -> BTreeMap<&'a str, String> {
-    let mut types = BTreeMap::new();
-    for &document in documents.iter().filter(|document| !document.contains('.')) {
-        types.insert(document, names.claim(document));
-    }
-    // These are documents such as `Name.written` and `get.reply`.
-    for &document in documents.iter().filter(|document| document.contains('.')) {
-        types.insert(document, names.claim(&pascal(document)));
-    }
-    types
-}
-
 /// `append_entries` as `appendEntries`.
 pub(super) fn camel(name: &str) -> String {
     let mut camel = pascal(name);
@@ -64,7 +48,8 @@ pub(super) fn camel(name: &str) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{camel, document_names, for_members, for_types};
+    use super::{camel, for_members, for_types};
+    use crate::documents::names::document_names;
 
     #[test]
     fn no_two_documents_share_a_name_and_none_takes_a_word_of_the_language() {

@@ -149,12 +149,27 @@ async fn colours_change(browser: &Browser) {
     assert_eq!(browser.run(ground).await, light);
 }
 
+/// The articles of `put` and `get` are open.
+async fn samples_and_types(browser: &Browser, url: &str) {
+    let sample = "document.querySelector('#method-get .samples figure:not([hidden])').textContent";
+    browser.until(&format!("{sample}.includes(\"curl -X POST '{url}/get'\")")).await;
+    // The choice of a language holds for all methods.
+    browser.click("#method-put .tab:nth-child(3)").await;
+    browser.until(&format!("{sample}.includes('Client([\"{url}\"])') && {sample}.includes('client.kv.get(')")).await;
+
+    browser.click("#method-put .arguments .nested > summary").await;
+    browser.until("document.querySelector('#method-put .arguments .nested dt')?.checkVisibility()").await;
+    let links = "return [...document.querySelectorAll('.documents a')].map((link) => link.href)";
+    for link in browser.run(links).await.as_array().unwrap() {
+        assert_eq!(reqwest::get(link.as_str().unwrap()).await.unwrap().status(), 200, "{link}");
+    }
+}
+
 async fn calls(browser: &Browser, url: &str) {
-    let curl = browser.run("return document.querySelector('#method-get .shell').textContent").await;
-    assert!(curl.as_str().unwrap().contains(url), "{curl}");
     for method in ["put", "get"] {
         open_form(browser, method).await;
     }
+    samples_and_types(browser, url).await;
     let text = "</pre><script>throw 1</script>";
     let put = json!({ "key": "k", "value": text, "version": 0 }).to_string();
     call(browser, "put", &put, &["200 OK", "\"version\": 1", "\"err\": null"]).await;

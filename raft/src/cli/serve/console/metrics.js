@@ -152,7 +152,7 @@ async function showSpace() {
   const { state_bytes: state, quota_bytes: quota, disk_free_bytes: free, tables } = space ?? {};
   $("#space").textContent = !space || !versions ? message : `Release ${versions.release}.`
     + (typeof free === "number" ? ` The disk has ${size(free)} free.` : "")
-    + (tables ? ` Tables have ${counted(tables.rows, "row")} in ${size(tables.file_bytes)} of files.` : "")
+    + (tables ? ` Tables have ${counted(tables.rows, "row")} with ${size(tables.row_bytes)}.` : "")
     + ` The state has ${size(state)}${quota ? `, and a quota of ${size(quota)}` : ""}.`;
   $("#quota").hidden = !quota;
   $("#quota meter").value = quota ? state / quota : 0;
