@@ -124,7 +124,7 @@ async fn program() {
 #[tokio::test(flavor = "multi_thread")]
 async fn state() {
     let (port, directory) = (free_ports(3), tempfile::tempdir().unwrap());
-    let path = format!("PATH={}:$PATH\n", example("jobs").parent().unwrap().display());
+    let path = link_examples(&["jobs"], directory.path());
     let commands = local_script(&follow_comments(&read("docs/operating/state.md")), port);
     let (out, _) = run_script(&(path + &commands + STOP_SERVER), directory.path(), port).await;
     let row = r#"{"number":1,"task":"print the invoices","attempt":1,"worker":null}"#;
