@@ -13,6 +13,8 @@
 //! - `cli`: a complete node binary from one call of `Replica::main`, with `serve`, `status`, `member`, `backup` and the
 //!   other commands for operators.
 //! - `tables`: `table::Table`, a sorted map whose rows are on disk, for a state that is larger than memory.
+//! - `uuid`, `chrono`: `tables`, and the types of that crate as keys.
+//! - `testing`: `replicated::check`, which tests a service from its schemas.
 //! - `bugs`: seeded bugs, with which Traitwire checks its own tests. Leave it off.
 //!
 //! # What it guarantees

@@ -28,7 +28,6 @@ mod names;
 pub(crate) mod numbers;
 pub(crate) mod public;
 pub(crate) mod tools;
-mod type_documents;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -213,6 +212,11 @@ impl Catalogue {
     /// A small valid value of the type document `name`.
     pub(crate) fn example(&self, name: &str) -> Value {
         example_of(name, self.definitions(), &self.contents().heights)
+    }
+
+    /// A small valid value of the arguments of `method`.
+    pub(crate) fn example_arguments(&self, method: &MethodDescriptor) -> Value {
+        self.example(&self.messages(method).arguments.document)
     }
 
     /// Valid values of the type document `name`: one for each of its alternatives.

@@ -8,9 +8,10 @@ pub mod grpc;
 mod html;
 mod index;
 mod keys;
-pub(crate) mod keywords;
+mod keywords;
+mod literal;
 mod markdown;
-pub(crate) mod names;
+mod names;
 mod openapi;
 mod openrpc;
 mod outline;
@@ -21,6 +22,7 @@ mod state;
 mod text;
 #[allow(missing_docs, reason = "`Tool` is hidden")]
 mod tools;
+mod type_documents;
 mod typescript;
 mod variants;
 

@@ -152,6 +152,11 @@ pub(crate) struct Count {
 }
 
 impl Schema {
+    /// Whether this is a `u8`. A list of them stands for bytes.
+    pub(crate) fn is_byte(&self) -> bool {
+        self.types == [Type::Integer] && self.format.as_deref() == Some("uint8")
+    }
+
     /// The name of the definition that this schema is, if it is a reference and nothing else.
     pub(crate) fn alias(&self) -> Option<&str> {
         let alias = Self { reference: self.reference.clone(), ..Self::default() };

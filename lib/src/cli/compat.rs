@@ -28,9 +28,7 @@ const BREAKING: u8 = 1;
 /// The exit code for an input that cannot be read.
 const UNREADABLE: u8 = USAGE;
 
-/// The path at which a server publishes its contract.
-const CONTRACT_PATH: &str = "_schema/contract.json";
-/// The file to which `schema export` writes it.
+/// The name of the contract among the documents of a server or an export.
 const CONTRACT_FILE: &str = "contract.json";
 
 #[derive(Debug, Subcommand)]
@@ -176,22 +174,13 @@ impl Compat {
 fn diff(old: &str, new: &str, application: &Application<'_>, fetch: &Fetch) -> Result<Vec<Finding>, Failure> {
     let mut new_contract = Source::read(new, application, fetch)?.into_contract();
     let mut old_source = Source::read(old, application, fetch)?;
-    if is_url(new) {
-        drop_node_services(&mut new_contract, old_source.contract_mut());
-    }
-    if is_url(old) {
-        drop_node_services(old_source.contract_mut(), &new_contract);
-    }
+    drop_node_services(&mut new_contract, old_source.contract_mut());
+    drop_node_services(old_source.contract_mut(), &new_contract);
     Ok(match old_source {
         // Only a lock has a history of earlier releases.
         Source::Lock(lock) => lock.check(&new_contract),
         Source::Contract(old_contract) => compare(&old_contract, &new_contract, &History::default()),
     })
-}
-
-/// File names may contain colons, but hardly begin like a URL.
-fn is_url(argument: &str) -> bool {
-    argument.contains("://")
 }
 
 /// Runs `schema check`: prints the changes from the contract in the lock file to that of this binary, and returns the
@@ -286,10 +275,10 @@ fn bless(
     Ok(0)
 }
 
-/// Leaves out the services that a server has as a node of a cluster, unless `other` has them too. An application does
-/// not list them, so they would seem to have been added or removed.
-fn drop_node_services(served: &mut Contract, other: &Contract) {
-    served
+/// Leaves out the services that every node of a cluster has, unless `other` has them too. An application and a public
+/// description do not list them, so they would seem to have been added or removed.
+fn drop_node_services(contract: &mut Contract, other: &Contract) {
+    contract
         .services
         .retain(|service| !is_node_service(&service.name, &service.prefix) || other.service(&service.name).is_some());
 }
@@ -356,7 +345,8 @@ impl Source {
     fn read(name: &str, application: &Application<'_>, fetch: &Fetch) -> Result<Self, Failure> {
         let document = match name {
             "self" | "." => return Ok(Self::Contract(application.contract())),
-            _ if is_url(name) => fetch.contract(&server_url(name).map_err(Failure::usage)?)?,
+            // File names may contain colons, but hardly begin like a URL.
+            _ if name.contains("://") => fetch.contract(&server_url(name).map_err(Failure::usage)?)?,
             _ => read_contract_file(Path::new(name))?,
         };
         // A lock file holds its contract under this key.
@@ -449,12 +439,15 @@ fn read_file(path: &Path) -> Result<Value, Failure> {
 }
 
 impl Fetch {
-    /// Fetches the contract of a server. `url` is that of the server or of the document.
+    /// Fetches the contract of a server. `url` is that of the server, of an index, or of the document.
     fn contract(&self, url: &str) -> Result<Value, Failure> {
+        let url = url.trim_end_matches('/');
         let url = if url.ends_with(".json") {
             url.to_owned()
+        } else if url.ends_with("/_schema") || url.ends_with("/_schema/public") {
+            format!("{url}/{CONTRACT_FILE}")
         } else {
-            format!("{}/{CONTRACT_PATH}", url.trim_end_matches('/'))
+            format!("{url}/_schema/{CONTRACT_FILE}")
         };
         let document = fetch_blocking(&self.http, &url, self.timeout);
         document.map_err(|error| unreadable(format!("cannot fetch the contract: {error}")))

@@ -356,7 +356,7 @@ fn document_info() -> DocumentInfo {
     info.description(description).in_public(public_document_info())
 }
 
-/// The same for the public descriptions. Nothing in it depends on how a node was started, so `schema export` has it too.
+/// The same for the public descriptions. No option of a node changes it, so `schema export` has it too.
 pub(super) fn public_document_info() -> DocumentInfo {
     let info = DocumentInfo::new().title(console::title()).version(application().version).optional_bearer_security();
     match application().about.trim_end_matches('.') {

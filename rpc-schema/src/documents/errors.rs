@@ -25,7 +25,8 @@ pub(crate) const ERROR_DOCS: &str = "\
 A failed call returns `{\"code\": ..., \"message\": ..., \"details\": [...]}`. If the method may change state, the \
 first of the details says whether the request was executed: `{\"executed\": \"no\"}` guarantees that it has no \
 effect, `{\"executed\": \"unknown\"}` means that it may have one. An error of the method's own is in the details, as \
-`{\"error\": ...}`. The code is `failed_precondition` then, unless the type of that error chooses another one.";
+`{\"error\": ...}`. The code is `failed_precondition` then, unless the type of that error chooses another one. \
+Each detail also has the keys `type` and `value` of the Connect protocol, which the examples leave out.";
 
 /// The codes of the method's own error, if its type lists them.
 pub(crate) fn error_codes(method: &MethodDescriptor) -> Option<Vec<&'static str>> {

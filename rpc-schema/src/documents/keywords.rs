@@ -10,7 +10,7 @@ const STANDARD_FORMATS: [&str; 10] =
     ["date", "date-time", "duration", "email", "hostname", "ipv4", "ipv6", "time", "uri", "uuid"];
 
 /// Calls `change` on a schema and on all schemas within it.
-pub(crate) fn for_each_schema(schema: &mut Value, change: fn(&mut Map<String, Value>)) {
+pub(super) fn for_each_schema(schema: &mut Value, change: fn(&mut Map<String, Value>)) {
     for part in subschemas_mut(schema) {
         for_each_schema(part, change);
     }
@@ -20,7 +20,7 @@ pub(crate) fn for_each_schema(schema: &mut Value, change: fn(&mut Map<String, Va
 }
 
 /// Removes the extensions, whose names begin with `x-`, and the formats that only Rust has.
-pub(crate) fn drop_nonstandard(keywords: &mut Map<String, Value>) {
+pub(super) fn drop_nonstandard(keywords: &mut Map<String, Value>) {
     keywords.retain(|keyword, value| {
         let is_unknown_format = keyword == "format" && !STANDARD_FORMATS.iter().any(|format| value == format);
         !keyword.starts_with("x-") && !is_unknown_format
@@ -29,7 +29,7 @@ pub(crate) fn drop_nonstandard(keywords: &mut Map<String, Value>) {
 
 /// Gives an integer the bounds of its format, unless its own are narrower. Validators ignore `uint32`, and would allow
 /// what the server refuses.
-pub(crate) fn bound_integer(keywords: &mut Map<String, Value>) {
+pub(super) fn bound_integer(keywords: &mut Map<String, Value>) {
     let format = keywords.get("format").and_then(Value::as_str).unwrap_or_default().to_owned();
     if let (Some(least), Some(most)) = format_range(&format) {
         let own = |keyword: &str| keywords.get(keyword).and_then(Value::as_f64);

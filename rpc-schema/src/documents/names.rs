@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalogue::pascal;
 
 /// Assigns names, each only once.
-pub(crate) struct Names {
+pub(super) struct Names {
     used: BTreeSet<String>,
 }
 
 impl Names {
     /// A scope that never assigns the words of these lists.
-    pub(crate) fn without(reserved: &[&str]) -> Self {
+    pub(super) fn without(reserved: &[&str]) -> Self {
         Self { used: reserved.iter().flat_map(|list| list.split(' ')).map(str::to_owned).collect() }
     }
 
     /// `wish`, with a `_` appended until it is unused.
-    pub(crate) fn claim(&mut self, wish: &str) -> String {
+    pub(super) fn claim(&mut self, wish: &str) -> String {
         let mut name = identifier(wish);
         while !self.used.insert(name.clone()) {
             name.push('_');
@@ -27,7 +27,7 @@ impl Names {
 
 /// Maps the name of each type document to an identifier that it claims in `names`: `get.reply` to `GetReply`.
 /// Documents without a dot claim first, so that a Rust type `GetReply` keeps its name in such a clash.
-pub(crate) fn document_names<'a>(documents: &BTreeSet<&'a str>, names: &mut Names) -> BTreeMap<&'a str, String> {
+pub(super) fn document_names<'a>(documents: &BTreeSet<&'a str>, names: &mut Names) -> BTreeMap<&'a str, String> {
     let mut types = BTreeMap::new();
     for &document in documents.iter().filter(|document| !document.contains('.')) {
         types.insert(document, names.claim(document));

@@ -8,10 +8,9 @@ mod text;
 mod types;
 
 use self::method::{Method, Mode};
-pub(super) use self::text::string as string_literal;
 use self::text::{docstring, list, string};
 use self::types::Types;
-use crate::documents::samples::ExampleCalls;
+use crate::documents::literal::ExampleCalls;
 use crate::{Catalogue, ServiceDescriptor};
 
 const IMPORTS: &str = include_str!("python/runtime/imports.py");

@@ -1,18 +1,10 @@
 //! For each method, a short program in each language that calls it with the example of its arguments.
 
-mod literal;
-
-use std::collections::BTreeMap;
-
-use self::literal::RUST;
-pub(super) use self::literal::{PYTHON, TYPESCRIPT, literal, wrapped};
+use super::literal::{ExampleCalls, RUST, literal};
 use super::markdown::EXAMPLE_URL;
 use super::text::curl;
 use crate::catalogue::Token;
 use crate::{Catalogue, MethodDescriptor};
-
-/// The expression that calls each method on a generated client, by the method's wire name.
-pub(super) type ExampleCalls = BTreeMap<&'static str, String>;
 
 pub(super) struct Sample {
     /// The language, as people call it.
@@ -76,7 +68,8 @@ impl<'a> Samples<'a> {
         } else {
             format!("reply = {call}\n    print(reply)")
         };
-        format!("from client import Client\n\nwith Client([{EXAMPLE_URL:?}]) as client:\n    {body}")
+        let setup = "# Save the Python client as client.py. It needs httpx.";
+        format!("{setup}\nfrom client import Client\n\nwith Client([{EXAMPLE_URL:?}]) as client:\n    {body}")
     }
 
     fn typescript(&self, method: &MethodDescriptor) -> String {
@@ -86,12 +79,7 @@ impl<'a> Samples<'a> {
         } else {
             format!("const reply = await {call};\nconsole.log(reply);")
         };
-        format!("import {{ Client }} from \"./client.js\";\n\nconst client = new Client([{EXAMPLE_URL:?}]);\n{body}")
-    }
-}
-
-impl Catalogue {
-    pub(super) fn example_arguments(&self, method: &MethodDescriptor) -> serde_json::Value {
-        self.example(&self.messages(method).arguments.document)
+        let setup = "// Save this and the TypeScript client as .mts files.\nimport { Client } from \"./client.mjs\";";
+        format!("{setup}\n\nconst client = new Client([{EXAMPLE_URL:?}]);\n{body}")
     }
 }

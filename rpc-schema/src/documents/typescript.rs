@@ -10,8 +10,8 @@ use names::camel;
 use types::{Types, comment_lines, key};
 
 use crate::documents::keys::keep_seconds;
+use crate::documents::literal::{ExampleCalls, TYPESCRIPT, literal};
 use crate::documents::names::document_names;
-use crate::documents::samples::{ExampleCalls, TYPESCRIPT, literal};
 use crate::documents::text::badge_list;
 use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
 

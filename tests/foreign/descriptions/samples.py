@@ -5,6 +5,7 @@ import json
 import re
 import select
 import shutil
+import socket
 import subprocess
 import sys
 import time
@@ -13,6 +14,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from subprocess import PIPE
+from typing import Any
 
 from .tools import run
 
@@ -23,9 +26,19 @@ EXAMPLE_URL = "http://127.0.0.1:7101"
 PATIENCE_S = 120
 
 # The methods whose examples cannot succeed on a new node, and the codes with which they fail.
-REFUSED: dict[str, dict[str, str]] = {
-    "jobs": {},
-    "traitwire": {},
+REFUSED_BY_ALL = {
+    "member.add": "failed_precondition",
+    "member.promote": "not_found",
+    "member.remove": "not_found",
+    "member.replace": "not_found",
+    "member.rejoin": "invalid_argument",
+    "backup.read": "not_found",
+}
+REFUSED = {
+    # The examples for rows name the store's map.
+    "jobs": REFUSED_BY_ALL
+    | {"jobs.finish": "not_found", "backup.state.get": "invalid_argument", "backup.state.rows": "invalid_argument"},
+    "traitwire": REFUSED_BY_ALL | {"lease.renew": "not_found"},
 }
 
 # A call that gives all streams of a program an item.
@@ -83,12 +96,12 @@ def prepare_python(methods: list[Method], work: Path) -> list[list[str]]:
 
 
 def prepare_typescript(methods: list[Method], work: Path) -> list[list[str]]:
-    (work / "package.json").write_text('{"type":"module"}')
-    files = [f"sample{number}.ts" for number in range(len(methods))]
+    (work / "client.ts").rename(work / "client.mts")
+    files = [f"sample{number}.mts" for number in range(len(methods))]
     for file, method in zip(files, methods):
         (work / file).write_text(method.samples["TypeScript"].replace(f'"{EXAMPLE_URL}"', "process.env.URL!"))
     run(work, "tsc", "--strict", "--module", "nodenext", "--target", "es2022", "--types", "node", *files)
-    return [["node", file.replace(".ts", ".js")] for file in files]
+    return [["node", file.replace(".mts", ".mjs")] for file in files]
 
 
 def prepare_rust(methods: list[Method], work: Path) -> list[list[str]]:
@@ -122,7 +135,7 @@ LANGUAGES: dict[str, Callable[[list[Method], Path], list[list[str]]]] = {
 def node(program: str, data: Path) -> Iterator[str]:
     """Yields the URL of a new node, once that serves."""
     command = [program, "serve", "--listen", "127.0.0.1:0", "--data", str(data)]
-    with data.with_suffix(".log").open("w") as log, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log) as process:
+    with data.with_suffix(".log").open("w") as log, subprocess.Popen(command, stdout=PIPE, stderr=log) as process:
         try:
             assert process.stdout is not None
             url = json.loads(process.stdout.readline())["url"]
@@ -140,8 +153,7 @@ def make_change(program: str, url: str) -> None:
 
 def run_sample(program: str, url: str, method: Method, command: list[str], work: Path) -> tuple[bool, str]:
     """Whether a sample has succeeded, and what it has printed. A stream succeeds with its first item."""
-    pipe = subprocess.PIPE
-    with subprocess.Popen(["env", f"URL={url}", *command], cwd=work, stdout=pipe, stderr=pipe, text=True) as process:
+    with subprocess.Popen(["env", f"URL={url}", *command], cwd=work, stdout=PIPE, stderr=PIPE, text=True) as process:
         if method.is_stream and method.name not in REFUSED[program]:
             deadline = time.monotonic() + PATIENCE_S
             while not select.select([process.stdout], [], [], 0.2)[0] and time.monotonic() < deadline:
@@ -153,14 +165,38 @@ def run_sample(program: str, url: str, method: Method, command: list[str], work:
         return process.returncode == 0 and printed != "", printed + errors
 
 
+def is_shown(body: str, method: Method) -> bool:
+    """Whether the page has an error's variant with its code. The values within it, and so its message, may differ."""
+
+    def kind(error: Any) -> tuple[str, list[str]]:
+        own = error.get("details", [{}])[-1].get("error", {})
+        return error["code"], [own] if isinstance(own, str) else list(own)
+
+    return kind(json.loads(body)) in map(kind, method.errors)
+
+
+def keep_on_this_machine(page: str, unused: socket.socket) -> str:
+    """Some examples name a further node, which the node under test would call. They get a port that refuses."""
+    unused.bind(("127.0.0.1", 0))
+    host, port = unused.getsockname()
+    return re.sub(r"\b10\.0\.0\.\d+:\d+", f"{host}:{port}", page)
+
+
 def check(program: str, work: Path) -> None:
     """The page with all services has the samples of the public one too."""
     work.mkdir()
     with node(program, work / "documents") as url:
         for file in ["docs", "client.py", "client.ts"]:
             urllib.request.urlretrieve(f"{url}/_schema/{file}", work / file)
-    methods = read_page((work / "docs").read_text())
-    assert len(methods) > 20
+    with socket.socket() as unused:
+        methods = read_page(keep_on_this_machine((work / "docs").read_text(), unused))
+        assert len(methods) > 20
+        run_in_all_languages(program, methods, work)
+
+
+def run_in_all_languages(program: str, methods: list[Method], work: Path) -> None:
+    hosts = {host for method in methods for host in re.findall(r"https?://([\w.-]+)", method.samples["curl"])}
+    assert hosts == {"127.0.0.1"}, hosts
     failures = []
     for language, prepare in LANGUAGES.items():
         commands = prepare(methods, work)
@@ -171,8 +207,8 @@ def check(program: str, work: Path) -> None:
                 # Rust prints `NotFound` for `not_found`.
                 names_code = code is not None and code.replace("_", "") in printed.lower().replace("_", "")
                 if not (has_succeeded if code is None else names_code and not has_succeeded):
-                    failures.append(f"{method.name} in {language}: {printed[-300:]}")
-                if language == "curl" and '{"error":' in printed and json.loads(printed) not in method.errors:
+                    failures.append(f"{method.name} in {language}: {printed[-1000:]}")
+                if language == "curl" and '{"error":' in printed and not is_shown(printed, method):
                     failures.append(f"the page lacks this error of {method.name}: {printed}")
     assert not failures, "\n".join(failures)
     print(f"{program}: {len(methods)} samples have run in each of {', '.join(LANGUAGES)}", flush=True)

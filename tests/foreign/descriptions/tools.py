@@ -5,8 +5,9 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from subprocess import PIPE, STDOUT
 
-# Fails for a schema that Ajv refuses or warns of, and for one that allows more than a `u32` holds.
+# Fails for a schema that Ajv refuses or warns of, and for one that allows more than an unsigned integer holds.
 AJV = """
 import Ajv from "ajv/dist/2020.js";
 import { readFileSync, readdirSync } from "node:fs";
@@ -16,39 +17,43 @@ const compile = (file) => new Ajv({ logger: { log: fail, warn: fail, error: fail
   .compile(JSON.parse(readFileSync(`api/types/${file}`)));
 readdirSync("api/types").forEach(compile);
 
-const [file, field] = process.argv.slice(2);
+const [file, field, bits] = process.argv.slice(2);
 const allows = (number) => compile(file)({ [field]: number });
-if (!allows(2 ** 32 - 1) || allows(2 ** 32)) fail(`${field} has other bounds than a u32`);
+// Around 2 ** 64, the numbers of JavaScript are 4,096 apart.
+const tooLarge = 2 ** bits + (bits > 53 ? 4096 : 0);
+if (!allows(2 ** bits - 1) || allows(tooLarge)) fail(`${field} has other bounds than a u${bits}`);
 """
 
-# For each program, a schema whose only required field, if any, is this `u32`.
-U32_FIELDS = {"jobs": ["JobsTakeArgs.json", "seconds"], "traitwire": ["KvRangeArgs.json", "limit"]}
+# For each program, a schema whose only field is an unsigned integer, and the bits of that.
+INTEGERS = {"jobs": ["JobsTakeArgs.json", "seconds", "32"], "traitwire": ["KvRenewLeaseArgs.json", "lease", "64"]}
 
 
 def run(directory: Path, *command: str) -> str:
     """Returns all that a command prints, and fails with that if the command does."""
-    ran = subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    ran = subprocess.run(command, cwd=directory, stdout=PIPE, stderr=STDOUT, text=True, check=False)
     assert ran.returncode == 0, f"{command}: {ran.stdout}"
     return ran.stdout
 
 
 def check_ajv(program: str, work: Path) -> None:
     (work / "ajv.mjs").write_text(AJV)
-    run(work, "node", "ajv.mjs", *U32_FIELDS[program])
+    run(work, "node", "ajv.mjs", *INTEGERS[program])
 
 
 def check_redocly(work: Path) -> None:
-    for document in ["openapi.json", "openapi-3.1.json"]:
-        report = run(work, "redocly", "lint", f"api/{document}")
-        assert "no-unused-components" not in report, report
+    report = run(work, "redocly", "lint", "api/openapi.json")
+    assert "no-unused-components" not in report, report
+    # In this version, only an extension refers to the items of a stream.
+    run(work, "redocly", "lint", "api/openapi-3.1.json")
 
 
 def check_quicktype(work: Path) -> None:
     """Each struct that a schema contains has its own name in TypeScript."""
     for file in sorted((work / "api/types").iterdir()):
-        definitions = json.loads(file.read_text()).get("$defs", {})
-        structs = {name for name, schema in definitions.items() if "properties" in schema}
-        if not structs:
+        document = json.loads(file.read_text())
+        structs = {name for name, schema in document.get("$defs", {}).items() if "properties" in schema}
+        # quicktype gives the struct in a reply such as `Option<Job>` the name of that reply.
+        if not structs or "anyOf" in document:
             continue
         code = run(work, "quicktype", "--src-lang", "schema", "--lang", "ts", "--just-types", str(file))
         declared = set(re.findall(r"export (?:interface|type|enum) (\w+)", code))
@@ -56,7 +61,8 @@ def check_quicktype(work: Path) -> None:
 
 
 def check_datamodel_code_generator(work: Path) -> None:
-    run(work, "datamodel-codegen", "--input", "api/openapi.json", "--input-file-type", "openapi", "--output", "models.py")
+    options = ["--input-file-type", "openapi", "--use-title-as-name", "--output", "models.py"]
+    run(work, "datamodel-codegen", "--input", "api/openapi.json", *options)
     assert (work / "models.py").is_file()
     run(work, sys.executable, "-c", "import models; models.RpcCode('unavailable')")
 

@@ -51,7 +51,24 @@ fn text_of(html: &str) -> String {
     for part in body.split('<').skip(1) {
         let (tag, words) = part.split_once('>').unwrap();
         let name = tag.trim_start_matches('/').split(' ').next().unwrap();
-        let breaks = ["article", "dd", "div", "dt", "figcaption", "h1", "h2", "h3", "h4", "li", "p", "pre", "section", "summary", "tr", "td"];
+        let breaks = [
+            "article",
+            "dd",
+            "div",
+            "dt",
+            "figcaption",
+            "h1",
+            "h2",
+            "h3",
+            "h4",
+            "li",
+            "p",
+            "pre",
+            "section",
+            "summary",
+            "tr",
+            "td",
+        ];
         if breaks.contains(&name) {
             text.push('\n');
         }

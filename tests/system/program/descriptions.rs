@@ -46,9 +46,11 @@ async fn assert_same_description(program: PathBuf, mut machines: Machines) {
     }
 
     schema(&["export", "all"]).await;
-    for [old, new] in [[&url, "self"], ["self", &url], ["all/index.json", &url], ["all", "self"], ["api", &url]] {
-        let found = schema(&["diff", old, new, "--format", "line"]).await;
-        assert_eq!(found, (exit::SUCCESS, String::new()), "{old} and {new}");
+    for other in [&url, &format!("{url}/_schema/public"), "all/index.json", "all", "api"] {
+        for [old, new] in [[other, "self"], ["self", other]] {
+            let found = schema(&["diff", old, new, "--format", "line"]).await;
+            assert_eq!(found, (exit::SUCCESS, String::new()), "{old} and {new}");
+        }
     }
 
     std::fs::remove_file(directory.path().join("all/contract.json")).unwrap();

@@ -108,8 +108,7 @@ fn list(flat: Schema) -> Option<Kind> {
         return if is_fixed { Some(Kind::Tuple(array.prefix_items)) } else { None };
     }
     let items = array.items.unwrap_or_default();
-    let is_byte = items.types == [Type::Integer] && items.format.as_deref() == Some("uint8");
-    Some(if is_byte { Kind::Scalar(Element::ByteList) } else { Kind::List(items) })
+    Some(if items.is_byte() { Kind::Scalar(Element::ByteList) } else { Kind::List(items) })
 }
 
 /// An object with named fields, or a map. `None` if it is both, or has alternatives.

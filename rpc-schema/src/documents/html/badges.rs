@@ -2,7 +2,7 @@
 
 use super::escape;
 use crate::documents::keys::takes_key;
-use crate::documents::text::{call_option_badges, stream_badge};
+use crate::documents::text::call_option_badges;
 use crate::node_services::{is_for_admins, is_for_nodes};
 use crate::{Catalogue, Compat, Idempotency, MethodDescriptor, ServiceDescriptor};
 
@@ -40,7 +40,7 @@ impl Catalogue {
             Idempotency::ReadOnly => Badge::new("read", "read only"),
         }];
         if let Some(stream) = method.stream {
-            badges.push(Badge::new("stream", stream_badge(stream)));
+            badges.push(Badge::new("stream", if stream.resume.is_some() { "resumable stream" } else { "stream" }));
         }
         if self.takes_stream(method) {
             badges.push(Badge::new("stream", "takes a stream"));

@@ -84,6 +84,12 @@ impl Catalogue {
     }
 
     fn html_message(&self, class: &str, title: &str, message: &Message) -> String {
+        let is_empty = self.fields(message).is_some_and(|fields| fields.properties.is_empty() && !fields.is_open);
+        let is_plain = self.definitions()[&message.document].resolved(self.definitions()).alternatives.is_empty();
+        if is_empty && is_plain {
+            let none = "<p class=\"more\">None: an empty object.</p>";
+            return format!("<section class=\"message {class}\"><h4>{title}</h4>{none}</section>");
+        }
         let name = self.link_to_type(message);
         let fields = fields(&self.message_outline(message));
         format!("<section class=\"message {class}\"><h4>{title} {name}</h4>{fields}</section>")

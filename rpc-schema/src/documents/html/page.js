@@ -257,10 +257,10 @@ function addNestedTypes(root) {
     for (const name of names) {
       const article = document.getElementById(`type-${name}`);
       if (!article) continue;
-      const details = element("details", { className: "nested" }, element("summary", { textContent: name }));
+      const details = element("details", { className: "nested" }, element("summary", { textContent: `Details of ${name}` }));
       details.addEventListener("toggle", () => fillNestedType(details, article), { once: true });
       // A message that is only a type would otherwise show nothing but a name.
-      details.open = text.matches(".message > .whole > *");
+      details.open = text.matches(".message > .whole > *, .message > .branches > li > *");
       text.parentElement.append(details);
     }
   }

@@ -7,9 +7,11 @@ use super::text::{docstring, list, string};
 use super::types::Types;
 use super::{bytes, names};
 use crate::documents::keys::{keep_seconds, takes_key};
+use crate::documents::literal::{Syntax, literal, python, wrapped};
 use crate::documents::names::Names;
-use crate::documents::samples::{PYTHON, literal, wrapped};
 use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
+
+const PYTHON: Syntax = python(string);
 
 /// Which of the two clients is written.
 #[derive(Clone, Copy, PartialEq)]

@@ -4,7 +4,7 @@
 const LINE_MAX: usize = 120;
 
 /// A string literal.
-pub(in crate::documents) fn string(text: &str) -> String {
+pub(super) fn string(text: &str) -> String {
     format!("\"{}\"", escaped(text).replace('"', "\\\""))
 }
 

@@ -293,7 +293,7 @@ impl Field {
 
 /// The class that the runtime's `_encode` turns into a value of this schema.
 fn converted_class(flat: &Schema) -> Option<&'static str> {
-    let has_byte_items = flat.array.items.as_ref().is_some_and(|items| items.format.as_deref() == Some("uint8"));
+    let has_byte_items = flat.array.items.as_deref().is_some_and(Schema::is_byte);
     if has_byte_items || flat.string.content_encoding.as_deref() == Some("base64") {
         return Some("bytes");
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::WRITTEN;
+use crate::catalogue::WRITTEN;
 use crate::documents::keywords::{bound_integer, drop_nonstandard, for_each_schema};
 use crate::documents::names::{Names, document_names};
 use crate::references::{reachable, with_references};

@@ -1,17 +1,20 @@
-//! A JSON value as source code.
+//! Examples as source code.
+
+use std::collections::BTreeMap;
 
 use serde_json::{Number, Value};
 
-use crate::documents::python::string_literal;
-
 /// A list or an object whose parts are longer than this has each on a line of its own.
-const FLAT_LENGTH_MAX: usize = 44;
+const FLAT_LENGTH_MAX: usize = 36;
 
 /// The largest integer that JavaScript holds exactly in a `number`.
 const SAFE_INTEGER_MAX: u128 = (1 << 53) - 1;
 
+/// The expression that calls each method on a generated client, by the method's wire name.
+pub(super) type ExampleCalls = BTreeMap<&'static str, String>;
+
 /// How a language writes values.
-pub(in crate::documents) struct Syntax {
+pub(super) struct Syntax {
     /// The words for null, false and true.
     words: [&'static str; 3],
     text: fn(&str) -> String,
@@ -23,7 +26,7 @@ pub(in crate::documents) struct Syntax {
 }
 
 /// Within `serde_json::json!`.
-pub(in crate::documents) const RUST: Syntax = Syntax {
+pub(super) const RUST: Syntax = Syntax {
     words: ["null", "false", "true"],
     text: |text| format!("{text:?}"),
     key: |key| format!("{key:?}"),
@@ -37,16 +40,12 @@ pub(in crate::documents) const RUST: Syntax = Syntax {
     padding: " ",
 };
 
-pub(in crate::documents) const PYTHON: Syntax = Syntax {
-    words: ["None", "False", "True"],
-    text: string_literal,
-    key: string_literal,
-    number: Number::to_string,
-    indent: "    ",
-    padding: "",
-};
+/// Python, given its function for the literal of a text.
+pub(super) const fn python(text: fn(&str) -> String) -> Syntax {
+    Syntax { words: ["None", "False", "True"], text, key: text, number: Number::to_string, indent: "    ", padding: "" }
+}
 
-pub(in crate::documents) const TYPESCRIPT: Syntax = Syntax {
+pub(super) const TYPESCRIPT: Syntax = Syntax {
     words: ["null", "false", "true"],
     text: |text| Value::from(text).to_string(),
     key: |key| {
@@ -62,7 +61,7 @@ pub(in crate::documents) const TYPESCRIPT: Syntax = Syntax {
     padding: " ",
 };
 
-pub(in crate::documents) fn literal(value: &Value, syntax: &Syntax) -> String {
+pub(super) fn literal(value: &Value, syntax: &Syntax) -> String {
     let [null, no, yes] = syntax.words;
     match value {
         Value::Null => null.to_owned(),
@@ -84,7 +83,7 @@ pub(in crate::documents) fn literal(value: &Value, syntax: &Syntax) -> String {
 }
 
 /// What stands between the brackets of a list of `parts`: one line, or else one for each.
-pub(in crate::documents) fn wrapped(parts: &[String], syntax: &Syntax) -> String {
+pub(super) fn wrapped(parts: &[String], syntax: &Syntax) -> String {
     let flat = parts.join(", ");
     if flat.len() <= FLAT_LENGTH_MAX && !flat.contains('\n') {
         return flat;
@@ -99,6 +98,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    const PYTHON: Syntax = python(|text| Value::from(text).to_string());
 
     #[test]
     fn each_language_gets_its_own_words_numbers_and_texts() {
