@@ -98,7 +98,8 @@ fn a_type_that_reads_as_it_writes_is_one_document() {
             "version": {
               "type": "integer",
               "format": "uint64",
-              "minimum": 0
+              "minimum": 0,
+              "maximum": 18446744073709551615
             }
           },
           "required": [

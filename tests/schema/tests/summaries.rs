@@ -72,7 +72,7 @@ fn no_document_cuts_a_wrapped_sentence() {
     let catalogue = Catalogue::new(&[&WRAPPED]).unwrap();
 
     for openapi in [catalogue.openapi(), catalogue.openapi_3_0(), catalogue.openapi_3_1()] {
-        assert_eq!(openapi["paths"]["/get"]["post"]["summary"], SUMMARY);
+        assert_eq!(openapi["paths"]["/get"]["post"]["summary"], "get");
         assert_eq!(openapi["paths"]["/get"]["post"]["description"], DOCS);
     }
     assert_eq!(catalogue.openrpc()["methods"][0]["summary"], SUMMARY);

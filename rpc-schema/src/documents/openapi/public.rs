@@ -17,7 +17,7 @@ pub(super) fn in_public_form(mut document: Value) -> Value {
 }
 
 /// Linters warn of them, and generators make types that nobody needs.
-fn drop_unused_components(document: &mut Value) {
+pub(super) fn drop_unused_components(document: &mut Value) {
     let mut used = BTreeSet::new();
     let mut open = references_in(&mut document["paths"]);
     while let Some(reference) = open.pop() {

@@ -15,6 +15,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::public::drop_unused_components;
 use crate::Catalogue;
 use crate::references::subschemas_mut;
 use crate::schema::dedup;
@@ -41,6 +42,10 @@ impl Catalogue {
             for schema in schemas.values_mut() {
                 convert(schema);
             }
+        }
+        // A tuple that has become a list may have lost a reference.
+        if self.is_public {
+            drop_unused_components(&mut document);
         }
         document
     }

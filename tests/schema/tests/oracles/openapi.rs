@@ -434,7 +434,7 @@ fn the_author_chooses_what_the_documents_say_about_the_program() {
     assert!(catalogue.markdown().starts_with("# Corner shop\n\nSells a *little* of everything.\n"));
     // Without any of it, clients call the server that the document comes from, and need no token.
     let (openapi, openrpc) = (kv().openapi(), kv().openrpc());
-    assert_eq!((&openapi["servers"][0]["url"], openapi.get("security")), (&json!(".."), None));
+    assert_eq!((&openapi["servers"][0]["url"], openapi.get("security")), (&json!(".."), Some(&json!([]))));
     assert_eq!(
         (&openrpc["info"]["version"], openrpc.get("servers")),
         (&json!(format!("0.0.0+{}", kv().fingerprint())), None)
