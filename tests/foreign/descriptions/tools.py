@@ -52,8 +52,8 @@ def check_quicktype(work: Path) -> None:
     for file in sorted((work / "api/types").iterdir()):
         document = json.loads(file.read_text())
         structs = {name for name, schema in document.get("$defs", {}).items() if "properties" in schema}
-        # quicktype gives the struct in a reply such as `Option<Job>` the name of that reply.
-        if not structs or "anyOf" in document:
+        # quicktype gives the struct in a reply such as `Option<Job>` or `Vec<Job>` the name of that reply.
+        if not structs or "anyOf" in document or "items" in document:
             continue
         code = run(work, "quicktype", "--src-lang", "schema", "--lang", "ts", "--just-types", str(file))
         declared = set(re.findall(r"export (?:interface|type|enum) (\w+)", code))

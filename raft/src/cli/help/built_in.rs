@@ -62,6 +62,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("serve --check", "Check the settings, print them, and exit"),
     ("serve --peers", "All nodes of a new cluster, including this one"),
     ("serve --bootstrap", "Begin once a quorum of --peers is up. Only for the first start"),
+    ("serve --keep-quorum", "When asked to stop, wait until the others are a quorum"),
     ("serve --cert", "The certificate of this node"),
     ("serve --tokens", "Accept the bearer tokens in this file"),
     ("serve --client-auth", "Whether clients need certificates"),

@@ -215,7 +215,7 @@ async fn tokens(browser: Arc<Browser>) {
 
     // The page of the API has the same token, and its examples work as they are printed.
     let token = secured.add_token("grace", &["--admin"]).await;
-    browser.click("nav a[href='_schema/public/docs']").await;
+    browser.click("nav a[href='_schema/docs']").await;
     browser.until("document.querySelector('#token')?.value.startsWith('tw_')").await;
     browser.fill("#token", &token).await;
     let keys = ["put", "get", "range", "delete", "txn", "watch"];
