@@ -70,7 +70,6 @@ enum JobError {
     NotYours,
     /// The call failed.
     #[rpc(transparent)]
-    #[serde(skip)]
     Call(RpcError),
 }
 
