@@ -55,7 +55,8 @@ def check_quicktype(work: Path) -> None:
         # quicktype gives the struct in a reply such as `Option<Job>` or `Vec<Job>` the name of that reply.
         if not structs or "anyOf" in document or "items" in document:
             continue
-        code = run(work, "quicktype", "--src-lang", "schema", "--lang", "ts", "--just-types", str(file))
+        options = ["--src-lang", "schema", "--lang", "ts", "--acronym-style", "original", "--just-types"]
+        code = run(work, "quicktype", *options, str(file))
         declared = set(re.findall(r"export (?:interface|type|enum) (\w+)", code))
         assert structs <= declared, f"{file.name}: {structs - declared} are not among {declared}"
 
