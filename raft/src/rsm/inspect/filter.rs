@@ -177,7 +177,7 @@ fn field_at(json: &str, path: &[String]) -> Option<String> {
     field_at(child.get(), rest)
 }
 
-/// The order of two numbers, which is exact for integers. `None` if one of them is no number.
+/// Compares two numbers. Integers are compared exactly. Returns `None` if either text is not a number.
 fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
     if let (Ok(left), Ok(right)) = (left.parse::<u128>(), right.parse::<u128>()) {
         return Some(left.cmp(&right));
