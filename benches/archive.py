@@ -121,7 +121,7 @@ def measure_loss(store: str) -> None:
                     lost.kill()
                 lost_at = time.time()
             last = json.loads(run(store, "backup", "verify", archive, "--json"))["spans"][-1]["last"]["date"]
-            missing.append(lost_at - datetime.fromisoformat(last.replace("Z", "+00:00")).timestamp())
+            missing.append(lost_at - datetime.fromisoformat(last).timestamp())
     print(f"missing after all processes are lost: {min(missing):.1f} to {max(missing):.1f} s")
 
 

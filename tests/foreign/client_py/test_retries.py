@@ -154,7 +154,8 @@ def test_a_retry_has_all_items_and_nothing_is_sent_if_they_fail(nodes):
 
 
 def test_common_classes_are_converted_and_others_are_named(nodes):
-    nodes.call("counter.add", [uuid.UUID(int=1), datetime.datetime(2027, 1, 2, tzinfo=datetime.timezone.utc)])
+    utc = datetime.timezone.utc  # noqa: UP017, since Python 3.10 has no `datetime.UTC`
+    nodes.call("counter.add", [uuid.UUID(int=1), datetime.datetime(2027, 1, 2, tzinfo=utc)])
     assert nodes.sent[0].content == b'["00000000-0000-0000-0000-000000000001","2027-01-02T00:00:00+00:00"]'
     with pytest.raises(TypeError, match="counter.add cannot send a value of the type bytes"):
         nodes.call("counter.add", b"no field takes bytes")
