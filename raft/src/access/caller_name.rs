@@ -32,7 +32,6 @@ pub(crate) fn current(cluster: &str) -> Option<String> {
 }
 
 /// The same in a test, which has no cluster and so no certificates. Only a layer can have recognized the caller.
-#[cfg(feature = "testing")]
 pub(crate) fn current_without_cluster() -> Option<String> {
     current("")
 }
