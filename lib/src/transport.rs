@@ -13,6 +13,8 @@
 #[cfg(feature = "client")]
 mod coalesce;
 #[cfg(feature = "client")]
+mod connecting;
+#[cfg(feature = "client")]
 mod dns;
 #[cfg(feature = "testing")]
 mod faulty;
@@ -28,6 +30,8 @@ mod interface;
 mod items;
 #[cfg(feature = "client")]
 mod lines;
+#[cfg(feature = "client")]
+mod plain_client;
 #[cfg(feature = "client")]
 pub(crate) mod receive;
 #[cfg(feature = "client")]

@@ -7,10 +7,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
+use hyper_util::client::legacy::connect::dns;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::{Notify, Semaphore};
+use tower_service::Service;
 
 use crate::log::Excerpt;
 use crate::sync::Mutex;
@@ -32,12 +36,29 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 const LOOKUPS_MAX: usize = 512;
 
 /// The resolver of all HTTP clients.
+#[derive(Clone)]
 pub(super) struct Resolver;
 
 impl Resolve for Resolver {
     fn resolve(&self, name: Name) -> Resolving {
         let host = Host::named(name.as_str());
         Box::pin(async move { Ok(Box::new(host.addresses().await?.into_iter()) as Addrs) })
+    }
+}
+
+/// The same for the client below reqwest.
+impl Service<dns::Name> for Resolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = String;
+    type Future = BoxFuture<'static, Result<Self::Response, String>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), String>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: dns::Name) -> Self::Future {
+        let host = Host::named(name.as_str());
+        Box::pin(async move { Ok(host.addresses().await?.into_iter()) })
     }
 }
 

@@ -2,34 +2,26 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use reqwest::redirect::Policy;
 use reqwest::{Body, Client, ClientBuilder, Method, Request, Response, Url};
 use tokio::time::Instant;
 
+use super::connecting::{CONNECT_TIMEOUT, IDLE_TIMEOUT, KEEPALIVE, KEEPALIVE_PROBES};
 use super::dns::Resolver;
 use super::items::ItemsBody;
 use super::lines;
+use super::plain_client::PlainClient;
 use super::receive::{connection_error, read_body};
 use crate::call::{Call, FAREWELL, TIMEOUT_MS, TIMEOUT_MS_MAX};
 use crate::error::{Code, RpcError, RpcResult};
 use crate::idempotency::IDEMPOTENT_REPLAYED;
 use crate::log::Excerpt;
 use crate::sync::Mutex;
-
-/// How long it may take to open a connection.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long an idle connection is kept. It is shorter than a server's idle timeout, so that no request is sent on a
-/// connection that the server is just closing.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// A server that does not even acknowledge packets for this long, and then for a few probes, is gone.
-const KEEPALIVE: Duration = Duration::from_secs(10);
-const KEEPALIVE_PROBES: u32 = 2;
 
 /// How many method URLs are cached. Callers may make up method names without end.
 const CACHED_URLS_MAX: usize = 1_024;
@@ -46,14 +38,23 @@ const JSON: &str = "application/json";
 pub(super) struct HttpClient {
     /// An invalid URL is kept as an error, which every call returns: the constructors of clients cannot fail.
     target: Result<(Connector, Url), RpcError>,
-    urls: Mutex<HashMap<String, Url>>,
+    /// Sends the requests without streams, if the URL and the settings need nothing more.
+    plain: Option<PlainClient>,
+    urls: Mutex<HashMap<String, Arc<MethodUrl>>>,
+}
+
+/// The URL of a path, in the forms of both clients.
+struct MethodUrl {
+    url: Url,
+    /// `None` if it is too long for HTTP, which reqwest then reports.
+    uri: Option<Uri>,
 }
 
 /// What carries the requests.
 enum Connector {
     Sockets(Client),
     #[cfg(all(any(test, feature = "testing"), feature = "server"))]
-    Network(std::sync::Arc<dyn crate::network::Network>),
+    Network(Arc<dyn crate::network::Network>),
 }
 
 impl Connector {
@@ -68,7 +69,8 @@ impl Connector {
 
 impl HttpClient {
     pub(super) fn new(url: &str) -> Self {
-        Self::with_target(connect(url))
+        let is_plain = parse(url).is_ok_and(|address| address.is_plain());
+        Self { plain: is_plain.then(PlainClient::new), ..Self::with_target(connect(url)) }
     }
 
     /// A client that sends its requests with `client`.
@@ -84,14 +86,14 @@ impl HttpClient {
     }
 
     fn with_target(target: Result<(Connector, Url), RpcError>) -> Self {
-        Self { target: target.map_err(RpcError::not_executed), urls: Mutex::default() }
+        Self { target: target.map_err(RpcError::not_executed), plain: None, urls: Mutex::default() }
     }
 
     /// A client whose requests a test carries itself.
     #[cfg(all(any(test, feature = "testing"), feature = "server"))]
-    pub(super) fn with_network(network: std::sync::Arc<dyn crate::network::Network>) -> Self {
+    pub(super) fn with_network(network: Arc<dyn crate::network::Network>) -> Self {
         let base = Url::parse("http://network.test/").expect("a constant URL is valid");
-        Self { target: Ok((Connector::Network(network), base)), urls: Mutex::default() }
+        Self::with_target(Ok((Connector::Network(network), base)))
     }
 
     /// Sends one call as `POST /{method}` and returns its reply of at most `max_reply_bytes`.
@@ -136,7 +138,16 @@ impl HttpClient {
         headers: &HeaderMap,
         deadline: Option<Instant>,
     ) -> RpcResult<Response> {
-        self.post_as(path, (JSON, body.into()), headers, deadline).await
+        let (_, base) = self.target.as_ref().map_err(Clone::clone)?;
+        if let Some(plain) = &self.plain
+            && !plain.was_redirected()
+            && let MethodUrl { url, uri: Some(uri) } = &*self.url(base, path)
+            && let Some(response) = plain.post(url, uri, request_headers(headers, JSON, deadline), body.clone()).await?
+        {
+            return Ok(response);
+        }
+        // Boxed, or each call would carry room for both requests.
+        Box::pin(self.post_as(path, (JSON, body.into()), headers, deadline)).await
     }
 
     /// Posts a body of the given content type to `path`, and tells the server how much time is left until `deadline`.
@@ -149,17 +160,8 @@ impl HttpClient {
         deadline: Option<Instant>,
     ) -> RpcResult<Response> {
         let (connector, base) = self.target.as_ref().map_err(Clone::clone)?;
-        let mut request = Request::new(Method::POST, self.url(base, path));
-        *request.headers_mut() = headers.clone();
-        request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-        // Asks the server to write an error response before it closes this connection between two requests. A request
-        // that is on its way just then is thus known not to have been executed.
-        request.headers_mut().entry(header::CONNECTION).or_insert_with(|| FAREWELL.clone());
-        if let Some(deadline) = deadline {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(TIMEOUT_MS_MAX);
-            request.headers_mut().insert(TIMEOUT_MS.clone(), HeaderValue::from(left_ms));
-        }
+        let mut request = Request::new(Method::POST, self.url(base, path).url.clone());
+        *request.headers_mut() = request_headers(headers, content_type, deadline);
         *request.body_mut() = Some(body);
         connector.execute(request).await
     }
@@ -174,7 +176,7 @@ impl HttpClient {
     }
 
     /// The URL for a path. URLs are cached, because building one costs more than the rest of a request.
-    fn url(&self, base: &Url, path: &str) -> Url {
+    fn url(&self, base: &Url, path: &str) -> Arc<MethodUrl> {
         let mut urls = self.urls.lock();
         if let Some(url) = urls.get(path) {
             return url.clone();
@@ -184,11 +186,33 @@ impl HttpClient {
         if !path.is_empty() {
             url.set_path(&format!("{}/{path}", base.path().trim_end_matches('/')));
         }
+        let url = Arc::new(MethodUrl { uri: url.as_str().parse().ok(), url });
         if urls.len() < CACHED_URLS_MAX {
             urls.insert(path.to_owned(), url.clone());
         }
         url
     }
+}
+
+/// The headers of a `POST`, which tell the server how much time is left until `deadline`.
+fn request_headers(of_call: &HeaderMap, content_type: &'static str, deadline: Option<Instant>) -> HeaderMap {
+    /// Room for the headers below, and for those that the HTTP client adds.
+    const ADDED_HEADERS: usize = 6;
+
+    let mut headers = HeaderMap::with_capacity(of_call.len() + ADDED_HEADERS);
+    for (name, value) in of_call {
+        headers.append(name, value.clone());
+    }
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    // Asks the server to write an error response before it closes this connection between two requests. A request that
+    // is on its way just then is thus known not to have been executed.
+    headers.entry(header::CONNECTION).or_insert_with(|| FAREWELL.clone());
+    if let Some(deadline) = deadline {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(TIMEOUT_MS_MAX);
+        headers.insert(TIMEOUT_MS.clone(), HeaderValue::from(left_ms));
+    }
+    headers
 }
 
 /// Where a server is.
@@ -197,6 +221,14 @@ struct Address {
     base: Url,
     /// The Unix socket that leads to the server, if there is one.
     socket: Option<PathBuf>,
+}
+
+impl Address {
+    /// Whether it needs nothing but HTTP over TCP.
+    fn is_plain(&self) -> bool {
+        let has_credentials = !self.base.username().is_empty() || self.base.password().is_some();
+        self.base.scheme() == "http" && self.socket.is_none() && !has_credentials
+    }
 }
 
 /// Reads the URL of a server: `http://..`, `https://..` or `unix:PATH`.

@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use crate::error::{Code, Executed, RpcError, RpcResult};
 use crate::log::{Excerpt, with_causes};
-use crate::transport::http_client::CONNECT_TIMEOUT;
+use crate::transport::connecting::CONNECT_TIMEOUT;
 use crate::transport::items::ItemsBody;
 use crate::transport::receive::{is_refused_by_alert, with_advice};
 
