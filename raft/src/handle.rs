@@ -18,7 +18,7 @@ use crate::driver::{APPLY_BATCHES_MAX, DiskWatch, Driver, Inbound, Inbox, Parts,
 use crate::error::{ChangeError, FatalError, RaftError};
 use crate::inbound::{OwnedCheck, RaftService, Reporter, ServiceParts};
 use crate::outbound::PeerTransport;
-use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
+use crate::services::raft::{Command, Entry, Index, Membership, NodeId, Payload, RaftServer, Term};
 use crate::shared::batched_oneshot::Answer;
 use crate::shared::contacts::Contacts;
 use crate::shared::loading::Loading;
@@ -78,7 +78,11 @@ impl fmt::Debug for RaftHandle {
 }
 
 /// The committed entries of a node, in order and each once. A snapshot replaces entries that the log no longer has.
-pub struct ApplyStream(mpsc::Receiver<Committed>);
+pub struct ApplyStream {
+    batches: mpsc::Receiver<Committed>,
+    /// A snapshot that was taken from `batches` in the search for entries. It comes next.
+    held_back: Option<Committed>,
+}
 
 impl fmt::Debug for ApplyStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -89,7 +93,21 @@ impl fmt::Debug for ApplyStream {
 impl ApplyStream {
     /// The next batch, or `None` once the node has stopped.
     pub async fn next(&mut self) -> Option<Committed> {
-        self.0.recv().await
+        if let Some(snapshot) = self.held_back.take() {
+            return Some(snapshot);
+        }
+        self.batches.recv().await
+    }
+
+    /// The next batch, if it has entries and is already waiting.
+    pub(crate) fn take_waiting_entries(&mut self) -> Option<Vec<Entry>> {
+        match self.held_back.take().or_else(|| self.batches.try_recv().ok())? {
+            Committed::Entries { entries, .. } => Some(entries),
+            snapshot @ Committed::Snapshot(_) => {
+                self.held_back = Some(snapshot);
+                None
+            }
+        }
     }
 }
 
@@ -176,7 +194,7 @@ impl RaftHandle {
             disk_watch,
             metrics,
         };
-        Ok((Arc::new(raft), ApplyStream(applied)))
+        Ok((Arc::new(raft), ApplyStream { batches: applied, held_back: None }))
     }
 
     /// The id of this node.

@@ -3,6 +3,7 @@
 //! A row is looked up in three layers: the table's current changes (`raw`), changes that were frozen for a checkpoint
 //! or a backup (`layers`), and the base on disk (`base`). Commands write only to the first. Frozen changes that outgrow
 //! the memory go to a fork of the base (`forks`). A node finds the tables of its state through serde (`serde_context`).
+//! While the disk is slow, other threads bring the rows of waiting calls into the cache (`read_ahead`).
 //!
 //! A checkpoint is a snapshot whose file holds the frozen changes in place of all rows. That file is the only commit
 //! point. Once it is durable, a flush writes the changes into the base. A start that finds the base behind takes them
@@ -24,14 +25,17 @@ mod forks;
 mod frozen;
 mod gaps;
 mod header;
+pub(crate) mod key_encoding;
 mod key_kind;
 pub(crate) mod key_parsers;
 mod key_range;
 mod layers;
+mod lookup;
 mod memory;
 mod merge;
 pub(crate) mod meter;
 mod raw;
+pub(crate) mod read_ahead;
 mod row_type;
 mod saved;
 pub(crate) mod serde_context;

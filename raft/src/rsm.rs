@@ -61,6 +61,7 @@ use self::apply::replay::{new_row_store, open_base};
 use self::apply::transfers::Transfers;
 use self::apply::{Applier, Start, StopRequest};
 use self::calls::memory::InFlightRoom;
+use self::calls::rows::SlowQueries;
 use self::large::LargeAnswers;
 use self::leader::LeaderTasks;
 use self::log::calendar::system_ms;
@@ -123,6 +124,8 @@ pub(crate) use state::playback;
 #[cfg(feature = "cli")]
 pub(crate) use state::rerun;
 pub(crate) use state::run::silence_tracing;
+#[cfg(feature = "cli")]
+pub(crate) use state::upcoming::Upcoming;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
 
@@ -145,6 +148,7 @@ pub(crate) struct DynRsm {
     stalled_commands: tokio::sync::Mutex<()>,
     in_flight_room: InFlightRoom,
     large: LargeAnswers,
+    slow_queries: SlowQueries,
     /// Held while a page of rows is read for an operator.
     inspections: Arc<tokio::sync::Mutex<()>>,
     /// The secret from which this node derives the names of new sessions.
@@ -232,6 +236,7 @@ impl DynRsm {
             stalled_commands: tokio::sync::Mutex::default(),
             in_flight_room: InFlightRoom::default(),
             large: LargeAnswers::default(),
+            slow_queries: SlowQueries::default(),
             inspections: Arc::default(),
             session_secret: (fastrand::u64(..), fastrand::u64(..)),
             stops,

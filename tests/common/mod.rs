@@ -17,6 +17,7 @@ pub(crate) mod permit;
 pub(crate) mod proxy;
 pub(crate) mod script;
 pub(crate) mod shaper;
+pub(crate) mod slow_disk;
 
 use std::process::Stdio;
 use std::time::Duration;

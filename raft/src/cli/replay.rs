@@ -88,10 +88,16 @@ fn play_segments(archive: &Archive, start: Index, playback: &mut Playback) -> Re
             return Err(Failure::new(format!("{obstacle}. Begin at a later backup with --since")));
         }
         progress.suspend(|| load_file(playback, base, survey.aborted))?;
-        archive.play(segment.after, segment.last.min(survey.settled.revision), &progress, |index, entry| {
-            calls += u64::from(playback.apply(index, entry).map_err(Failure::new)?.is_some());
-            Ok(())
-        })?;
+        archive.play(
+            segment.after,
+            segment.last.min(survey.settled.revision),
+            &progress,
+            |index, entry, upcoming| {
+                playback.read_rows_ahead(index, upcoming);
+                calls += u64::from(playback.apply(index, entry).map_err(Failure::new)?.is_some());
+                Ok(())
+            },
+        )?;
     }
     Ok(calls)
 }

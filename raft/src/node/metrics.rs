@@ -16,6 +16,7 @@ use traitwire::sync::Mutex;
 use super::DynNode;
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
+use crate::rows::read_ahead::ReadCosts;
 use crate::services::raft::NodeId;
 use crate::services::rsm::VersionInfo;
 use crate::shared::problems::MachineProblem;
@@ -98,6 +99,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
     register_sizes(node, registry);
     register_counters(node, registry);
+    register_row_reads(node, registry);
 }
 
 /// Adds the sizes of the state and of its parts, and their limits.
@@ -144,6 +146,23 @@ fn register_counters(node: &Arc<DynNode>, registry: &mut Registry) {
         node.rsm.raft().problems().damage_count()
     });
     counter("proposals_applied", "Entries of the log that are a part of the state", |node| node.rsm.applied_index());
+}
+
+/// Adds what reading the rows of tables has cost.
+fn register_row_reads(node: &Arc<DynNode>, registry: &mut Registry) {
+    let mut counter = |name: &str, help: &str, read: fn(ReadCosts) -> f64| {
+        let node = node.clone();
+        registry.register(name, help, Reading::counter(move || read(node.rsm.read_ahead().costs())));
+    };
+    counter("table_blocking_read_seconds", "Time in which a call has read rows, and all others have waited", |costs| {
+        costs.blocking.as_secs_f64()
+    });
+    counter("table_wait_seconds", "Time that calls have waited for rows that were read ahead, added up", |costs| {
+        costs.waited.as_secs_f64()
+    });
+    counter("table_rows_read_ahead", "Rows that were read before their calls ran", |costs| {
+        count(costs.rows_read_ahead)
+    });
 }
 
 /// The versions of each service.

@@ -122,9 +122,9 @@ impl ReplicaService {
     /// Runs a query on the state of this node as it is. The caller makes sure that it is recent enough.
     async fn answer(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
         let look = |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
-        // `(name, args)` only identifies the query, so that another thread can encode an answer that was large last
-        // time. The `?` takes the node's error. The flattened ones are those of an invalid call and of the method.
-        self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
+        // `None` says that it is in no batch. The `?` takes the node's error. The flattened ones are those of an
+        // invalid call and of the method.
+        self.rsm.answer(&(name, args), None, look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
     }
 
     /// Answers a query from the state of this node, which may be behind. Fails if the node has no state yet, or has a

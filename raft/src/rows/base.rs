@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::damage::FileVerifier;
 use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
+use super::lookup::Lookup;
 use super::merge::Layer;
 use super::stream::{TableChange, require};
 use crate::services::raft::Index;
@@ -78,6 +79,16 @@ pub(super) trait BaseView: Send + Sync {
     /// Iterates forward over a whole table, for a caller that reads all of it.
     fn iter_all(self: Arc<Self>, table: TableId) -> Layer {
         self.iter(table, &KeyRange::all(), Direction::Forward)
+    }
+
+    /// Brings what a lookup reads first into the cache, if there is one. Of a large row, that is only its beginning.
+    fn warm(&self, _lookup: &Lookup) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// About how much one row brings into that cache, at most.
+    fn block_bytes(&self) -> u64 {
+        0
     }
 
     /// The size of the files, including overwritten and removed rows.

@@ -3,7 +3,7 @@
 /// A key or a value. Clones share the bytes, and short ones need no allocation.
 pub(crate) type Bytes = byteview::ByteView;
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Direction {
     /// From the lowest key to the highest.
     Forward,

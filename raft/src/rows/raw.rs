@@ -19,6 +19,7 @@ use super::changes::Changes;
 use super::gaps::Gaps;
 use super::header::{SavedGap, TableId, TableInfo};
 use super::key_range::{Bytes, Direction, KeyRange};
+use super::lookup::Lookup;
 use super::merge::{Change, Layer, LayerIter, merge};
 use super::meter::{self, CHANGE_OVERHEAD_BYTES};
 use super::store::RowStore;
@@ -231,6 +232,9 @@ fn row_totals(key: &[u8], value: Option<&[u8]>, hashes: RowHashes) -> Totals {
 
 impl Inner {
     fn get(&mut self, key: &Bytes) -> Option<Bytes> {
+        if let Some(stored) = &self.stored {
+            stored.store.read_ahead.note_lookup(|| Lookup::row(stored.id, key));
+        }
         if let Some(value) = self.current.get(key) {
             return value.clone();
         }
@@ -256,6 +260,14 @@ impl Inner {
         // A merge takes its layers newest first, and the current changes are the newest.
         layers.insert(0, self.current.clone().layer(range.clone(), direction));
         merge(layers, direction)
+    }
+
+    /// The first change of a new merge over a range. That step is the one that seeks in the files.
+    fn first_change(&self, merged: &mut LayerIter, range: &KeyRange, direction: Direction) -> Option<Change> {
+        let Some(stored) = &self.stored else { return self.next_change(merged) };
+        let read_ahead = &stored.store.read_ahead;
+        read_ahead.note_lookup(|| Lookup::scan(stored.id, range, direction));
+        read_ahead.time_read(|| self.next_change(merged))
     }
 
     /// The next change of a merge of this table's layers. Unwinds if the base cannot be read.

@@ -12,6 +12,7 @@ use super::header::{TableId, TablesHeader};
 use super::key_range::{Bytes, Direction, KeyRange};
 use super::layers::{FrozenLayers, Loaded, load_rows};
 use super::merge::Layer;
+use super::read_ahead::{Basis, Call, Plan, ReadAhead};
 use super::row_type::RowTypes;
 use super::saved::SavedRows;
 use super::stream::read_rows;
@@ -37,6 +38,7 @@ pub(crate) struct RowStore {
     /// The types of the tables that the last freeze or restore has found.
     pub(crate) row_types: Mutex<RowTypes>,
     replacement_count: AtomicU64,
+    pub(crate) read_ahead: ReadAhead,
 }
 
 /// All that is below the current changes. A clone shares the rows.
@@ -73,6 +75,7 @@ impl RowStore {
     /// A store without rows. It touches the backend only when it first opens or creates a base.
     pub(crate) fn new(backend: Backend) -> Arc<Self> {
         Arc::new(Self {
+            read_ahead: ReadAhead::new(&backend),
             backend,
             lower: Mutex::default(),
             former: Mutex::default(),
@@ -104,7 +107,17 @@ impl RowStore {
             return Ok(value);
         }
         let Some(view) = view else { return Ok(None) };
-        view.get(table, key)
+        self.read_ahead.time_read(|| view.get(table, key))
+    }
+
+    /// Predicts which rows of the base the next calls will read. `None` stands for a call that cannot be predicted.
+    pub(crate) fn plan_reads<'a>(&self, calls: impl Iterator<Item = Option<Call<'a>>>) -> Plan {
+        self.read_ahead.plan(self.base().as_deref(), calls)
+    }
+
+    /// Whether a plan with this basis would still be made the same way.
+    pub(crate) fn is_current(&self, basis: Basis) -> bool {
+        basis == self.read_ahead.basis(self.base().as_deref())
     }
 
     /// An iterator over a key range for each lower layer of a table, newest first.
@@ -277,6 +290,7 @@ impl RowStore {
     /// Refuses further writes, and waits until nothing writes to the directory, so that another node can open it.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
+        self.read_ahead.close();
         // A flush may hold `writing` while it waits for compactions. Closing the base ends that wait.
         self.close_base();
         let _writing = self.writing.lock();

@@ -2,15 +2,16 @@
 //!
 //! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there. Between entries, it takes
-//! snapshots (`snapshotter`, `save`), keeps changed rows within their memory (`spill`), and keeps the applied marker up
-//! to date (`marker`). `replay` and `start` have what comes before the task, and `own_log` what it does without a
-//! leader.
+//! snapshots (`snapshotter`, `save`), waits for a slow disk (`rows`), keeps changed rows within their memory (`spill`),
+//! and keeps the applied marker up to date (`marker`). `replay` and `start` have what comes before the task, and
+//! `own_log` what it does without a leader.
 
 pub(super) mod marker;
 mod own_log;
 mod publish;
 mod rebuild;
 pub(super) mod replay;
+mod rows;
 mod save;
 mod snapshotter;
 mod spill;
@@ -204,7 +205,10 @@ impl Applier {
                     self.raft.problems().set(self.raft.id(), MachineProblem::RefusedSnapshot, None);
                     match committed {
                         None => return Ok(()),
-                        Some(Committed::Entries { first, entries }) => self.on_entries(first, &entries).await?,
+                        Some(Committed::Entries { first, mut entries }) => {
+                            self.join_waiting_entries(&mut entries, &mut stream);
+                            self.on_entries(first, &entries).await?;
+                        }
                         Some(Committed::Snapshot(meta)) => self.on_snapshot(meta.last_index).await?,
                     }
                 }
@@ -311,10 +315,11 @@ impl Applier {
                 self.recovery.abandon();
                 return Ok(());
             }
-            let end = entries.len().min(done + TURN_ENTRIES);
-            let unprepared = &entries[done + prepared.len()..end];
-            prepared.extend(unprepared.iter().map(PreparedEntry::new));
-            let entry_count = self.take_turn(first + done as u64, &prepared)?;
+            let next = first + done as u64;
+            let ready_count = self.wait_for_rows(next, &entries[done..]).await.min(TURN_ENTRIES);
+            let unprepared = entries[done..done + ready_count].iter().skip(prepared.len());
+            prepared.extend(unprepared.map(PreparedEntry::new));
+            let entry_count = self.take_turn(next, &prepared[..ready_count])?;
             prepared.drain(..entry_count);
             done += entry_count;
             self.persist_progress();

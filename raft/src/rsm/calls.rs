@@ -8,4 +8,5 @@ pub(super) mod limits;
 pub(super) mod memory;
 mod queries;
 mod reads;
+pub(super) mod rows;
 pub(super) mod submit;

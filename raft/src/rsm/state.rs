@@ -23,6 +23,7 @@ pub(super) mod run;
 pub(super) mod sessions;
 pub(super) mod snapshot;
 mod time;
+pub(crate) mod upcoming;
 pub(super) mod upgrades;
 
 use std::collections::BTreeSet;
@@ -43,6 +44,7 @@ use self::pauses::Pauses;
 use self::run::KeyedCommand;
 use self::sessions::{NewSession, SessionNames, Sessions};
 use self::snapshot::RestoredSnapshot;
+use self::upcoming::Planned;
 use self::upgrades::FailedUpgrade;
 use super::checks::tracker::DigestTracker;
 use super::effects::Effects;
@@ -95,6 +97,7 @@ pub(super) struct AppliedState {
     pub(super) handles: StateHandles,
     pub(super) restored: RestoredSnapshot,
     pub(super) lookahead: Lookahead,
+    planned: Option<Planned>,
     /// The name of the cluster, by which queries recognize their callers.
     pub(super) cluster: Option<Arc<str>>,
 }
@@ -217,6 +220,7 @@ impl AppliedState {
             handles,
             restored: RestoredSnapshot::default(),
             lookahead: Lookahead { skipped, ..Lookahead::default() },
+            planned: None,
             row_growth: Growth::default(),
             changed_row_bytes: 0,
             cluster: None,

@@ -1,10 +1,6 @@
-//! Keys, as bytes that sort as the keys do. No key's bytes begin with those of another, or with 0x00 or 0xff.
+//! What can be the key of a table, and how each type is put together from the parts in `rows::key_encoding`.
 //!
-//! - An integer is a byte for its sign and length, and then its significant bytes. So its type can be widened.
-//! - A text is 0x02, its bytes with 0xff after each zero, and two zeros. Bytes are written like a text.
-//! - A UUID is 0x03 and its 16 bytes.
-//! - A tuple or a struct is its parts in turn, and `Reverse` inverts all bits. A variant begins with its discriminant.
-//!
+//! A tuple or a struct is its parts in turn, and `Reverse` inverts all bits. A variant begins with its discriminant.
 //! These bytes are stored, so the encoding must never change.
 
 mod parts;
@@ -14,19 +10,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 pub use self::parts::{HasParts, HasPrefix, StartsWithParts};
-
-/// The first byte of zero. That of other numbers is above or below it by their length.
-const ZERO: u8 = 0x80;
-
-/// The first byte of a text.
-const TEXT: u8 = 0x02;
-
-/// The first byte of a UUID.
-const UUID: u8 = 0x03;
-
-/// Within a text, a zero is followed by one of these. The end sorts lower, so a text comes before any longer one.
-const TEXT_END: u8 = 0x00;
-const ESCAPED_ZERO: u8 = 0xff;
+use crate::rows::key_encoding::{
+    Integer, begin_text, invert, read_integer, read_text, read_uuid, starts_with_text, write_integer, write_text,
+};
 
 /// What can be the key of a table: integers, `bool`, `char`, `Duration`, strings and bytes, and tuples, `Option` and
 /// [`Reverse`] of keys. The features `uuid` and `chrono` add the types of those crates.
@@ -130,42 +116,6 @@ impl<T: CustomKey> Key for T {
     }
 }
 
-/// A value of any integer type. Neither `u128` nor `i128` holds them all.
-#[derive(Clone, Copy)]
-enum Integer {
-    NonNegative(u128),
-    Negative(i128),
-}
-
-/// Appends [`ZERO`] plus the number of significant bytes, and then those: 300 is `82 01 2c`.
-///
-/// A negative number is written as its complement with all bits inverted, so a lower number sorts first. The complement
-/// of -300 is 299, or `82 01 2b`, which gives `7d fe d4`.
-fn write_integer(integer: Integer, bytes: &mut Vec<u8>) {
-    let (magnitude, inversion_mask) = match integer {
-        Integer::NonNegative(number) => (number, 0x00),
-        Integer::Negative(number) => (!number.cast_unsigned(), 0xff),
-    };
-    let leading_zero_bytes = magnitude.leading_zeros() as usize / 8;
-    let digits = &magnitude.to_be_bytes()[leading_zero_bytes..];
-    let first = ZERO + digits.len() as u8;
-    bytes.push(first ^ inversion_mask);
-    bytes.extend(digits.iter().map(|digit| digit ^ inversion_mask));
-}
-
-/// The inverse of [`write_integer`]. `None` if the bytes end too early.
-fn read_integer(bytes: &mut &[u8]) -> Option<Integer> {
-    let first = *bytes.split_off_first()?;
-    let is_negative = first < ZERO;
-    let inversion_mask = if is_negative { 0xff } else { 0x00 };
-    // The first byte is `ZERO` plus the number of bytes that follow. All bytes of a negative number are inverted, and
-    // then give its complement.
-    let digit_count = usize::from((first ^ inversion_mask) - ZERO);
-    let digits = bytes.split_off(..digit_count)?;
-    let magnitude = digits.iter().fold(0, |number, digit| number << 8 | u128::from(digit ^ inversion_mask));
-    Some(if is_negative { Integer::Negative(!magnitude.cast_signed()) } else { Integer::NonNegative(magnitude) })
-}
-
 macro_rules! integers {
     ($($type:ty),*) => {
         $(impl Key for $type {
@@ -205,41 +155,6 @@ impl CustomKey for bool {
     }
 }
 
-/// Appends a text without its end, and with [`ESCAPED_ZERO`] after each zero: `61 00 62` becomes `02 61 00 ff 62`. All
-/// encoded texts that have it as a prefix begin with these bytes.
-fn begin_text(text: &[u8], bytes: &mut Vec<u8>) {
-    bytes.push(TEXT);
-    for part in text.split_inclusive(|byte| *byte == 0) {
-        bytes.extend_from_slice(part);
-        if part.ends_with(&[0]) {
-            bytes.push(ESCAPED_ZERO);
-        }
-    }
-}
-
-/// Decodes a text, and advances `bytes` past its end. `None` if they do not begin with a complete text.
-fn read_text(bytes: &mut &[u8]) -> Option<Vec<u8>> {
-    let mut text = Vec::new();
-    *bytes = bytes.strip_prefix(&[TEXT])?;
-    loop {
-        let next_zero = memchr::memchr(0, bytes)?;
-        text.extend_from_slice(bytes.split_off(..next_zero)?);
-        // A zero is followed by `TEXT_END`, or by `ESCAPED_ZERO` if it is a part of the text.
-        let zero_and_next = bytes.split_off(..2)?;
-        if zero_and_next == [0, TEXT_END] {
-            return Some(text);
-        }
-        text.push(0);
-    }
-}
-
-/// Decodes a UUID, and advances `bytes` past it. `None` if they do not begin with one.
-fn read_uuid(bytes: &mut &[u8]) -> Option<[u8; 16]> {
-    let (uuid, rest) = bytes.strip_prefix(&[UUID])?.split_first_chunk()?;
-    *bytes = rest;
-    Some(*uuid)
-}
-
 /// Shows an encoded key in a message, such as `("ada", 300)`, without knowing its type. A reversed number shows as its
 /// complement.
 pub(super) fn describe(mut bytes: &[u8]) -> String {
@@ -252,7 +167,7 @@ pub(super) fn describe(mut bytes: &[u8]) -> String {
 
 /// Decodes and shows one text, UUID or integer. `None` at the end, or if the bytes are none of those.
 fn describe_next_part(bytes: &mut &[u8]) -> Option<String> {
-    if *bytes.first()? == TEXT {
+    if starts_with_text(bytes) {
         let text = read_text(bytes)?;
         return Some(format!("{:?}", String::from_utf8_lossy(&text)));
     }
@@ -268,8 +183,7 @@ fn describe_next_part(bytes: &mut &[u8]) -> Option<String> {
 
 impl Key for [u8] {
     fn write_key(&self, bytes: &mut Vec<u8>) {
-        begin_text(self, bytes);
-        bytes.extend([0, TEXT_END]);
+        write_text(self, bytes);
     }
 }
 
@@ -317,9 +231,7 @@ impl<K: Key> Key for Reverse<K> {
     fn write_key(&self, bytes: &mut Vec<u8>) {
         let start = bytes.len();
         self.0.write_key(bytes);
-        for byte in &mut bytes[start..] {
-            *byte = !*byte;
-        }
+        invert(&mut bytes[start..]);
     }
 
     fn read_key(bytes: &mut &[u8]) -> Option<Self> {

@@ -2,11 +2,13 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tokio::process::Command;
 
 use super::{Machines, binary};
 use crate::common::process::{ServerProcess, example, new_command, traitwire};
+use crate::common::slow_disk::SlowDisk;
 
 /// What a machine runs.
 #[derive(Clone, Debug)]
@@ -17,6 +19,8 @@ pub(crate) enum Program {
     LimitedStore(usize),
     /// `serve` of the binary at this path, with at most this many bytes of memory.
     Small(PathBuf, u64),
+    /// The same with its rows on a slow disk.
+    OnSlowDisk(PathBuf, u64, Arc<SlowDisk>),
     /// The example `raft_log`.
     RaftLog,
     /// An example that has the command line of a node.
@@ -43,6 +47,17 @@ impl CommandLine {
         Self { binary: "sh".into(), arguments: vec!["-c".into(), script.into(), binary.into()] }
     }
 
+    /// `BINARY serve` with at most this much memory. `ulimit -d` counts in KiB.
+    fn serve_small(binary: &Path, bytes: u64) -> Self {
+        Self::serve_with_ulimit(binary, &format!("-d {}", bytes / 1_024))
+    }
+
+    /// The same command with the variables of a slow disk. `env` replaces itself too.
+    fn on(self, disk: &SlowDisk) -> Self {
+        let variables = disk.variables().map(|(name, path)| format!("{name}={}", path.display()).into());
+        Self { binary: "env".into(), arguments: [&variables[..], &[self.binary.into()], &self.arguments].concat() }
+    }
+
     /// Starts the node, and waits until it listens.
     pub(super) async fn start(self) -> ServerProcess {
         ServerProcess::start_program(self.binary, self.arguments).await
@@ -63,8 +78,8 @@ impl Machines {
             Program::LimitedStore(descriptors) => {
                 CommandLine::serve_with_ulimit(&traitwire(), &format!("-n {descriptors}"))
             }
-            // `ulimit -d` counts in KiB.
-            Program::Small(path, bytes) => CommandLine::serve_with_ulimit(path, &format!("-d {}", bytes / 1_024)),
+            Program::Small(path, bytes) => CommandLine::serve_small(path, *bytes),
+            Program::OnSlowDisk(path, bytes, disk) => CommandLine::serve_small(path, *bytes).on(disk),
             Program::Example(name) => CommandLine::serve(binary(name)),
             Program::RaftLog => CommandLine { binary: example("raft_log"), arguments: Vec::new() },
             Program::Service(name) => CommandLine { binary: example(name), arguments: Vec::new() },

@@ -13,6 +13,7 @@ mod links;
 mod member;
 pub(crate) mod secure;
 mod slow_connections;
+mod slow_disk;
 mod synced;
 mod tables;
 mod threads;

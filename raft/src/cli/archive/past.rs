@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::Archive;
 use super::backups::BackupFile;
+use super::entries::Entries;
 use super::lines::CallLine;
 use super::moments::{Moment, Route, moment_of};
 use super::point::{Point, point};
@@ -19,10 +20,10 @@ use crate::backup::{Framed, Reader};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
 use crate::cli::progress::{entry_progress, progress};
-use crate::rsm::DynMachine;
 use crate::rsm::inspect::facts::Facts;
 use crate::rsm::playback::{Playback, PlaybackError};
 use crate::rsm::rerun::Rerun;
+use crate::rsm::{DynMachine, Upcoming};
 use crate::services::backup::BackupHeader;
 use crate::services::raft::{ClusterId, Entry, Index};
 
@@ -153,20 +154,21 @@ impl Past {
 }
 
 impl Archive {
-    /// Passes the entries after a revision and up to `last` to `visit`, and shows the progress.
+    /// Passes the entries after a revision and up to `last` to `visit`, and shows the progress. With each, `visit` gets
+    /// a slice that begins with it, for reading rows ahead.
     pub(in crate::cli) fn play(
         &self,
         after: Index,
         last: Index,
         progress: &ProgressBar,
-        mut visit: impl FnMut(Index, &Entry) -> Result<(), Failure>,
+        mut visit: impl FnMut(Index, &Entry, &[Entry]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let mut entries = self.entries_after(after);
-        while entries.last_index() < last {
-            let Some((index, entry)) = entries.next() else {
-                return Err(Failure::new(entries.obstacle().unwrap_or_else(|| "the log has been pruned".to_owned())));
-            };
-            visit(index, &entry)?;
+        let missing =
+            |entries: &Entries<'_>| entries.obstacle().unwrap_or_else(|| "the log has been pruned".to_owned());
+        let mut upcoming = Upcoming::new((after..last).map(|_| entries.next().ok_or_else(|| missing(&entries))));
+        while let Some((index, entries)) = upcoming.advance().map_err(Failure::new)? {
+            visit(index, &entries[0], entries)?;
             if index.is_multiple_of(PROGRESS_ENTRIES) {
                 progress.inc(PROGRESS_ENTRIES);
             }
@@ -179,7 +181,8 @@ impl Archive {
         let Route { base, target, aborted } = route;
         load_file(&mut playback, base, aborted)?;
         let progress = entry_progress(target.revision - base.revision());
-        self.play(base.revision(), target.revision, &progress, |index, entry| {
+        self.play(base.revision(), target.revision, &progress, |index, entry, upcoming| {
+            playback.read_rows_ahead(index, upcoming);
             playback.apply(index, entry).map(drop).map_err(|error| {
                 Failure::new(format!(
                     "{error}. Use the release that has written the log, or accept other results with \
@@ -207,7 +210,8 @@ impl Archive {
         let mut dates = base.dates().map_err(Failure::new)?;
         let mut rerun = Rerun::new(original, new, departures.skipped.keys().copied().collect(), departures.upgrade_at);
         let progress = entry_progress(target.revision - base.revision());
-        self.play(base.revision(), target.revision, &progress, |index, entry| {
+        self.play(base.revision(), target.revision, &progress, |index, entry, upcoming| {
+            rerun.read_rows_ahead(index, upcoming);
             let date_ms = dates.next(&Facts::of(entry));
             let compared = rerun.apply(index, entry).map_err(|error| match error {
                 PlaybackError::Panicked { .. } => Failure::new(format!("{error}. Skip it too, or correct its method")),

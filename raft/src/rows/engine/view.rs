@@ -18,6 +18,7 @@ use super::policy::FileSizes;
 use crate::rows::base::BaseView;
 use crate::rows::header::TableId;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
+use crate::rows::lookup::Lookup;
 use crate::rows::merge::{Change, Layer, LayerIter, merge};
 use crate::services::raft::Index;
 
@@ -117,6 +118,22 @@ impl BaseView for EngineView {
     fn iter_all(self: Arc<Self>, table: TableId) -> Layer {
         let keys = engine_keys(table, &KeyRange::all());
         self.merge_runs(table, Direction::Forward, |run| scan::read_in_bulk(run, keys.clone()))
+    }
+
+    fn warm(&self, lookup: &Lookup) -> io::Result<()> {
+        let Some((range, direction)) = lookup.as_scan() else {
+            return self.get_record(lookup.table, &lookup.key).map(drop);
+        };
+        let keys = engine_keys(lookup.table, &range);
+        // A merge would hold a block of every run at once.
+        for run in &self.runs {
+            scan::read_range(run.clone(), keys.clone(), direction).next().transpose()?;
+        }
+        Ok(())
+    }
+
+    fn block_bytes(&self) -> u64 {
+        self.sizes.largest_block_bytes
     }
 
     fn file_bytes(&self) -> u64 {

@@ -134,9 +134,13 @@ impl<'a> RawScan<'a> {
             if tombstones == SEARCH_TOMBSTONES_MAX || hidden_bytes >= SEARCH_BYTES_MAX {
                 break Stop::Pause;
             }
-            let changes =
-                merged.get_or_insert_with(|| inner.merge_layers(&self.remaining, direction, self.needs_values));
-            let Some((key, value)) = inner.next_change(changes) else { break Stop::End };
+            let change = if let Some(changes) = merged {
+                inner.next_change(changes)
+            } else {
+                let changes = merged.insert(inner.merge_layers(&self.remaining, direction, self.needs_values));
+                inner.first_change(changes, &self.remaining, direction)
+            };
+            let Some((key, value)) = change else { break Stop::End };
             // The other end may have passed this key since the merge began.
             if !self.remaining.contains(&key) {
                 break Stop::End;

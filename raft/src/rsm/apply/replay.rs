@@ -23,8 +23,9 @@ use crate::rsm::state::dropped::{DropRules, KnownFields};
 use crate::rsm::state::dyn_machine::{DynMachine, Use, invalid};
 use crate::rsm::state::halt::Halt;
 use crate::rsm::state::header::{SnapshotBody, SnapshotHeader};
+use crate::rsm::state::upcoming::Upcoming;
 use crate::rsm::state::{AppliedState, PreparedEntry};
-use crate::services::raft::{Index, NodeId, SnapshotMeta};
+use crate::services::raft::{Entry, Index, NodeId, SnapshotMeta};
 use crate::storage::{Opened, Snapshots, StorageError};
 use crate::{FatalError, SnapshotReader};
 
@@ -110,25 +111,37 @@ fn replay_to(
     state.lookahead.hashed_checks = verifier.as_ref().map(DataVerifier::hashed_checks).unwrap_or_default();
     // The whole log is older than this process, so applying it counts as a replay.
     state.lookahead.history_end = opened.restored.last_index();
-    for read in entries() {
-        let (index, entry) = read.map_err(unreadable)?;
-        let mut changed = None;
-        if let Some(verifier) = &verifier
-            && let Some(decision) = Decision::peek(&entry)
-        {
-            changed = verifier.before_decision(state, &decision).err();
-        }
-        // A changed reply comes first, because it names the method.
-        state.apply(index, PreparedEntry::new(&entry)).map_err(ReplayError::Halted)?;
-        if let Some(changed) = changed.or_else(|| verifier.as_ref()?.after_entry(state).err()) {
-            return Err(ReplayError::Changed(changed));
-        }
-        if state.handles.tables.fills_memory() {
-            state.freeze_for_spill().run().map_err(ReplayError::Spill)?;
-        }
+    let mut upcoming = Upcoming::new(entries());
+    while let Some((index, entries)) = upcoming.advance().map_err(unreadable)? {
+        state.read_rows_ahead(index, entries);
+        replay_entry(state, index, &entries[0], verifier.as_ref())?;
         if deadline.is_some_and(|end| Instant::now() >= end) {
             break;
         }
+    }
+    Ok(())
+}
+
+/// Applies and verifies one entry, and keeps the changed rows within their memory.
+fn replay_entry(
+    state: &mut AppliedState,
+    index: Index,
+    entry: &Entry,
+    verifier: Option<&DataVerifier<'_>>,
+) -> Result<(), ReplayError> {
+    let mut changed = None;
+    if let Some(verifier) = verifier
+        && let Some(decision) = Decision::peek(entry)
+    {
+        changed = verifier.before_decision(state, &decision).err();
+    }
+    // A changed reply comes first, because it names the method.
+    state.apply(index, PreparedEntry::new(entry)).map_err(ReplayError::Halted)?;
+    if let Some(changed) = changed.or_else(|| verifier?.after_entry(state).err()) {
+        return Err(ReplayError::Changed(changed));
+    }
+    if state.handles.tables.fills_memory() {
+        state.freeze_for_spill().run().map_err(ReplayError::Spill)?;
     }
     Ok(())
 }

@@ -3,7 +3,6 @@
 //! A linearizable read first *confirms*: it asks a quorum whether this node still leads, and waits until the node has
 //! applied all that was committed by then (Raft dissertation, 6.4).
 
-use std::hash::Hash;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
 
+use super::rows::{Query, QueryTurn};
 use crate::bugs::RsmBug;
 use crate::rsm::large::{LargeAnswers, encode_answer};
 use crate::rsm::state::AppliedState;
@@ -34,32 +34,40 @@ impl DynRsm {
     /// node leads.
     pub(crate) async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
         self.confirm_read().await?;
-        self.answer_raw(query.get()).await
+        self.answer_raw(query.get(), None).await
     }
 
     /// Answers queries after a single confirmation. It omits those whose last answer was large, and all that remain
-    /// once the reply is full or the time is over. The client asks for those again, each alone.
+    /// once the reply is full, the time is over, or a slow disk would have to read more. The client asks for those
+    /// again, each alone.
     pub(crate) async fn query_batch(&self, queries: &[Box<RawValue>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
         self.raft.metrics().batched_queries.inc_by(queries.len() as u64);
         self.confirm_read().await?;
+        let queries: Vec<_> = queries.iter().map(|query| query.get()).collect();
+        let mut turn = None;
+        if self.read_ahead().is_needed() {
+            turn = Some(Box::pin(self.wait_for_turn(&queries)).await?);
+        }
+        let ready_count = turn.as_ref().map_or(queries.len(), |turn| turn.query_count);
         // Each query takes a unit of tokio's cooperative budget, so this task yields now if it must, and not between
         // the answers. Answers that it held while other tasks ran would not count in any limit of the server.
-        for _ in queries {
+        for _ in &queries {
             tokio::task::coop::consume_budget().await;
         }
         // This is only a hint, by which the state machine may load the data of all queries into the CPU's cache.
-        self.try_peek(|_, machine| machine.prefetch(&mut queries.iter().map(|query| query.get())));
+        self.try_peek(|_, machine| machine.prefetch(&mut queries.iter().copied()));
 
         let began = Instant::now();
         let mut outcomes = Vec::with_capacity(queries.len());
         let mut bytes = 0;
-        for query in queries.iter().map(|query| query.get()) {
-            let is_batch_over = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME;
+        for query in queries {
+            let is_batch_over =
+                outcomes.len() >= ready_count || bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME;
             // `expects` says whether the last answer to this query was large.
             let outcome = if is_batch_over || self.large.expects(&query) {
                 BatchOutcome::Omitted
             } else {
-                self.answer_raw(query).await.into()
+                self.answer_raw(query, turn.as_mut()).await.into()
             };
             bytes += outcome.bytes();
             outcomes.push(outcome);
@@ -68,10 +76,10 @@ impl DynRsm {
     }
 
     /// Answers a query in JSON from this node's state as it is. The caller must have confirmed the read.
-    async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
+    async fn answer_raw(&self, query: &str, turn: Option<&mut QueryTurn<'_>>) -> Result<Box<RawValue>, ReplyErr> {
         // The `?` takes the errors of the node. Of the two that remain, the outer one says that the query is invalid,
         // and the inner one is that of its method.
-        let answer = match self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await? {
+        let answer = match self.answer(&query, turn, |cx, machine| machine.query_raw(cx, query)).await? {
             Ok(Ok(answer)) => answer,
             Ok(Err(failure)) => return Err(ReplyErr::Failed(failure)),
             Err(invalid_query) => return Err(invalid_query.into()),
@@ -86,13 +94,15 @@ impl DynRsm {
         raw.map_err(|error| undecodable(&error, false))
     }
 
-    /// Calls `read` on the state of this node, and encodes its value without the lock. `query` only identifies the
-    /// query: if its last answer was large, another thread encodes this one.
+    /// Calls `read` on the state of this node, and encodes its value without the lock. `query` is what `read` runs:
+    /// if its last answer was large, another thread encodes this one. On a slow disk, it waits for its rows and its
+    /// turn, unless its batch has done so.
     ///
     /// From the outside in, the errors are those of the node, of `read` (such as an invalid query), and of the method.
     pub(crate) async fn answer<E>(
         &self,
-        query: &impl Hash,
+        query: &impl Query,
+        turn_of_batch: Option<&mut QueryTurn<'_>>,
         read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
@@ -103,7 +113,21 @@ impl DynRsm {
         {
             large = Some((permit, expected_bytes));
         }
-        let mut value = match self.with_state(|state| read(&state.query_context(), &*state.machine)).await? {
+        let mut own_turn = None;
+        if turn_of_batch.is_none() && self.read_ahead().is_needed() {
+            own_turn = Some(Box::pin(self.wait_for_turn(std::slice::from_ref(query))).await?);
+        }
+        let run = move |state: &AppliedState| {
+            let read = || read(&state.query_context(), &*state.machine);
+            if let Some(mut turn) = own_turn {
+                return turn.run(self.read_ahead(), query, read);
+            }
+            match turn_of_batch {
+                Some(turn) => turn.run(self.read_ahead(), query, read),
+                None => read(),
+            }
+        };
+        let mut value = match self.with_state(run).await? {
             Ok(Ok(value)) => value,
             Ok(Err(error)) => return Ok(Ok(Err(error))),
             Err(error) => return Ok(Err(error)),

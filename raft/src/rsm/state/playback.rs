@@ -120,6 +120,11 @@ impl Playback {
         self.state.restore(revision, term, io::BufReader::new(state))
     }
 
+    /// Reads the rows of the next entries side by side, if the disk is slow. `upcoming` begins at the index `first`.
+    pub(crate) fn read_rows_ahead(&mut self, first: Index, upcoming: &[Entry]) {
+        self.state.read_rows_ahead(first, upcoming);
+    }
+
     /// Applies the next entry. Returns `None` unless it has a command, or a timer was due.
     pub(crate) fn apply(&mut self, index: Index, entry: &Entry) -> Result<Option<Played>, PlaybackError> {
         let was_outvoted = self.state.digests.differences.is_outvoted();

@@ -67,6 +67,12 @@ impl Rerun {
         Ok(Compared { before, after, own_timers })
     }
 
+    /// Reads the rows of the next entries side by side in both states, if the disk is slow.
+    pub(crate) fn read_rows_ahead(&mut self, first: Index, upcoming: &[Entry]) {
+        self.original.read_rows_ahead(first, upcoming);
+        self.new.read_rows_ahead(first, upcoming);
+    }
+
     /// Applies an entry that runs no call.
     fn apply_other(&mut self, index: Index, entry: &Entry) -> Result<Compared, PlaybackError> {
         // An upgrade that the cluster has aborted stays aborted.

@@ -16,6 +16,7 @@ use crate::bugs::bounds::BoundBug;
 use crate::bugs::effects::EffectBug;
 use crate::bugs::keys::KeyBug;
 use crate::rows::meter::Meter;
+use crate::rows::read_ahead::Call;
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Queue, Timer};
 use crate::rsm::idempotency::{LoggedKey, limit_for};
@@ -251,7 +252,12 @@ impl AppliedState {
 
         let rules = self.rules();
         let method = |cx: &ApplyContext| self.machine.apply_raw(cx, command);
+        let read_ahead = &self.handles.tables.store.read_ahead;
+        let watch = read_ahead.begin_watch();
         let Ran { result, meter } = self.runner.run(rules, step, cx, &mut self.digests.since_check, method);
+        if let Some(watch) = watch {
+            watch.learn(Call::from_json(command, cx.caller()));
+        }
         self.account_for_rows(index, &meter)?;
         self.row_growth = Growth::from(&meter);
         self.changed_row_bytes = meter.dirty_bytes;

@@ -56,8 +56,7 @@ impl<K: Key> Key for Option<K> {
 #[cfg(feature = "uuid")]
 impl Key for uuid::Uuid {
     fn write_key(&self, bytes: &mut Vec<u8>) {
-        bytes.push(super::UUID);
-        bytes.extend_from_slice(self.as_bytes());
+        crate::rows::key_encoding::write_uuid(self.as_bytes(), bytes);
     }
 
     fn read_key(bytes: &mut &[u8]) -> Option<Self> {
