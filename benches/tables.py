@@ -114,6 +114,7 @@ def grpc(rows: list[Row]) -> Table:
     calls = [row for row in rows if "name" in row]
     lines = [
         ("small calls a second", ["traitwire-grpc", "tonic"], "tonic", [1, 64, 256]),
+        ("the same, a connection each", ["traitwire-grpc-connections", "tonic-connections"], "tonic", [256]),
         ("replies of 100 entries a second", ["traitwire-grpc-lists", "tonic-lists"], "tonic", [64]),
         ("puts a second", ["traitwire-grpc put-if-version", PUTS[1]], "etcd", [256]),
         ("puts a second", ["traitwire-grpc put-if-version", PUTS[2]], "etcd, plain put", [256]),

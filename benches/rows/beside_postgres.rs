@@ -1,6 +1,5 @@
 //! Inserts, updates and reads by key, in a `Table` and in PostgreSQL. Each caller has its own connection to the leader.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,21 +10,24 @@ use crate::cluster::{self, Build, resume, suspend, used_by};
 use crate::common::machines::Machines;
 use crate::connections::{Arguments, JsonCaller};
 use crate::cost::{Cost, Runs, measure};
-use crate::postgres::Postgres;
+use crate::postgres::{self, Machine, Postgres};
 use crate::updates::filled;
 
-const CONNECTIONS: usize = 64;
+pub(crate) const CONNECTIONS: usize = 64;
 const RUN: Duration = Duration::from_secs(5);
 
 /// A table of this size fits into the caches of both systems.
 const FEW_ROWS: u64 = 100_000;
 
+/// The cache of a node's tables, unless its memory is short.
+const USUAL_MACHINE: Machine = Machine { cache_mib: 256, disk: None };
+
 /// One operation, as each system is asked for it.
-struct Operation {
-    name: &'static str,
-    method: &'static str,
-    arguments: Arguments,
-    script: String,
+pub(crate) struct Operation {
+    pub(crate) name: &'static str,
+    pub(crate) method: &'static str,
+    pub(crate) arguments: Arguments,
+    pub(crate) script: String,
 }
 
 fn insert(method: &'static str) -> Operation {
@@ -45,34 +47,42 @@ fn by_key(name: &'static str, method: &'static str, statement: &str, rows: u64) 
     }
 }
 
+pub(crate) fn update(rows: u64) -> Operation {
+    let statement = "UPDATE jobs SET attempt = attempt + 1 WHERE number = :number RETURNING attempt";
+    by_key("update", "rows.retry", statement, rows)
+}
+
+pub(crate) fn read(rows: u64) -> Operation {
+    by_key("read", "rows.get", "SELECT * FROM jobs WHERE number = :number", rows)
+}
+
 pub(crate) async fn compare(rows: u64) {
-    let Some(programs) = std::env::var_os("POSTGRES").map(PathBuf::from) else {
-        return eprintln!("PostgreSQL is left out: set POSTGRES to the directory of its `initdb`");
-    };
+    let Some(programs) = postgres::programs() else { return };
     let mut clusters = Vec::new();
     for build in Build::all() {
         let machines = cluster::start(build.jobs, &[]).await;
         suspend(&machines).await;
         clusters.push((build.name, machines));
     }
-    take_turns("`jobs`", clusters, Postgres::start(programs.clone(), 0).await, &[insert("jobs.add")]).await;
+    let postgres = Postgres::start(programs.clone(), USUAL_MACHINE, &postgres::jobs(0)).await;
+    take_turns("`jobs`", clusters, postgres, &[insert("jobs.add")]).await;
 
     for rows in [FEW_ROWS, rows] {
         let (machines, _) = filled(Build::own().rows, rows, &[]).await;
         suspend(&machines).await;
-        let update = "UPDATE jobs SET attempt = attempt + 1 WHERE number = :number RETURNING attempt";
-        let operations = [
-            insert("rows.add"),
-            by_key("update", "rows.retry", update, rows),
-            by_key("read", "rows.get", "SELECT * FROM jobs WHERE number = :number", rows),
-        ];
-        let postgres = Postgres::start(programs.clone(), rows).await;
+        let operations = [insert("rows.add"), update(rows), read(rows)];
+        let postgres = Postgres::start(programs.clone(), USUAL_MACHINE, &postgres::jobs(rows)).await;
         take_turns(&format!("{rows} rows"), vec![("Traitwire", machines)], postgres, &operations).await;
     }
 }
 
 /// Measures and prints each operation in each system. The clusters must be suspended.
-async fn take_turns(title: &str, clusters: Vec<(&str, Machines)>, postgres: Postgres, operations: &[Operation]) {
+pub(crate) async fn take_turns(
+    title: &str,
+    clusters: Vec<(&str, Machines)>,
+    postgres: Postgres,
+    operations: &[Operation],
+) {
     let mut runs = Runs::default();
     for operation in operations {
         let case = |system| format!("{title}, {}, {system}", operation.name);

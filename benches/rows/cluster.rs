@@ -7,25 +7,38 @@ use traitwire_testkit::usage::cpu_time;
 
 use crate::common::machines::{Machines, Program, binary};
 
-/// The two binaries of one build.
+/// The binaries of one build.
 pub(crate) struct Build {
     pub(crate) name: &'static str,
     /// The example `jobs`.
     pub(crate) jobs: PathBuf,
+    /// The example `ledger`.
+    pub(crate) ledger: PathBuf,
     /// This benchmark, which is also a node.
     pub(crate) rows: PathBuf,
 }
 
 impl Build {
     pub(crate) fn own() -> Self {
-        Self { name: "Traitwire", jobs: binary("jobs"), rows: std::env::current_exe().unwrap() }
+        Self {
+            name: "Traitwire",
+            jobs: binary("jobs"),
+            ledger: binary("ledger"),
+            rows: std::env::current_exe().unwrap(),
+        }
     }
 
     /// This build, and the one in the directory that `BASELINE` names, if it is set.
     pub(crate) fn all() -> Vec<Self> {
         let mut builds = vec![Self::own()];
         if let Some(directory) = std::env::var_os("BASELINE").map(PathBuf::from) {
-            builds.push(Self { name: "baseline", jobs: directory.join("jobs"), rows: directory.join("rows") });
+            let binary = |name| directory.join(name);
+            builds.push(Self {
+                name: "baseline",
+                jobs: binary("jobs"),
+                ledger: binary("ledger"),
+                rows: binary("rows"),
+            });
         }
         builds
     }

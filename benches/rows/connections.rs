@@ -34,7 +34,7 @@ impl JsonCaller {
 }
 
 impl Worker for JsonCaller {
-    /// The call must succeed. Returns whether its reply has a value, which that for a missing row has not.
+    /// The call must succeed. Returns whether it has found its row.
     async fn call(&mut self) -> bool {
         let Self { socket, buffer, method, arguments } = self;
         let arguments = arguments();
@@ -53,7 +53,8 @@ impl Worker for JsonCaller {
         buffer.resize(length, 0);
         socket.read_exact(buffer).await.unwrap();
         assert!(is_success, "{}", String::from_utf8_lossy(buffer));
-        !buffer.is_empty() && buffer != b"null"
+        // Only the benchmark's own service answers `null` for a missing row. The examples return errors.
+        !method.starts_with("rows.") || buffer != b"null"
     }
 }
 

@@ -16,10 +16,12 @@ mod postgres;
 mod protocols;
 mod queue;
 mod removed;
+mod slow_disk;
 mod transfers;
 mod updates;
 
-const PARTS: [&str; 7] = ["postgres", "protocols", "updates", "transfers", "queue", "large", "removed"];
+const PARTS: [&str; 9] =
+    ["postgres", "slow-disk", "slower-disk", "protocols", "updates", "transfers", "queue", "large", "removed"];
 
 fn main() -> std::process::ExitCode {
     let has = |word: &str| std::env::args().any(|argument| argument == word);
@@ -34,6 +36,12 @@ fn main() -> std::process::ExitCode {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         if runs("postgres") {
             beside_postgres::compare(rows).await;
+        }
+        if runs("slow-disk") {
+            slow_disk::compare().await;
+        }
+        if runs("slower-disk") {
+            slow_disk::count_elections().await;
         }
         if runs("protocols") {
             protocols::compare().await;

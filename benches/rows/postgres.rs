@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use procfs::process::{Stat, all_processes};
@@ -11,26 +12,54 @@ use tokio::time::timeout;
 
 use crate::callers::TASK_BYTES;
 use crate::common::process::{Process, free_ports, new_command};
+use crate::common::slow_disk::SlowDisk;
 use crate::common::wait::{PATIENCE, until};
 use crate::cost::Cost;
 
 /// PostgreSQL refuses to run as root, so root runs it as the user `nobody`.
 const NOBODY: u32 = 65_534;
 
-/// The cache is as large as that of a node's tables, and the default log would cause a checkpoint every few seconds.
+/// The default log would cause a checkpoint every few seconds.
 const SETTINGS: &str = "
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
-shared_buffers = 256MB
 max_wal_size = 8GB
 ";
 
 /// How long one of its commands may take. Filling the table takes longest.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(900);
 
+/// The directory of PostgreSQL's programs, if the variable `POSTGRES` names one.
+pub(crate) fn programs() -> Option<PathBuf> {
+    let programs = std::env::var_os("POSTGRES").map(PathBuf::from);
+    if programs.is_none() {
+        eprintln!("PostgreSQL is left out: set POSTGRES to the directory of its `initdb`");
+    }
+    programs
+}
+
+/// The statements that create the table `jobs` with this many rows, numbered from 0.
+pub(crate) fn jobs(rows: u64) -> Vec<String> {
+    let columns = "number bigserial, task text NOT NULL, attempt int NOT NULL DEFAULT 0, worker text";
+    let numbers = format!("generate_series(0, {rows} - 1) AS number");
+    vec![
+        format!("CREATE TABLE jobs ({columns})"),
+        format!("INSERT INTO jobs SELECT number, repeat('v', {TASK_BYTES}) FROM {numbers}"),
+        format!("SELECT setval('jobs_number_seq', {rows} + 1)"),
+        "ALTER TABLE jobs ADD PRIMARY KEY (number)".to_owned(),
+    ]
+}
+
+/// What each node runs on.
+pub(crate) struct Machine {
+    pub(crate) cache_mib: u64,
+    pub(crate) disk: Option<Arc<SlowDisk>>,
+}
+
 pub(crate) struct Postgres {
     /// The directory with its programs.
     programs: PathBuf,
+    machine: Machine,
     /// That of the primary. Those of the standbys follow.
     port: u16,
     nodes: Vec<Process>,
@@ -38,16 +67,19 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    /// Starts a cluster whose table `jobs` has this many rows, numbered from 0.
-    pub(crate) async fn start(programs: PathBuf, rows: u64) -> Self {
+    /// Starts a cluster with the tables that these statements create.
+    pub(crate) async fn start(programs: PathBuf, machine: Machine, statements: &[String]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::set_permissions(directory.path(), PermissionsExt::from_mode(0o777)).unwrap();
-        let mut cluster = Self { programs, port: free_ports(3), nodes: Vec::new(), directory };
+        let mut cluster = Self { programs, machine, port: free_ports(3), nodes: Vec::new(), directory };
         succeed(cluster.command("initdb").args(["--auth=trust", "--username=bench", "--locale=C", "0"])).await;
         let settings = cluster.directory.path().join("0/postgresql.conf");
         std::fs::write(&settings, std::fs::read_to_string(&settings).unwrap() + SETTINGS).unwrap();
         cluster.start_node().await;
-        cluster.fill(rows).await;
+        for statement in statements {
+            cluster.run(statement).await;
+        }
+        cluster.run("VACUUM ANALYZE").await;
         for standby in ["1", "2"] {
             let options = ["--write-recovery-conf", "--checkpoint=fast", "--pgdata", standby];
             succeed(cluster.command("pg_basebackup").args(options)).await;
@@ -63,22 +95,12 @@ impl Postgres {
         cluster
     }
 
-    async fn fill(&self, rows: u64) {
-        self.run(
-            "CREATE TABLE jobs (number bigserial, task text NOT NULL, attempt int NOT NULL DEFAULT 0, worker text)",
-        )
-        .await;
-        let numbers = format!("generate_series(0, {rows} - 1) AS number");
-        self.run(&format!("INSERT INTO jobs SELECT number, repeat('v', {TASK_BYTES}) FROM {numbers}")).await;
-        self.run(&format!("SELECT setval('jobs_number_seq', {rows} + 1)")).await;
-        self.run("ALTER TABLE jobs ADD PRIMARY KEY (number)").await;
-        self.run("VACUUM ANALYZE jobs").await;
-    }
-
     async fn start_node(&mut self) {
         let number = self.nodes.len() as u16;
         let port = (self.port + number).to_string();
         let mut server = self.command("postgres");
+        server.arg(format!("--shared_buffers={}MB", self.machine.cache_mib));
+        server.envs(self.machine.disk.iter().flat_map(|disk| disk.variables()));
         self.nodes.push(Process::start(server.args(["-D", &number.to_string(), "-p", &port])).unwrap());
         until(PATIENCE, "PostgreSQL", async || {
             let status = self.command("pg_isready").args(["--quiet", "--port", &port]).status().await.unwrap();

@@ -68,12 +68,18 @@ pub(crate) fn serve(is_in_map: bool) -> ExitCode {
 /// A cluster of `binary`, which is a build of this benchmark, with this many rows.
 pub(crate) async fn filled(binary: PathBuf, rows: u64, options: &[&str]) -> (Machines, RowsStub) {
     let machines = cluster::start(binary, options).await;
+    let stub = fill(&machines, rows).await;
+    (machines, stub)
+}
+
+/// Adds this many rows to a cluster of this benchmark.
+pub(crate) async fn fill(machines: &Machines, rows: u64) -> RowsStub {
     let stub = RowsStub::cluster(machines.urls());
     for _ in 0..rows.div_ceil(ROWS_PER_FILL) {
         stub.fill().await.unwrap();
     }
     machines.settled().await;
-    (machines, stub)
+    stub
 }
 
 /// Runs `dd` on the files of rows, to move them into the system's cache or out of it.

@@ -1,5 +1,5 @@
 //! Calls between two processes that return their message, compared with other ways to make them. All workers share one
-//! client.
+//! client, unless a case gives each its own connection.
 
 mod frames;
 mod handwritten;
@@ -124,7 +124,7 @@ fn rows(cases: &[Case], medians: &[Sample]) -> Vec<Row> {
     measured().map(row).collect()
 }
 
-/// Calls through a client that all workers share.
+/// One worker.
 struct Caller<E> {
     client: E,
     message: Message,
@@ -140,6 +140,11 @@ impl<E: Echo> Worker for Caller<E> {
 
 /// Calls the server whose process has this id, with `concurrency` calls under way at once.
 pub async fn call(client: impl Echo, server: u32, concurrency: usize, time: Timing) -> Result<Sample> {
-    let caller = |number| Caller { client: client.clone(), message: Message::numbered(u64::from(u32::MAX) * number) };
-    load::run((0..concurrency as u64).map(caller).collect(), &[server], time).await
+    call_with_each(vec![client; concurrency], server, time).await
+}
+
+/// The same with one call under way through each client.
+pub async fn call_with_each(clients: Vec<impl Echo>, server: u32, time: Timing) -> Result<Sample> {
+    let caller = |(number, client)| Caller { client, message: Message::numbered(u64::from(u32::MAX) * number) };
+    load::run((0..).zip(clients).map(caller).collect(), &[server], time).await
 }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use tokio::net::TcpListener;
 
-use super::{call, frames, handwritten, jsonrpsee, tarpc, tonic, traitwire};
+use super::{call, call_with_each, frames, handwritten, jsonrpsee, tarpc, tonic, traitwire};
 use crate::harness::load::Timing;
 use crate::harness::sample::Sample;
 
@@ -24,6 +24,10 @@ pub enum Peer {
     Tonic,
     /// tonic's client with our server.
     TraitwireGrpc,
+    /// gRPC with a connection for each worker.
+    TonicConnections,
+    /// The same with our server.
+    TraitwireGrpcConnections,
     /// gRPC with replies of 100 messages.
     TonicLists,
     /// The same with our server.
@@ -50,6 +54,7 @@ impl Peer {
     pub fn ours(self) -> Self {
         match self {
             Self::TonicLists | Self::TraitwireGrpcLists => Self::TraitwireGrpcLists,
+            Self::TonicConnections | Self::TraitwireGrpcConnections => Self::TraitwireGrpcConnections,
             _ => Self::Traitwire,
         }
     }
@@ -59,11 +64,13 @@ impl Peer {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         writeln!(std::io::stdout(), "{}", listener.local_addr()?)?;
         match self {
-            Self::Traitwire | Self::TraitwireWebsocket | Self::TraitwireGrpc | Self::TraitwireGrpcLists => {
-                traitwire::serve(listener).await
-            }
+            Self::Traitwire
+            | Self::TraitwireWebsocket
+            | Self::TraitwireGrpc
+            | Self::TraitwireGrpcConnections
+            | Self::TraitwireGrpcLists => traitwire::serve(listener).await,
             Self::Handwritten => handwritten::serve(listener).await,
-            Self::Tonic | Self::TonicLists => tonic::serve(listener).await,
+            Self::Tonic | Self::TonicConnections | Self::TonicLists => tonic::serve(listener).await,
             Self::JsonrpseeHttp | Self::JsonrpseeWebsocket => jsonrpsee::serve(listener).await,
             Self::TarpcJson => tarpc::serve_json(listener).await,
             Self::TarpcBincode => tarpc::serve_bincode(listener).await,
@@ -79,6 +86,13 @@ impl Peer {
             Self::Handwritten => call(handwritten::connect(at)?, server, concurrency, time).await,
             Self::Tonic | Self::TraitwireGrpc => {
                 call(tonic::connect(at, false).await?, server, concurrency, time).await
+            }
+            Self::TonicConnections | Self::TraitwireGrpcConnections => {
+                let mut clients = Vec::new();
+                for _ in 0..concurrency {
+                    clients.push(tonic::connect(at, false).await?);
+                }
+                call_with_each(clients, server, time).await
             }
             Self::TonicLists | Self::TraitwireGrpcLists => {
                 call(tonic::connect(at, true).await?, server, concurrency, time).await
