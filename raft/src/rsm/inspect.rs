@@ -94,13 +94,22 @@ impl DynRsm {
         selection: Selection<'_>,
         value_bytes: Option<u32>,
     ) -> RpcResult<StateRowsReply> {
+        let filter = filter_of(selection)?;
         // The permit comes before the read, so that only one page of rows is in memory at a time.
         let permit = self.inspections.clone().lock_owned().await;
-        let page = self.with_state(|state| EncodedPage::read(state, name, selection, value_bytes)).await??;
+        let page = self.with_state(|state| EncodedPage::read(state, name, selection, filter, value_bytes)).await??;
         // The permit stays with the work, even if the caller leaves.
         let decoding = self.raft.on_blocking_thread(move || (page.decode(), permit));
         let (reply, _permit) = decoding.await.map_err(|_| stopping())?;
         Ok(reply)
+    }
+}
+
+/// Parsing needs no state, so it comes before the lock.
+fn filter_of(selection: Selection<'_>) -> RpcResult<Filter> {
+    match selection {
+        Selection::Range(args) => Filter::parse(&args.conditions),
+        Selection::Whole | Selection::Key(_) => Ok(Filter::default()),
     }
 }
 
@@ -116,11 +125,13 @@ struct EncodedPage {
 }
 
 impl EncodedPage {
-    fn read(state: &AppliedState, name: &str, selection: Selection<'_>, value_bytes: Option<u32>) -> RpcResult<Self> {
-        let filter = match selection {
-            Selection::Range(args) => Filter::parse(&args.conditions)?,
-            Selection::Whole | Selection::Key(_) => Filter::default(),
-        };
+    fn read(
+        state: &AppliedState,
+        name: &str,
+        selection: Selection<'_>,
+        filter: Filter,
+        value_bytes: Option<u32>,
+    ) -> RpcResult<Self> {
         let affordable_bytes = value_bytes_max(None, memory_limit());
         let value_bytes_max = value_bytes_max(value_bytes, memory_limit());
         // A filter tests the whole value, however little of it the caller wants to see.

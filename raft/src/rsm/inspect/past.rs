@@ -4,7 +4,7 @@ use traitwire::RpcResult;
 use traitwire::sync::Mutex;
 
 use super::rows::Selection;
-use super::{EncodedPage, only_row, read_events, read_key, read_tables, read_timers, selection_for};
+use super::{EncodedPage, Filter, only_row, read_events, read_key, read_tables, read_timers, selection_for};
 use crate::rsm::state::playback::Playback;
 use crate::services::state::{
     StateEventsArgs, StateEventsReply, StateGetArgs, StateGetReply, StateKeyArgs, StateKeyReply, StateReader,
@@ -26,12 +26,15 @@ impl StateReader for PastState {
     }
 
     async fn get(&self, args: StateGetArgs) -> RpcResult<StateGetReply> {
-        let page = EncodedPage::read(&self.0.lock().state, &args.table, selection_for(&args), args.value_bytes)?;
+        let state = &self.0.lock().state;
+        let page = EncodedPage::read(state, &args.table, selection_for(&args), Filter::default(), args.value_bytes)?;
         Ok(only_row(page.decode()))
     }
 
     async fn rows(&self, args: StateRowsArgs) -> RpcResult<StateRowsReply> {
-        let page = EncodedPage::read(&self.0.lock().state, &args.table, Selection::Range(&args), args.value_bytes)?;
+        let filter = Filter::parse(&args.conditions)?;
+        let state = &self.0.lock().state;
+        let page = EncodedPage::read(state, &args.table, Selection::Range(&args), filter, args.value_bytes)?;
         Ok(page.decode())
     }
 
