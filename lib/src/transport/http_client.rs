@@ -140,7 +140,7 @@ impl HttpClient {
     ) -> RpcResult<Response> {
         let (_, base) = self.target.as_ref().map_err(Clone::clone)?;
         if let Some(plain) = &self.plain
-            && !plain.was_redirected()
+            && plain.suits(headers)
             && let MethodUrl { url, uri: Some(uri) } = &*self.url(base, path)
             && let Some(response) = plain.post(url, uri, request_headers(headers, JSON, deadline), body.clone()).await?
         {
