@@ -409,3 +409,26 @@ fn spawn_driver(driver: Driver, reason: Arc<OnceLock<FatalError>>) -> watch::Rec
     });
     ended
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::raft::SnapshotMeta;
+
+    #[tokio::test]
+    async fn waiting_entries_are_taken_only_up_to_a_snapshot() {
+        let (sender, batches) = mpsc::channel(3);
+        let mut stream = ApplyStream { batches, held_back: None };
+        let entries = |term| vec![Entry { term, payload: Payload::Blank }];
+        sender.try_send(Committed::Entries { first: 1, entries: entries(1) }).unwrap();
+        let snapshot = SnapshotMeta { last_index: 8, last_term: 1, membership: Box::default() };
+        sender.try_send(Committed::Snapshot(snapshot)).unwrap();
+        sender.try_send(Committed::Entries { first: 9, entries: entries(2) }).unwrap();
+
+        assert_eq!(stream.take_waiting_entries(), Some(entries(1)));
+        assert_eq!([stream.take_waiting_entries(), stream.take_waiting_entries()], [None, None]);
+        assert!(matches!(stream.next().await, Some(Committed::Snapshot(_))));
+        assert_eq!(stream.take_waiting_entries(), Some(entries(2)));
+        assert_eq!(stream.take_waiting_entries(), None);
+    }
+}

@@ -86,8 +86,8 @@ pub(super) trait BaseView: Send + Sync {
         Ok(())
     }
 
-    /// About how much one row brings into that cache, at most.
-    fn block_bytes(&self) -> u64 {
+    /// About how much that brings into the cache, at most.
+    fn warmed_bytes(&self, _lookup: &Lookup) -> u64 {
         0
     }
 

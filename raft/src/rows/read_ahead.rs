@@ -38,7 +38,7 @@ use crate::services::raft::Index;
 /// The most rows that are read ahead for commands, and again for all queries together.
 pub(crate) const ROWS_MAX: usize = 256;
 
-/// Those rows also take at most this part of the cache, which would otherwise evict them before their calls run.
+/// Those rows also take at most about this part of the cache, which would otherwise evict them before their calls run.
 const CACHE_PART: u64 = 16;
 
 /// A plan covers at most this many calls, and ends once it has parsed this much of their arguments. It is made on the
@@ -86,15 +86,17 @@ pub(crate) struct ReadCosts {
 }
 
 /// A call whose lookups are being collected.
-pub(crate) struct Watch<'a>(&'a Mutex<LearnedRules>);
+pub(crate) struct Watch<'a>(&'a ReadAhead);
 
 impl Watch<'_> {
     /// Learns from the call, which has ended. `None` stands for one without a method and arguments.
     pub(crate) fn learn(self, call: Option<Call<'_>>) {
         let lookups = WATCHED.take().unwrap_or_default();
         if let Some(call) = call {
-            self.0.lock().learn(call, &lookups);
+            self.0.rules.lock().learn(call, &lookups);
         }
+        // Otherwise one slow read would last for as long as calls read nothing.
+        self.0.speed.note_read(Duration::ZERO);
     }
 }
 
@@ -112,8 +114,8 @@ pub(crate) struct Plan {
     pub(crate) call_count: usize,
     pub(crate) basis: Basis,
     lookups: Vec<Lookup>,
-    /// How many rows of this base fit into the part of the cache.
-    rows_max: usize,
+    /// The sum of the weights of the lookups.
+    weight: usize,
     base: Option<(Arc<dyn BaseView>, Arc<Damage>)>,
 }
 
@@ -122,16 +124,17 @@ impl Plan {
         self.lookups.is_empty()
     }
 
-    /// How much of [`ROWS_MAX`] it takes. A row in a large block counts as several.
+    /// How much of [`ROWS_MAX`] it takes.
     pub(crate) fn weight(&self) -> usize {
-        (self.lookups.len() * ROWS_MAX).div_ceil(self.rows_max)
+        self.weight
     }
 }
 
-/// How many rows may be read ahead, if each brings a block of this size into the cache.
-fn rows_max(cache_bytes: u64, block_bytes: u64) -> usize {
-    let fitting = cache_bytes / CACHE_PART / block_bytes.max(1);
-    usize::try_from(fitting).unwrap_or(usize::MAX).clamp(1, ROWS_MAX)
+/// As how many of [`ROWS_MAX`] a lookup counts that brings this much into the cache.
+fn weight_of(warmed_bytes: u64, cache_bytes: u64) -> usize {
+    let bytes_per_row = cache_bytes / CACHE_PART / ROWS_MAX as u64;
+    // Rounded to the nearest, since a block has a little more than 4 KiB.
+    ((warmed_bytes + bytes_per_row / 2) / bytes_per_row.max(1)).clamp(1, ROWS_MAX as u64) as usize
 }
 
 /// What tables report.
@@ -191,7 +194,7 @@ impl ReadAhead {
             return None;
         }
         WATCHED.set(Some(Vec::new()));
-        Some(Watch(&self.rules))
+        Some(Watch(self))
     }
 
     pub(super) fn basis(&self, base: Option<&OpenBase>) -> Basis {
@@ -204,22 +207,29 @@ impl ReadAhead {
     pub(super) fn plan<'a>(&self, base: Option<&OpenBase>, calls: impl Iterator<Item = Option<Call<'a>>>) -> Plan {
         let basis = self.basis(base);
         let base = base.map(|opened| (opened.base.view(), opened.damage.clone()));
-        let block_bytes = base.as_ref().map_or(0, |(view, _)| view.block_bytes());
-        let rows_max = rows_max(self.cache_bytes.unwrap_or(0), block_bytes);
-        let mut plan = Plan { call_count: 0, basis, lookups: Vec::new(), rows_max, base };
+        let weigh = |lookup: &Lookup| {
+            let warmed_bytes = base.as_ref().map_or(0, |(view, _)| view.warmed_bytes(lookup));
+            weight_of(warmed_bytes, self.cache_bytes.unwrap_or(0))
+        };
+        let mut plan = Plan { call_count: 0, basis, lookups: Vec::new(), weight: 0, base: base.clone() };
 
         let rules = self.rules.lock();
         let mut call_bytes = 0;
         for call in calls.take(CALLS_MAX) {
-            if let Some(call) = call {
-                let mut lookups = rules.predict(call);
-                lookups.truncate(rows_max);
-                if plan.lookups.len() + lookups.len() > rows_max || call_bytes >= CALL_BYTES_MAX {
-                    break;
-                }
-                plan.lookups.extend(lookups);
-                call_bytes += call.arguments.len();
+            let lookups = call.map(|call| rules.predict(call)).unwrap_or_default();
+            let fits = plan.weight + lookups.iter().map(weigh).sum::<usize>() <= ROWS_MAX;
+            // The first call is covered in any case, with those of its lookups that fit.
+            if plan.call_count > 0 && (!fits || call_bytes >= CALL_BYTES_MAX) {
+                break;
             }
+            for lookup in lookups {
+                let weight = weigh(&lookup);
+                if plan.weight + weight <= ROWS_MAX {
+                    plan.weight += weight;
+                    plan.lookups.push(lookup);
+                }
+            }
+            call_bytes += call.map_or(0, |call| call.arguments.len());
             plan.call_count += 1;
         }
         plan

@@ -140,7 +140,7 @@ async fn commands_queries_and_replays_have_their_rows_read_ahead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_the_pool_meets_fails_the_query_and_is_reported() {
+async fn a_damaged_row_that_was_read_ahead_gives_no_answer_and_is_reported() {
     let bank = Bank::open().await;
     let leader = bank.machines.leader().await;
     let ledger = LedgerStub::new(RpcClient::builder(bank.machines.url(leader)).build());

@@ -18,7 +18,7 @@ use super::policy::FileSizes;
 use crate::rows::base::BaseView;
 use crate::rows::header::TableId;
 use crate::rows::key_range::{Bytes, Direction, KeyRange};
-use crate::rows::lookup::Lookup;
+use crate::rows::lookup::{Access, Lookup};
 use crate::rows::merge::{Change, Layer, LayerIter, merge};
 use crate::services::raft::Index;
 
@@ -132,8 +132,10 @@ impl BaseView for EngineView {
         Ok(())
     }
 
-    fn block_bytes(&self) -> u64 {
-        self.sizes.largest_block_bytes
+    fn warmed_bytes(&self, lookup: &Lookup) -> u64 {
+        // Filters spare the read of one row the runs that lack it.
+        let blocks = if lookup.access == Access::Row { 1 } else { self.runs.len() as u64 };
+        blocks * self.sizes.largest_block_bytes
     }
 
     fn file_bytes(&self) -> u64 {

@@ -17,6 +17,10 @@ const VALUES_MAX: usize = 256;
 /// And only this many elements of each list, which is enough for the longest tuple that can be a key.
 const ELEMENTS_MAX: usize = 5;
 
+/// Each value is kept with its path, so one that lies deeper or below a longer name is left out.
+const DEPTH_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 64;
+
 /// A command or a query.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
@@ -41,7 +45,7 @@ pub(super) enum Step {
     Position(usize),
 }
 
-/// A call as one value: an object with its arguments and its caller. `None` if the arguments are too large, or not JSON.
+/// A call as one object, with its arguments and its caller. `None` if the arguments are too large, or not JSON.
 pub(super) fn parse(call: Call<'_>) -> Option<Value> {
     if call.arguments.len() > ARGUMENT_BYTES_MAX {
         return None;
@@ -65,8 +69,10 @@ pub(super) fn scalars(value: &Value) -> Vec<(Vec<Step>, &Value)> {
     found
 }
 
-/// The parser of JSON has bounded the depth.
 fn collect_scalars<'a>(value: &'a Value, path: &mut Vec<Step>, found: &mut Vec<(Vec<Step>, &'a Value)>) {
+    if path.len() > DEPTH_MAX || found.len() >= VALUES_MAX {
+        return;
+    }
     let mut visit = |step, inner| {
         path.push(step);
         collect_scalars(inner, path, found);
@@ -74,7 +80,7 @@ fn collect_scalars<'a>(value: &'a Value, path: &mut Vec<Step>, found: &mut Vec<(
     };
     match value {
         Value::Object(fields) => {
-            for (name, inner) in fields.iter().filter(|(name, _)| name.len() <= TEXT_BYTES_MAX) {
+            for (name, inner) in fields.iter().filter(|(name, _)| name.len() <= NAME_BYTES_MAX) {
                 visit(Step::Field(name.clone()), inner);
             }
         }
@@ -84,10 +90,8 @@ fn collect_scalars<'a>(value: &'a Value, path: &mut Vec<Step>, found: &mut Vec<(
                 visit(Step::Position(position), inner);
             }
         }
-        Value::Bool(_) | Value::Number(_) | Value::String(_) if found.len() < VALUES_MAX => {
-            found.push((path.clone(), value));
-        }
-        Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Null => {}
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => found.push((path.clone(), value)),
+        Value::Null => {}
     }
 }
 

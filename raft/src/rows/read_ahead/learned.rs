@@ -22,7 +22,7 @@ const TRUSTED_CREDIT: u8 = 5;
 /// So a rule that has stopped being right is gone after this many calls.
 const CREDIT_MAX: u8 = 32;
 
-/// Further rules of a method are learned only once others are gone.
+/// A further rule of a method replaces the oldest that is not trusted, which may never apply again.
 const RULES_PER_METHOD_MAX: usize = 16;
 
 /// A state machine without a trait may take any text for the name of a method.
@@ -88,7 +88,7 @@ impl Rated {
     /// Changes the credit by one call, and takes the lookups that the rule has predicted out of `unexplained`. So a
     /// rule that only repeats an older one loses its credit.
     fn rate(&mut self, call: &Value, unexplained: &mut Vec<&Lookup>) {
-        let predicted: Vec<_> = self.rule.predict(call).take(LOOKUPS_PER_CALL_MAX).collect();
+        let predicted: Vec<_> = self.rule.predict(call).collect();
         // The call has another variant, or an empty list.
         if predicted.is_empty() {
             return;
@@ -110,9 +110,13 @@ fn add_rules(rules: &mut Vec<Rated>, call: &Value, mut unexplained: Vec<&Lookup>
         return;
     }
     let possible = PossibleParts::of(call);
-    while !unexplained.is_empty() && rules.len() < RULES_PER_METHOD_MAX {
+    while !unexplained.is_empty() {
         let Some(rule) = Rule::explain(unexplained.remove(0), &possible) else { continue };
-        let predicted: Vec<_> = rule.predict(call).take(LOOKUPS_PER_CALL_MAX).collect();
+        if rules.len() == RULES_PER_METHOD_MAX {
+            let Some(oldest_untrusted) = rules.iter().position(|rated| !rated.is_trusted) else { return };
+            rules.remove(oldest_untrusted);
+        }
+        let predicted: Vec<_> = rule.predict(call).collect();
         // One rule may explain several lookups, such as those of all elements of a list.
         unexplained.retain(|lookup| !predicted.contains(lookup));
         rules.push(Rated { rule, credit: RIGHT_CREDIT, is_trusted: false });

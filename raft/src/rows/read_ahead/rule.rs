@@ -6,6 +6,7 @@
 
 use serde_json::Value;
 
+use super::LOOKUPS_PER_CALL_MAX;
 use super::arguments::{Encoding, Step, follow, scalars};
 use crate::rows::header::TableId;
 use crate::rows::key_encoding::{Integer, read_integer};
@@ -119,7 +120,7 @@ impl Rule {
             // No part reads the element.
             None => &[Value::Null],
         };
-        elements.iter().filter_map(|element| self.lookup(call, element))
+        elements.iter().take(LOOKUPS_PER_CALL_MAX).filter_map(|element| self.lookup(call, element))
     }
 
     fn lookup(&self, call: &Value, element: &Value) -> Option<Lookup> {
@@ -139,7 +140,7 @@ impl Part {
     /// The path of the element of the outermost list that has its value, if a list has it.
     fn element(&self) -> Option<&[Step]> {
         let Self::InCall(path, _) = self else { return None };
-        let last = path.iter().position(|step| matches!(step, Step::Position(_)))?;
-        Some(&path[..=last])
+        let depth = path.iter().position(|step| matches!(step, Step::Position(_)))?;
+        Some(&path[..=depth])
     }
 }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 /// From this mean on, reads are slow. Handing a row to a thread costs about a quarter of it.
 const SLOW_FROM_NS: u64 = 80_000;
 
-/// They stay slow down to this mean. A row that was read ahead is read again from the cache, which halves the mean.
+/// They stay slow down to this mean. A row that was read ahead is read again from the cache, and its call counts as a
+/// read that took no time. That leaves a third of the mean.
 const FAST_BELOW_NS: u64 = 25_000;
 
 /// The mean covers about this many reads. One of 6 ms makes them slow at once, and one that a busy machine has
@@ -71,7 +72,7 @@ mod tests {
             (&[(6, &[1_000])], true),
             (&[(1_000, &[60])], false),
             // A local SSD, whose rows are read ahead, and then from the cache.
-            (&[(200, &[100]), (1_000, &[100, 2])], true),
+            (&[(200, &[100]), (1_000, &[100, 2, 0])], true),
             (&[(1_000, &[1_000]), (300, &[2])], false),
             // The process was suspended for a minute.
             (&[(1, &[60_000_000]), (700, &[2])], false),

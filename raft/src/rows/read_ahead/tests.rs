@@ -103,12 +103,14 @@ fn three_calls_teach_the_keys_that_come_from_a_call() {
 
 #[test]
 fn no_rule_is_trusted_for_keys_that_come_from_elsewhere() {
-    let methods: [(&str, Method); 6] = [
+    let methods: [(&str, Method); 8] = [
         ("another row", |n| (json!({ "id": n }), vec![row(n * 7)])),
         ("partly another row", |n| (json!({ "id": n }), vec![row((n, n * 7))])),
         ("always the same", |n| (json!({ "id": n }), vec![row(1_u8)])),
         ("a table for each tenant", |n| (json!({ "id": n }), vec![Lookup::row(n % 50, &key(n))])),
         ("a long text", |n| (json!({ "id": name(n).repeat(500) }), vec![row(name(n).repeat(500))])),
+        ("below a long name", |n| (json!({ "k".repeat(100): n }), vec![row(n)])),
+        ("deep down", |n| (json!([[[[[[[[n]]]]]]]]), vec![row(n)])),
         ("large arguments", |n| (json!({ "id": n, "body": "v".repeat(300_000) }), vec![row(n)])),
     ];
     for (case, method) in methods {
@@ -135,6 +137,24 @@ fn a_rule_goes_once_it_is_mostly_wrong() {
     // Calls that read nothing, as refused ones, change no rule.
     teach(&mut rules, |n| (json!({ "id": n }), Vec::new()), 0..100);
     assert_eq!(predict(&rules, after_clear, 7), after_clear(7).1);
+}
+
+#[test]
+fn rules_that_never_apply_again_make_room() {
+    let mut rules = LearnedRules::default();
+    teach(&mut rules, |n| (json!({ name(n): n }), vec![row(n)]), 1_000..1_100);
+    let usual: Method = |n| (json!({ "id": n }), vec![row(n)]);
+    teach(&mut rules, usual, 1_000..1_003);
+    assert_eq!(predict(&rules, usual, 7), [row(7_u8)]);
+}
+
+#[test]
+fn only_the_beginning_of_a_long_list_is_looked_at() {
+    let mut rules = LearnedRules::default();
+    teach(&mut rules, |n| (json!([{ "id": n }]), vec![row(n)]), 1_000..1_003);
+    let mut elements = vec![json!(0); LOOKUPS_PER_CALL_MAX - 1];
+    elements.extend([json!({ "id": 7 }), json!({ "id": 8 })]);
+    assert_eq!(rules.predict(call(&json!(elements).to_string())), [row(7_u8)]);
 }
 
 #[test]
@@ -191,7 +211,7 @@ impl BaseView for HeldView {
         if self.is_damaged { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) }
     }
 
-    fn block_bytes(&self) -> u64 {
+    fn warmed_bytes(&self, _: &Lookup) -> u64 {
         self.block_bytes
     }
 }
@@ -339,4 +359,10 @@ fn lookups_are_watched_only_while_reads_are_slow() {
     assert_eq!(run_three(), []);
     rig.read_ahead.speed.note_read(Duration::from_millis(20));
     assert_eq!(run_three(), [row(7_u8)]);
+
+    // These calls read no file.
+    for _ in 0..100 {
+        run_three();
+    }
+    assert!(!rig.read_ahead.is_needed());
 }

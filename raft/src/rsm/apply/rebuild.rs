@@ -109,7 +109,7 @@ pub(super) enum Reapplied {
     NodeStopped,
 }
 
-/// Reading ahead.
+/// Learning from decisions before their turn.
 impl Applier {
     /// Reads the decisions in the next entries of the stream, before any of these is applied. Notes which commands are
     /// aborted, and up to where a quorum has run or aborted all of them. Returns whether the state must be rebuilt.

@@ -67,7 +67,7 @@ impl DynRsm {
             let outcome = if is_batch_over || self.large.expects(&query) {
                 BatchOutcome::Omitted
             } else {
-                self.answer_raw(query, turn.as_mut()).await.into()
+                self.answer_raw(query, turn.as_ref()).await.into()
             };
             bytes += outcome.bytes();
             outcomes.push(outcome);
@@ -76,7 +76,7 @@ impl DynRsm {
     }
 
     /// Answers a query in JSON from this node's state as it is. The caller must have confirmed the read.
-    async fn answer_raw(&self, query: &str, turn: Option<&mut QueryTurn<'_>>) -> Result<Box<RawValue>, ReplyErr> {
+    async fn answer_raw(&self, query: &str, turn: Option<&QueryTurn>) -> Result<Box<RawValue>, ReplyErr> {
         // The `?` takes the errors of the node. Of the two that remain, the outer one says that the query is invalid,
         // and the inner one is that of its method.
         let answer = match self.answer(&query, turn, |cx, machine| machine.query_raw(cx, query)).await? {
@@ -102,7 +102,7 @@ impl DynRsm {
     pub(crate) async fn answer<E>(
         &self,
         query: &impl Query,
-        turn_of_batch: Option<&mut QueryTurn<'_>>,
+        turn_of_batch: Option<&QueryTurn>,
         read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
@@ -117,13 +117,10 @@ impl DynRsm {
         if turn_of_batch.is_none() && self.read_ahead().is_needed() {
             own_turn = Some(Box::pin(self.wait_for_turn(std::slice::from_ref(query))).await?);
         }
-        let run = move |state: &AppliedState| {
+        let run = |state: &AppliedState| {
             let read = || read(&state.query_context(), &*state.machine);
-            if let Some(mut turn) = own_turn {
-                return turn.run(self.read_ahead(), query, read);
-            }
-            match turn_of_batch {
-                Some(turn) => turn.run(self.read_ahead(), query, read),
+            match turn_of_batch.or(own_turn.as_ref()) {
+                Some(turn) => self.run_in_turn(turn, query, read),
                 None => read(),
             }
         };

@@ -1,21 +1,24 @@
-//! Queries on a slow disk: they wait for their rows side by side, and then run in turn.
+//! Queries on a slow disk: they wait for their rows side by side before they run.
 //!
-//! A query whose rows cannot be predicted still blocks its thread. The turns leave the node time between those.
+//! A query whose rows cannot be predicted still blocks its thread. So queries also pause, to leave the node some time.
+//!
+//! Invariant: a waiting query holds nothing that others need, because its caller may stop polling it.
 
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, MutexGuard, Semaphore};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use traitwire::Bytes;
+use traitwire::sync::Mutex;
 
 use crate::access::caller_name;
-use crate::rows::read_ahead::{Basis, Call, Plan, Priority, ROWS_MAX, ReadAhead};
+use crate::rows::read_ahead::{Call, Plan, Priority, ROWS_MAX, ReadAhead};
 use crate::rsm::{DynRsm, deadline, not_submitted};
 use crate::services::rsm::ReplyErr;
 
-/// Once queries have run for this long, the next one waits for [`PAUSE`], in which heartbeats leave and arrive.
+/// Once queries have run for this long, the next ones wait for [`PAUSE`], in which heartbeats leave and arrive.
 const RUN_TIME_MAX: Duration = Duration::from_millis(10);
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -44,36 +47,42 @@ impl Query for (&str, &Bytes) {
 pub(in crate::rsm) struct SlowQueries {
     /// Bounds the rows that are read ahead for them.
     room: Arc<Semaphore>,
-    /// For how long queries have run since the last pause. Holding this lock is a query's turn.
-    run_time: Mutex<Duration>,
+    pace: Mutex<Pace>,
 }
 
 impl Default for SlowQueries {
     fn default() -> Self {
-        Self { room: Arc::new(Semaphore::new(ROWS_MAX)), run_time: Mutex::default() }
+        Self { room: Arc::new(Semaphore::new(ROWS_MAX)), pace: Mutex::default() }
     }
 }
 
-/// The right of a query, or of a batch, to run.
-pub(crate) struct QueryTurn<'a> {
+#[derive(Default)]
+struct Pace {
+    /// For how long queries have run since the last pause.
+    run_time: Duration,
+    pause_end: Option<Instant>,
+}
+
+impl Pace {
+    fn note_run(&mut self, began: Instant, ended: Instant) {
+        self.run_time += ended - began;
+        if self.run_time >= RUN_TIME_MAX {
+            self.run_time = Duration::ZERO;
+            self.pause_end = Some(ended + PAUSE);
+        }
+    }
+
+    /// `None` if a query may run.
+    fn paused_until(&self, now: Instant) -> Option<Instant> {
+        self.pause_end.filter(|end| now < *end)
+    }
+}
+
+/// Says that a query, or a batch, may run now.
+pub(crate) struct QueryTurn {
     /// For how many of the first queries of a batch the rows were read.
     pub(super) query_count: usize,
-    run_time: MutexGuard<'a, Duration>,
     caller: Option<String>,
-}
-
-impl QueryTurn<'_> {
-    /// Runs a query, and learns which rows it reads.
-    pub(super) fn run<T>(&mut self, read_ahead: &ReadAhead, query: &impl Query, run: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        let watch = read_ahead.begin_watch();
-        let result = run();
-        if let Some(watch) = watch {
-            watch.learn(query.as_call(self.caller.as_deref()));
-        }
-        *self.run_time += began.elapsed();
-        result
-    }
 }
 
 impl DynRsm {
@@ -81,44 +90,83 @@ impl DynRsm {
         &self.handles.tables.store.read_ahead
     }
 
-    /// Reads the rows of some queries ahead, and waits for their turn. Fails at the time limit of the call.
-    pub(super) async fn wait_for_turn(&self, queries: &[impl Query]) -> Result<QueryTurn<'_>, ReplyErr> {
-        let waiting = async {
-            let (turn, basis) = self.read_rows_and_take_turn(queries).await;
-            if self.handles.tables.store.is_current(basis) {
-                return turn;
-            }
-            // The queries before these have taught a rule, or a compaction has replaced the files.
-            drop(turn);
-            let (turn, _basis) = self.read_rows_and_take_turn(queries).await;
-            turn
-        };
-        timeout_at(deadline(0), waiting).await.map_err(|_| not_submitted("the disk is too slow for so many queries"))
-    }
-
-    /// Also returns what the plan for the rows was made from.
-    async fn read_rows_and_take_turn(&self, queries: &[impl Query]) -> (QueryTurn<'_>, Basis) {
+    /// Reads the rows of some queries ahead, and waits until queries do not pause. Fails at the time limit of the call.
+    pub(super) async fn wait_for_turn(&self, queries: &[impl Query]) -> Result<QueryTurn, ReplyErr> {
+        let store = &self.handles.tables.store;
+        let end = deadline(0);
         let caller = caller_name::current(self.raft.cluster());
-        let plan = self.handles.tables.store.plan_reads(queries.iter().map(|query| query.as_call(caller.as_deref())));
-        let query_count = plan.call_count;
-        let basis = plan.basis;
-        if !plan.is_empty() {
-            self.read_rows(plan).await;
+        let new_plan = || store.plan_reads(queries.iter().map(|query| query.as_call(caller.as_deref())));
+
+        let first_plan = new_plan();
+        let basis = first_plan.basis;
+        let mut query_count = self.read_rows(first_plan, end).await?;
+        let mut has_planned_again = false;
+        loop {
+            // The queries before these have taught a rule, or a compaction has replaced the files.
+            if !has_planned_again && !store.is_current(basis) {
+                has_planned_again = true;
+                query_count = self.read_rows(new_plan(), end).await?;
+            }
+            let paused_until = self.slow_queries.pace.lock().paused_until(Instant::now());
+            match paused_until {
+                None => return Ok(QueryTurn { query_count, caller }),
+                Some(pause_end) if pause_end > end => return Err(disk_is_slow()),
+                Some(pause_end) => sleep_until(pause_end).await,
+            }
         }
-        let mut run_time = self.slow_queries.run_time.lock().await;
-        if *run_time >= RUN_TIME_MAX {
-            sleep(PAUSE).await;
-            *run_time = Duration::ZERO;
-        }
-        (QueryTurn { query_count, run_time, caller }, basis)
     }
 
-    async fn read_rows(&self, plan: Plan) {
+    /// Returns how many queries the plan covers.
+    async fn read_rows(&self, plan: Plan, end: Instant) -> Result<usize, ReplyErr> {
         let query_count = plan.call_count;
+        if plan.is_empty() {
+            return Ok(query_count);
+        }
         let began = Instant::now();
-        let room = self.slow_queries.room.clone().acquire_many_owned(plan.weight() as u32).await;
-        // The room stays taken until the rows are read, even if the caller has left.
-        self.read_ahead().read(plan, Priority::Queries, room).await;
+        let store = self.handles.tables.store.clone();
+        let room = self.slow_queries.room.clone().acquire_many_owned(plan.weight() as u32);
+        // In a task, so that room which it is given is used and freed whether or not the query is polled.
+        let reading = tokio::spawn(timeout_at(end, async move {
+            let room = room.await;
+            store.read_ahead.read(plan, Priority::Queries, room).await;
+        }));
+        let has_rows = matches!(reading.await, Ok(Ok(())));
         self.read_ahead().note_wait(query_count, began.elapsed());
+        if has_rows { Ok(query_count) } else { Err(disk_is_slow()) }
+    }
+
+    /// Runs a query whose turn it is, and learns which rows it reads.
+    pub(super) fn run_in_turn<T>(&self, turn: &QueryTurn, query: &impl Query, run: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        let watch = self.read_ahead().begin_watch();
+        let result = run();
+        if let Some(watch) = watch {
+            watch.learn(query.as_call(turn.caller.as_deref()));
+        }
+        self.slow_queries.pace.lock().note_run(began, Instant::now());
+        result
+    }
+}
+
+fn disk_is_slow() -> ReplyErr {
+    not_submitted("the disk is too slow for so many queries")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_pause_once_they_have_run_for_long_together() {
+        let mut pace = Pace::default();
+        let mut now = Instant::now();
+        for (run_ms, pauses) in [(4, false), (5, false), (1, true), (9, false), (60, true), (0, false)] {
+            let began = now;
+            now += Duration::from_millis(run_ms);
+            pace.note_run(began, now);
+            assert_eq!(pace.paused_until(now), pauses.then_some(now + PAUSE), "{run_ms}");
+            now += PAUSE;
+            assert_eq!(pace.paused_until(now), None);
+        }
     }
 }
