@@ -46,7 +46,11 @@ impl Build {
 
 /// Starts three nodes of a binary.
 pub(crate) async fn start(binary: PathBuf, options: &[&str]) -> Machines {
-    let mut machines = Machines::with_program(3, Program::Store(binary)).await;
+    start_on(Machines::with_program(3, Program::Store(binary)).await, options).await
+}
+
+/// Starts a node on each machine, and waits until they have a leader.
+pub(crate) async fn start_on(mut machines: Machines, options: &[&str]) -> Machines {
     machines.start_all(options).await;
     machines.settled().await;
     machines

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::beside_postgres::{CONNECTIONS, Operation, read, take_turns, update};
-use crate::cluster::{Build, suspend, used_by};
+use crate::cluster::{Build, start_on, suspend, used_by};
 use crate::common::http_client;
 use crate::common::machines::{Machines, Program};
 use crate::common::slow_disk::SlowDisk;
@@ -41,7 +41,7 @@ pub(crate) async fn compare() {
 
     let mut clusters = Vec::new();
     for build in Build::all() {
-        let machines = start(small_machines(build.rows, &disk).await).await;
+        let machines = start_on(small_machines(build.rows, &disk).await, &[]).await;
         fill(&machines, JOBS).await;
         suspend(&machines).await;
         clusters.push((build.name, machines));
@@ -53,7 +53,7 @@ pub(crate) async fn compare() {
     disk.set_delay(Duration::ZERO);
     let mut clusters = Vec::new();
     for build in Build::all() {
-        let machines = start(small_machines(build.ledger, &disk).await).await;
+        let machines = start_on(small_machines(build.ledger, &disk).await, &[]).await;
         open_accounts(&machines).await;
         suspend(&machines).await;
         clusters.push((build.name, machines));
@@ -66,7 +66,8 @@ pub(crate) async fn compare() {
 /// Half of the callers update rows, and the others read them, at nodes with the default election timeout.
 pub(crate) async fn count_elections() {
     let disk = Arc::new(SlowDisk::new().await);
-    let machines = start(small_machines(Build::own().rows, &disk).await.with_default_election_timeout()).await;
+    let machines = small_machines(Build::own().rows, &disk).await.with_default_election_timeout();
+    let machines = start_on(machines, &[]).await;
     fill(&machines, JOBS).await;
     let leader = machines.leader().await;
     let url = machines.url(leader);
@@ -84,12 +85,6 @@ pub(crate) async fn count_elections() {
 
 async fn small_machines(binary: PathBuf, disk: &Arc<SlowDisk>) -> Machines {
     Machines::with_program(3, Program::OnSlowDisk(binary, MEMORY_BYTES, disk.clone())).await
-}
-
-async fn start(mut machines: Machines) -> Machines {
-    machines.start_all(&[]).await;
-    machines.settled().await;
-    machines
 }
 
 /// Opens the accounts of one tenant, which are numbered from 1.

@@ -55,7 +55,7 @@ impl SlowDisk {
         [("LD_PRELOAD", self.library()), ("SLOW_DISK", self.shared())]
     }
 
-    /// Sets the time of a read for all processes on this disk, and begins to count anew.
+    /// Sets the delay of a read for all processes on this disk, and resets the counts.
     pub(crate) fn set_delay(&self, delay: Duration) {
         let mut shared = [0; SHARED_BYTES];
         shared[..8].copy_from_slice(&u64::try_from(delay.as_micros()).unwrap().to_ne_bytes());
