@@ -594,7 +594,8 @@ class _TlsFiles:
         """Changes with the files. Unlike the errors of `ssl`, those of this method name a missing file."""
         return [(file.st_ino, file.st_size, file.st_mtime_ns) for file in map(os.stat, self.paths())]
 
-    def load(self) -> ssl.SSLContext:
+    def load(self, passphrase: Callable[[], str] | None) -> ssl.SSLContext:
+        """Without `passphrase`, OpenSSL asks at the terminal for that of an encrypted key."""
         if self.ca is None:
             context = httpx.create_ssl_context()
         else:
@@ -606,10 +607,15 @@ class _TlsFiles:
                 _refuse_revoked(context, _revoked_in(file.read()))
         if self.cert is not None:
             try:
-                context.load_cert_chain(self.cert, self.key)
+                context.load_cert_chain(self.cert, self.key, passphrase)
             except ssl.SSLError as error:
                 raise ValueError("`cert` must be a certificate in PEM, and `key` its private key") from error
         return context
+
+
+def _no_passphrase() -> str:
+    """A call that waited for someone to type one would outlast its timeout, and block an event loop."""
+    raise ValueError("`key` is encrypted, and only a new client asks for its passphrase")
 
 
 class _Tls:
@@ -618,14 +624,14 @@ class _Tls:
     def __init__(self, files: _TlsFiles) -> None:
         self._files = files
         self._stamp = files.stamp()
-        self._context = files.load()
+        self._context = files.load(None)
         self._failure = ""
 
     def current(self) -> ssl.SSLContext:
         try:
             stamp = self._files.stamp()
             if stamp != self._stamp:
-                self._context = self._files.load()
+                self._context = self._files.load(_no_passphrase)
                 self._stamp = stamp
                 self._failure = ""
         except (builtins.OSError, ValueError) as error:

@@ -120,6 +120,14 @@ def test_a_running_client_follows_a_new_ca_and_keeps_its_token_from_a_revoked_no
     assert recorder.tokens == [f"Bearer {TOKEN}"] * 3
 
 
+def test_a_call_does_not_ask_for_the_passphrase_of_a_new_key(connect, recorder, caplog):
+    put = connect(recorder.url, ca="new/ca.pem", cert="new/ada.pem", key="new/ada.key")
+    subprocess.run("openssl pkey -in new/ada.key -aes128 -passout pass:open -out locked.key".split(), check=True)
+    shutil.copy("locked.key", "new/ada.key")
+    assert put() == {}
+    assert "the old certificates stay in use: `key` is encrypted" in caplog.text
+
+
 def test_a_refused_client_learns_why_and_gets_in_with_its_next_certificate(connect, tmp_path):
     traitwire("cert client bob --dir old")
     traitwire("cert revoke old/bob.pem --dir old")
