@@ -1110,6 +1110,7 @@ class _Call(Generic[_Reply]):
             self.refusing_nodes.discard(self.node)
         else:
             self.refusing_nodes.add(self.node)
+        # Also if the call's own timeout was short: a client whose calls all are would never leave a silent node.
         if _is_transient(error):
             self.cluster.leave(self.node)
         if error.executed == "unknown":

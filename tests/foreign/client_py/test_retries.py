@@ -145,6 +145,13 @@ def test_the_next_call_has_a_new_key_and_the_current_token_and_stays_at_the_node
     assert nodes.header("Authorization") == ["Bearer t0", "Bearer t1", "Bearer t2"]
 
 
+def test_calls_with_a_short_timeout_also_leave_a_silent_node(nodes):
+    nodes.answers = ["silent", "reply"]
+    with pytest.raises(replicated.RpcError, match="deadline_exceeded"):
+        nodes.call("counter.add", timeout=0.5)
+    assert [nodes.call("counter.add", timeout=0.5), nodes.hosts()] == [7, "ab"]
+
+
 def test_a_retry_has_all_items_and_nothing_is_sent_if_they_fail(nodes):
     with pytest.raises(ZeroDivisionError):
         nodes.call("mail.sum", (1 // number for number in (1, 0)))
