@@ -3578,7 +3578,9 @@ class KvService:
         Args:
             key: The key, of 1 to 65,536 bytes.
         """
-        return self._transport.call(_METHOD_GET, [{"key": key}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_GET, [{"key": key}], _options)
 
     def put(
         self,
@@ -3604,10 +3606,12 @@ class KvService:
             lease: The lease with which the key disappears. Without one, the key stays.
             fence: A lock that the writer must still hold.
         """
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
         return self._transport.call(
             _METHOD_PUT,
             [_given({"key": key, "value": value, "version": version, "lease": lease, "fence": fence})],
-            _Options(timeout, headers, idempotency_key),
+            _options,
         )
 
     def delete(
@@ -3630,10 +3634,12 @@ class KvService:
             version: The version that the key must have.
             fence: A lock that the writer must still hold.
         """
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
         return self._transport.call(
             _METHOD_DELETE,
             [_given({"key": key, "version": version, "fence": fence})],
-            _Options(timeout, headers, idempotency_key),
+            _options,
         )
 
     def range(
@@ -3658,10 +3664,12 @@ class KvService:
             limit: The greatest number of keys in the reply, from 1 to 1,000. The default is `100`.
             keys_only: Leaves out the values.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_RANGE,
             [_given({"prefix": prefix, "start": start, "end": end, "after": after, "limit": limit, "keys_only": keys_only})],
-            _Options(timeout, headers),
+            _options,
         )
 
     def txn(
@@ -3683,10 +3691,12 @@ class KvService:
             else_: What to do otherwise. The default is `[]`.
             fence: A lock that the writer must still hold. Otherwise the call fails, and neither `then` nor `else` is carried out.
         """
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
         return self._transport.call(
             _METHOD_TXN,
             [_given({"if": if_, "then": then, "else": else_, "fence": fence})],
-            _Options(timeout, headers, idempotency_key),
+            _options,
         )
 
     def lease_grant(
@@ -3704,11 +3714,9 @@ class KvService:
             ttl_ms: How long the lease lasts without being renewed, in milliseconds: 100 to 86,400,000.
             owner: Whose lease it is. Servers set this for callers with limited permissions, who renew and end only their own.
         """
-        return self._transport.call(
-            _METHOD_LEASE_GRANT,
-            [_given({"ttl_ms": ttl_ms, "owner": owner})],
-            _Options(timeout, headers, idempotency_key),
-        )
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return self._transport.call(_METHOD_LEASE_GRANT, [_given({"ttl_ms": ttl_ms, "owner": owner})], _options)
 
     def lease_renew(
         self,
@@ -3724,11 +3732,9 @@ class KvService:
         Args:
             owner: Renews the lease only if it is of this owner.
         """
-        return self._transport.call(
-            _METHOD_LEASE_RENEW,
-            [_given({"lease": lease, "owner": owner})],
-            _Options(timeout, headers, idempotency_key),
-        )
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return self._transport.call(_METHOD_LEASE_RENEW, [_given({"lease": lease, "owner": owner})], _options)
 
     def lease_revoke(
         self,
@@ -3744,15 +3750,15 @@ class KvService:
         Args:
             owner: Ends the lease only if it is of this owner.
         """
-        return self._transport.call(
-            _METHOD_LEASE_REVOKE,
-            [_given({"lease": lease, "owner": owner})],
-            _Options(timeout, headers, idempotency_key),
-        )
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return self._transport.call(_METHOD_LEASE_REVOKE, [_given({"lease": lease, "owner": owner})], _options)
 
     def lease_list(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> list[LeaseInfo]:
         """Lists all leases."""
-        return self._transport.call(_METHOD_LEASE_LIST, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_LEASE_LIST, [{}], _options)
 
     def lease_expire(
         self,
@@ -3762,7 +3768,9 @@ class KvService:
         idempotency_key: str | None = None,
     ) -> int:
         """Ends the leases whose time is over, and returns how many. The nodes do that by themselves."""
-        return self._transport.call(_METHOD_LEASE_EXPIRE, [{}], _Options(timeout, headers, idempotency_key))
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return self._transport.call(_METHOD_LEASE_EXPIRE, [{}], _options)
 
 
 class KvWatchService:
@@ -3793,10 +3801,12 @@ class KvWatchService:
             initial: Begins with the current keys, unless there is an `after`. The default is `false`.
             previous: Reports the value that each key had before, too. The default is `false`.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.stream(
             _METHOD_WATCH,
             [_given({"ranges": ranges, "after": after, "initial": initial, "previous": previous})],
-            _Options(timeout, headers),
+            _options,
         )
 
 
@@ -3816,7 +3826,9 @@ class BackupService:
 
     def begin(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> BackupReply:
         """Begins a backup. A node that has too many of them under way refuses."""
-        return self._transport.call(_METHOD_BACKUP_BEGIN, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_BACKUP_BEGIN, [{}], _options)
 
     def read(
         self,
@@ -3833,11 +3845,9 @@ class BackupService:
             offset: How many bytes of the state come before the piece: those of all pieces so far, or, to read the last piece once
                 more, of all but that one.
         """
-        return self._transport.call(
-            _METHOD_BACKUP_READ,
-            [{"backup": backup, "offset": offset}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_BACKUP_READ, [{"backup": backup, "offset": offset}], _options)
 
     def end(self, *, backup: int, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Ends a backup, read or not, so that its node keeps it no longer. Ending a backup that has ended succeeds.
@@ -3845,7 +3855,9 @@ class BackupService:
         Args:
             backup: Which backup.
         """
-        return self._transport.call(_METHOD_BACKUP_END, [{"backup": backup}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_BACKUP_END, [{"backup": backup}], _options)
 
     def download(
         self,
@@ -3856,11 +3868,15 @@ class BackupService:
         """Sends a whole backup file in one reply, and so works through a load balancer. A stream that is incomplete ends
         with an error.
         """
-        return self._transport.stream(_METHOD_BACKUP_DOWNLOAD, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.stream(_METHOD_BACKUP_DOWNLOAD, [{}], _options)
 
     def confirm(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Reports that a whole backup has been saved. The node notes the time for its metrics."""
-        return self._transport.call(_METHOD_BACKUP_CONFIRM, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_BACKUP_CONFIRM, [{}], _options)
 
     def log(
         self,
@@ -3877,15 +3893,15 @@ class BackupService:
             after: The last entry that the caller has. If the next one has left the log, the oldest one comes first. The default is `0`.
             follow: Whether to go on with new entries. Otherwise the stream ends at the last one that the node has now. The default is `false`.
         """
-        return self._transport.stream(
-            _METHOD_BACKUP_LOG,
-            [_given({"after": after, "follow": follow})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.stream(_METHOD_BACKUP_LOG, [_given({"after": after, "follow": follow})], _options)
 
     def confirm_log(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Reports that an archive has all commands up to now. The node notes the time for its metrics."""
-        return self._transport.call(_METHOD_BACKUP_CONFIRM_LOG, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_BACKUP_CONFIRM_LOG, [{}], _options)
 
 
 class StateReaderService:
@@ -3903,7 +3919,9 @@ class StateReaderService:
 
     def tables(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> StateTablesReply:
         """Lists the tables and the other fields of the state, and counts its timers and idempotency keys."""
-        return self._transport.call(_METHOD_BACKUP_STATE_TABLES, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_BACKUP_STATE_TABLES, [{}], _options)
 
     def get(
         self,
@@ -3921,10 +3939,12 @@ class StateReaderService:
             key: The key of the row. Without one, the whole field is read.
             value_bytes: A value with more bytes of JSON is cut. By default, it is cut only if the node has no room for it.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_BACKUP_STATE_GET,
             [_given({"table": table, "key": key, "value_bytes": value_bytes})],
-            _Options(timeout, headers),
+            _options,
         )
 
     def rows(
@@ -3957,10 +3977,12 @@ class StateReaderService:
                 into the row's value, or it begins with `$key` or `$value`. The value is JSON, and a text needs no quotes.
                 `limit` counts the rows that are tested, so a page can be empty and still have a `next`.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_BACKUP_STATE_ROWS,
             [_given({"table": table, "from": from_, "prefix": prefix, "reverse": reverse, "cursor": cursor, "limit": limit, "value_bytes": value_bytes, "where": where})],
-            _Options(timeout, headers),
+            _options,
         )
 
     def timers(
@@ -3981,10 +4003,12 @@ class StateReaderService:
             cursor: The `next` of the previous page.
             limit: The most timers: by default 50, and at most 1,000. A page of large timers has fewer.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_BACKUP_STATE_TIMERS,
             [_given({"key": key, "failed": failed, "cursor": cursor, "limit": limit})],
-            _Options(timeout, headers),
+            _options,
         )
 
     def events(
@@ -4001,10 +4025,12 @@ class StateReaderService:
             cursor: The `next` of the previous page.
             limit: The most commands: by default 50, and at most 1,000. A page of large events has fewer.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_BACKUP_STATE_EVENTS,
             [_given({"cursor": cursor, "limit": limit})],
-            _Options(timeout, headers),
+            _options,
         )
 
     def key(
@@ -4021,11 +4047,9 @@ class StateReaderService:
             key: The key, as in the header `Idempotency-Key`.
             caller: The name of the caller. By default, the keys of all callers are searched.
         """
-        return self._transport.call(
-            _METHOD_BACKUP_STATE_KEY,
-            [_given({"key": key, "caller": caller})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_BACKUP_STATE_KEY, [_given({"key": key, "caller": caller})], _options)
 
 
 class MembersService:
@@ -4045,7 +4069,9 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.call(_METHOD_MEMBER_LIST, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_MEMBER_LIST, [{}], _options)
 
     def watch(
         self,
@@ -4058,7 +4084,9 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.stream(_METHOD_MEMBER_WATCH, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.stream(_METHOD_MEMBER_WATCH, [{}], _options)
 
     def add(
         self,
@@ -4080,11 +4108,9 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.call(
-            _METHOD_MEMBER_ADD,
-            [_given({"url": url, "learner": learner})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_MEMBER_ADD, [_given({"url": url, "learner": learner})], _options)
 
     def promote(
         self,
@@ -4103,7 +4129,9 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.call(_METHOD_MEMBER_PROMOTE, [{"id": id}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_MEMBER_PROMOTE, [{"id": id}], _options)
 
     def remove(
         self,
@@ -4120,7 +4148,9 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.call(_METHOD_MEMBER_REMOVE, [{"id": id}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_MEMBER_REMOVE, [{"id": id}], _options)
 
     def replace(
         self,
@@ -4142,7 +4172,9 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.call(_METHOD_MEMBER_REPLACE, [{"id": id, "url": url}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_MEMBER_REPLACE, [{"id": id, "url": url}], _options)
 
     def rejoin(
         self,
@@ -4168,10 +4200,12 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_MEMBER_REJOIN,
             [_given({"id": id, "incarnation": incarnation, "url": url, "goal": goal})],
-            _Options(timeout, headers),
+            _options,
         )
 
     def transfer(
@@ -4189,7 +4223,9 @@ class MembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.call(_METHOD_MEMBER_TRANSFER, [_given({"id": id})], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_MEMBER_TRANSFER, [_given({"id": id})], _options)
 
 
 class RaftService:
@@ -4210,11 +4246,9 @@ class RaftService:
         headers: Mapping[str, str] | None = None,
     ) -> VoteReply:
         """Asks whether an election would be won, and changes nothing (Raft dissertation, 9.6)."""
-        return self._transport.call(
-            _METHOD_RAFT_PRE_VOTE,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RAFT_PRE_VOTE, [{"sender": sender, "args": args}], _options)
 
     def request_vote(
         self,
@@ -4225,11 +4259,9 @@ class RaftService:
         headers: Mapping[str, str] | None = None,
     ) -> VoteReply:
         """Asks for a vote (Raft, 5.2)."""
-        return self._transport.call(
-            _METHOD_RAFT_REQUEST_VOTE,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RAFT_REQUEST_VOTE, [{"sender": sender, "args": args}], _options)
 
     def append_entries(
         self,
@@ -4240,11 +4272,9 @@ class RaftService:
         headers: Mapping[str, str] | None = None,
     ) -> AppendEntriesReply:
         """Replicates entries of the log. A message without entries is a heartbeat (Raft, 5.3)."""
-        return self._transport.call(
-            _METHOD_RAFT_APPEND_ENTRIES,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RAFT_APPEND_ENTRIES, [{"sender": sender, "args": args}], _options)
 
     def install_snapshot(
         self,
@@ -4255,11 +4285,9 @@ class RaftService:
         headers: Mapping[str, str] | None = None,
     ) -> InstallSnapshotReply:
         """Sends a piece of a snapshot to a node that needs entries which the leader no longer has (Raft, 7)."""
-        return self._transport.call(
-            _METHOD_RAFT_INSTALL_SNAPSHOT,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RAFT_INSTALL_SNAPSHOT, [{"sender": sender, "args": args}], _options)
 
     def timeout_now(
         self,
@@ -4270,15 +4298,15 @@ class RaftService:
         headers: Mapping[str, str] | None = None,
     ) -> TimeoutNowReply:
         """Asks a node to campaign at once, so that it takes over the leadership (Raft dissertation, 3.10)."""
-        return self._transport.call(
-            _METHOD_RAFT_TIMEOUT_NOW,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RAFT_TIMEOUT_NOW, [{"sender": sender, "args": args}], _options)
 
     def identify(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> IdentifyReply:
         """Asks a node for its identity, and changes nothing. A new node asks its peers before it bootstraps a cluster."""
-        return self._transport.call(_METHOD_RAFT_IDENTIFY, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RAFT_IDENTIFY, [{}], _options)
 
     def report(
         self,
@@ -4306,10 +4334,12 @@ class RaftService:
             to_incarnation: The receiver's incarnation, as the sender's membership names it.
             membership_index: The index of the entry from which the sender's membership comes.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_RAFT_REPORT,
             [_given({"cluster": cluster, "protocol": protocol, "from": from_, "to": to, "cluster_id": cluster_id, "from_incarnation": from_incarnation, "to_incarnation": to_incarnation, "membership_index": membership_index})],
-            _Options(timeout, headers),
+            _options,
         )
 
 
@@ -4328,7 +4358,9 @@ class RsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return self._transport.call(_METHOD_RSM_OPEN_SESSION, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_OPEN_SESSION, [{}], _options)
 
     def submit(
         self,
@@ -4347,11 +4379,9 @@ class RsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return self._transport.call(
-            _METHOD_RSM_SUBMIT,
-            [_given({"ticket": ticket, "command": command})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_SUBMIT, [_given({"ticket": ticket, "command": command})], _options)
 
     def query(
         self,
@@ -4368,7 +4398,9 @@ class RsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return self._transport.call(_METHOD_RSM_QUERY, [{"question": question}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_QUERY, [{"question": question}], _options)
 
     def submit_batch(
         self,
@@ -4389,10 +4421,12 @@ class RsmService:
         Raises:
             ReplyErr: The method's own error.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_RSM_SUBMIT_BATCH,
             [{"session": session, "answered_below": answered_below, "commands": commands}],
-            _Options(timeout, headers),
+            _options,
         )
 
     def query_batch(
@@ -4410,7 +4444,9 @@ class RsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return self._transport.call(_METHOD_RSM_QUERY_BATCH, [{"questions": questions}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_QUERY_BATCH, [{"questions": questions}], _options)
 
     def read_index(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> ReadIndexReply:
         """Returns the index up to which a node must apply the log to see everything that was acknowledged before the call.
@@ -4418,27 +4454,39 @@ class RsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return self._transport.call(_METHOD_RSM_READ_INDEX, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_READ_INDEX, [{}], _options)
 
     def status(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> StatusReply:
         """Returns the role, term and progress of this node."""
-        return self._transport.call(_METHOD_RSM_STATUS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_STATUS, [{}], _options)
 
     def versions(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> VersionsReply:
         """Returns the versions of the services of this node."""
-        return self._transport.call(_METHOD_RSM_VERSIONS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_VERSIONS, [{}], _options)
 
     def space(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> SpaceReply:
         """Returns the size of this node's state, and what limits it."""
-        return self._transport.call(_METHOD_RSM_SPACE, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_SPACE, [{}], _options)
 
     def retry_timers(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Runs the timers that have panicked again. Only for admins."""
-        return self._transport.call(_METHOD_RSM_RETRY_TIMERS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_RETRY_TIMERS, [{}], _options)
 
     def reset_date(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Sets the date that commands see to the leader's system time, even if that is earlier. Only for admins."""
-        return self._transport.call(_METHOD_RSM_RESET_DATE, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_RESET_DATE, [{}], _options)
 
     def forward(
         self,
@@ -4455,7 +4503,9 @@ class RsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return self._transport.call(_METHOD_RSM_FORWARD, [{"commands": commands}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_FORWARD, [{"commands": commands}], _options)
 
     def overview(
         self,
@@ -4473,11 +4523,9 @@ class RsmService:
             id: The member. By default, the node that receives the call.
             probe_ms: If set, the node calls each of its peers, and waits this many milliseconds for them, but at most 5,000.
         """
-        return self._transport.call(
-            _METHOD_RSM_OVERVIEW,
-            [_given({"id": id, "probe_ms": probe_ms})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_OVERVIEW, [_given({"id": id, "probe_ms": probe_ms})], _options)
 
     def probe(
         self,
@@ -4487,7 +4535,9 @@ class RsmService:
         headers: Mapping[str, str] | None = None,
     ) -> list[UnreachablePeer]:
         """Returns the members that an empty node cannot reach. A leader asks before it adds the node. Only for nodes."""
-        return self._transport.call(_METHOD_RSM_PROBE, [{"members": members}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_PROBE, [{"members": members}], _options)
 
     def key_holders(
         self,
@@ -4496,7 +4546,9 @@ class RsmService:
         headers: Mapping[str, str] | None = None,
     ) -> KeyHoldersReply:
         """Returns the callers whose idempotency keys take the most. Only for admins."""
-        return self._transport.call(_METHOD_RSM_KEY_HOLDERS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_KEY_HOLDERS, [{}], _options)
 
     def drop_keys(
         self,
@@ -4513,10 +4565,12 @@ class RsmService:
             caller: The name of the caller.
             anonymous: Drops the keys of all callers without a name. The default is `false`.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.call(
             _METHOD_RSM_DROP_KEYS,
             [_given({"caller": caller, "anonymous": anonymous})],
-            _Options(timeout, headers),
+            _options,
         )
 
     def pause(
@@ -4533,11 +4587,9 @@ class RsmService:
             method: The name of the command on the wire.
             reason: The reason that refused callers get, in at most 256 bytes. Null resumes the command.
         """
-        return self._transport.call(
-            _METHOD_RSM_PAUSE,
-            [_given({"method": method, "reason": reason})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.call(_METHOD_RSM_PAUSE, [_given({"method": method, "reason": reason})], _options)
 
 
 class _Services:
@@ -4573,7 +4625,9 @@ class AsyncKvService:
         Args:
             key: The key, of 1 to 65,536 bytes.
         """
-        return await self._transport.call(_METHOD_GET, [{"key": key}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_GET, [{"key": key}], _options)
 
     async def put(
         self,
@@ -4599,10 +4653,12 @@ class AsyncKvService:
             lease: The lease with which the key disappears. Without one, the key stays.
             fence: A lock that the writer must still hold.
         """
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
         return await self._transport.call(
             _METHOD_PUT,
             [_given({"key": key, "value": value, "version": version, "lease": lease, "fence": fence})],
-            _Options(timeout, headers, idempotency_key),
+            _options,
         )
 
     async def delete(
@@ -4625,10 +4681,12 @@ class AsyncKvService:
             version: The version that the key must have.
             fence: A lock that the writer must still hold.
         """
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
         return await self._transport.call(
             _METHOD_DELETE,
             [_given({"key": key, "version": version, "fence": fence})],
-            _Options(timeout, headers, idempotency_key),
+            _options,
         )
 
     async def range(
@@ -4653,10 +4711,12 @@ class AsyncKvService:
             limit: The greatest number of keys in the reply, from 1 to 1,000. The default is `100`.
             keys_only: Leaves out the values.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_RANGE,
             [_given({"prefix": prefix, "start": start, "end": end, "after": after, "limit": limit, "keys_only": keys_only})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def txn(
@@ -4678,10 +4738,12 @@ class AsyncKvService:
             else_: What to do otherwise. The default is `[]`.
             fence: A lock that the writer must still hold. Otherwise the call fails, and neither `then` nor `else` is carried out.
         """
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
         return await self._transport.call(
             _METHOD_TXN,
             [_given({"if": if_, "then": then, "else": else_, "fence": fence})],
-            _Options(timeout, headers, idempotency_key),
+            _options,
         )
 
     async def lease_grant(
@@ -4699,11 +4761,9 @@ class AsyncKvService:
             ttl_ms: How long the lease lasts without being renewed, in milliseconds: 100 to 86,400,000.
             owner: Whose lease it is. Servers set this for callers with limited permissions, who renew and end only their own.
         """
-        return await self._transport.call(
-            _METHOD_LEASE_GRANT,
-            [_given({"ttl_ms": ttl_ms, "owner": owner})],
-            _Options(timeout, headers, idempotency_key),
-        )
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return await self._transport.call(_METHOD_LEASE_GRANT, [_given({"ttl_ms": ttl_ms, "owner": owner})], _options)
 
     async def lease_renew(
         self,
@@ -4719,11 +4779,9 @@ class AsyncKvService:
         Args:
             owner: Renews the lease only if it is of this owner.
         """
-        return await self._transport.call(
-            _METHOD_LEASE_RENEW,
-            [_given({"lease": lease, "owner": owner})],
-            _Options(timeout, headers, idempotency_key),
-        )
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return await self._transport.call(_METHOD_LEASE_RENEW, [_given({"lease": lease, "owner": owner})], _options)
 
     async def lease_revoke(
         self,
@@ -4739,11 +4797,9 @@ class AsyncKvService:
         Args:
             owner: Ends the lease only if it is of this owner.
         """
-        return await self._transport.call(
-            _METHOD_LEASE_REVOKE,
-            [_given({"lease": lease, "owner": owner})],
-            _Options(timeout, headers, idempotency_key),
-        )
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return await self._transport.call(_METHOD_LEASE_REVOKE, [_given({"lease": lease, "owner": owner})], _options)
 
     async def lease_list(
         self,
@@ -4752,7 +4808,9 @@ class AsyncKvService:
         headers: Mapping[str, str] | None = None,
     ) -> list[LeaseInfo]:
         """Lists all leases."""
-        return await self._transport.call(_METHOD_LEASE_LIST, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_LEASE_LIST, [{}], _options)
 
     async def lease_expire(
         self,
@@ -4762,7 +4820,9 @@ class AsyncKvService:
         idempotency_key: str | None = None,
     ) -> int:
         """Ends the leases whose time is over, and returns how many. The nodes do that by themselves."""
-        return await self._transport.call(_METHOD_LEASE_EXPIRE, [{}], _Options(timeout, headers, idempotency_key))
+        _options = _Options(timeout, headers, idempotency_key)
+        del headers
+        return await self._transport.call(_METHOD_LEASE_EXPIRE, [{}], _options)
 
 
 class AsyncKvWatchService:
@@ -4793,10 +4853,12 @@ class AsyncKvWatchService:
             initial: Begins with the current keys, unless there is an `after`. The default is `false`.
             previous: Reports the value that each key had before, too. The default is `false`.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return self._transport.stream(
             _METHOD_WATCH,
             [_given({"ranges": ranges, "after": after, "initial": initial, "previous": previous})],
-            _Options(timeout, headers),
+            _options,
         )
 
 
@@ -4816,7 +4878,9 @@ class AsyncBackupService:
 
     async def begin(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> BackupReply:
         """Begins a backup. A node that has too many of them under way refuses."""
-        return await self._transport.call(_METHOD_BACKUP_BEGIN, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_BACKUP_BEGIN, [{}], _options)
 
     async def read(
         self,
@@ -4833,11 +4897,9 @@ class AsyncBackupService:
             offset: How many bytes of the state come before the piece: those of all pieces so far, or, to read the last piece once
                 more, of all but that one.
         """
-        return await self._transport.call(
-            _METHOD_BACKUP_READ,
-            [{"backup": backup, "offset": offset}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_BACKUP_READ, [{"backup": backup, "offset": offset}], _options)
 
     async def end(
         self,
@@ -4851,7 +4913,9 @@ class AsyncBackupService:
         Args:
             backup: Which backup.
         """
-        return await self._transport.call(_METHOD_BACKUP_END, [{"backup": backup}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_BACKUP_END, [{"backup": backup}], _options)
 
     def download(
         self,
@@ -4862,11 +4926,15 @@ class AsyncBackupService:
         """Sends a whole backup file in one reply, and so works through a load balancer. A stream that is incomplete ends
         with an error.
         """
-        return self._transport.stream(_METHOD_BACKUP_DOWNLOAD, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.stream(_METHOD_BACKUP_DOWNLOAD, [{}], _options)
 
     async def confirm(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Reports that a whole backup has been saved. The node notes the time for its metrics."""
-        return await self._transport.call(_METHOD_BACKUP_CONFIRM, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_BACKUP_CONFIRM, [{}], _options)
 
     def log(
         self,
@@ -4883,15 +4951,15 @@ class AsyncBackupService:
             after: The last entry that the caller has. If the next one has left the log, the oldest one comes first. The default is `0`.
             follow: Whether to go on with new entries. Otherwise the stream ends at the last one that the node has now. The default is `false`.
         """
-        return self._transport.stream(
-            _METHOD_BACKUP_LOG,
-            [_given({"after": after, "follow": follow})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.stream(_METHOD_BACKUP_LOG, [_given({"after": after, "follow": follow})], _options)
 
     async def confirm_log(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Reports that an archive has all commands up to now. The node notes the time for its metrics."""
-        return await self._transport.call(_METHOD_BACKUP_CONFIRM_LOG, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_BACKUP_CONFIRM_LOG, [{}], _options)
 
 
 class AsyncStateReaderService:
@@ -4914,7 +4982,9 @@ class AsyncStateReaderService:
         headers: Mapping[str, str] | None = None,
     ) -> StateTablesReply:
         """Lists the tables and the other fields of the state, and counts its timers and idempotency keys."""
-        return await self._transport.call(_METHOD_BACKUP_STATE_TABLES, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_BACKUP_STATE_TABLES, [{}], _options)
 
     async def get(
         self,
@@ -4932,10 +5002,12 @@ class AsyncStateReaderService:
             key: The key of the row. Without one, the whole field is read.
             value_bytes: A value with more bytes of JSON is cut. By default, it is cut only if the node has no room for it.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_BACKUP_STATE_GET,
             [_given({"table": table, "key": key, "value_bytes": value_bytes})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def rows(
@@ -4968,10 +5040,12 @@ class AsyncStateReaderService:
                 into the row's value, or it begins with `$key` or `$value`. The value is JSON, and a text needs no quotes.
                 `limit` counts the rows that are tested, so a page can be empty and still have a `next`.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_BACKUP_STATE_ROWS,
             [_given({"table": table, "from": from_, "prefix": prefix, "reverse": reverse, "cursor": cursor, "limit": limit, "value_bytes": value_bytes, "where": where})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def timers(
@@ -4992,10 +5066,12 @@ class AsyncStateReaderService:
             cursor: The `next` of the previous page.
             limit: The most timers: by default 50, and at most 1,000. A page of large timers has fewer.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_BACKUP_STATE_TIMERS,
             [_given({"key": key, "failed": failed, "cursor": cursor, "limit": limit})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def events(
@@ -5012,10 +5088,12 @@ class AsyncStateReaderService:
             cursor: The `next` of the previous page.
             limit: The most commands: by default 50, and at most 1,000. A page of large events has fewer.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_BACKUP_STATE_EVENTS,
             [_given({"cursor": cursor, "limit": limit})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def key(
@@ -5032,11 +5110,9 @@ class AsyncStateReaderService:
             key: The key, as in the header `Idempotency-Key`.
             caller: The name of the caller. By default, the keys of all callers are searched.
         """
-        return await self._transport.call(
-            _METHOD_BACKUP_STATE_KEY,
-            [_given({"key": key, "caller": caller})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_BACKUP_STATE_KEY, [_given({"key": key, "caller": caller})], _options)
 
 
 class AsyncMembersService:
@@ -5056,7 +5132,9 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_MEMBER_LIST, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_MEMBER_LIST, [{}], _options)
 
     def watch(
         self,
@@ -5069,7 +5147,9 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return self._transport.stream(_METHOD_MEMBER_WATCH, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return self._transport.stream(_METHOD_MEMBER_WATCH, [{}], _options)
 
     async def add(
         self,
@@ -5091,11 +5171,9 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return await self._transport.call(
-            _METHOD_MEMBER_ADD,
-            [_given({"url": url, "learner": learner})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_MEMBER_ADD, [_given({"url": url, "learner": learner})], _options)
 
     async def promote(
         self,
@@ -5114,7 +5192,9 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_MEMBER_PROMOTE, [{"id": id}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_MEMBER_PROMOTE, [{"id": id}], _options)
 
     async def remove(
         self,
@@ -5131,7 +5211,9 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_MEMBER_REMOVE, [{"id": id}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_MEMBER_REMOVE, [{"id": id}], _options)
 
     async def replace(
         self,
@@ -5153,7 +5235,9 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_MEMBER_REPLACE, [{"id": id, "url": url}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_MEMBER_REPLACE, [{"id": id, "url": url}], _options)
 
     async def rejoin(
         self,
@@ -5179,10 +5263,12 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_MEMBER_REJOIN,
             [_given({"id": id, "incarnation": incarnation, "url": url, "goal": goal})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def transfer(
@@ -5200,7 +5286,9 @@ class AsyncMembersService:
         Raises:
             MemberErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_MEMBER_TRANSFER, [_given({"id": id})], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_MEMBER_TRANSFER, [_given({"id": id})], _options)
 
 
 class AsyncRaftService:
@@ -5221,11 +5309,9 @@ class AsyncRaftService:
         headers: Mapping[str, str] | None = None,
     ) -> VoteReply:
         """Asks whether an election would be won, and changes nothing (Raft dissertation, 9.6)."""
-        return await self._transport.call(
-            _METHOD_RAFT_PRE_VOTE,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RAFT_PRE_VOTE, [{"sender": sender, "args": args}], _options)
 
     async def request_vote(
         self,
@@ -5236,11 +5322,9 @@ class AsyncRaftService:
         headers: Mapping[str, str] | None = None,
     ) -> VoteReply:
         """Asks for a vote (Raft, 5.2)."""
-        return await self._transport.call(
-            _METHOD_RAFT_REQUEST_VOTE,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RAFT_REQUEST_VOTE, [{"sender": sender, "args": args}], _options)
 
     async def append_entries(
         self,
@@ -5251,11 +5335,9 @@ class AsyncRaftService:
         headers: Mapping[str, str] | None = None,
     ) -> AppendEntriesReply:
         """Replicates entries of the log. A message without entries is a heartbeat (Raft, 5.3)."""
-        return await self._transport.call(
-            _METHOD_RAFT_APPEND_ENTRIES,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RAFT_APPEND_ENTRIES, [{"sender": sender, "args": args}], _options)
 
     async def install_snapshot(
         self,
@@ -5266,11 +5348,9 @@ class AsyncRaftService:
         headers: Mapping[str, str] | None = None,
     ) -> InstallSnapshotReply:
         """Sends a piece of a snapshot to a node that needs entries which the leader no longer has (Raft, 7)."""
-        return await self._transport.call(
-            _METHOD_RAFT_INSTALL_SNAPSHOT,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RAFT_INSTALL_SNAPSHOT, [{"sender": sender, "args": args}], _options)
 
     async def timeout_now(
         self,
@@ -5281,11 +5361,9 @@ class AsyncRaftService:
         headers: Mapping[str, str] | None = None,
     ) -> TimeoutNowReply:
         """Asks a node to campaign at once, so that it takes over the leadership (Raft dissertation, 3.10)."""
-        return await self._transport.call(
-            _METHOD_RAFT_TIMEOUT_NOW,
-            [{"sender": sender, "args": args}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RAFT_TIMEOUT_NOW, [{"sender": sender, "args": args}], _options)
 
     async def identify(
         self,
@@ -5294,7 +5372,9 @@ class AsyncRaftService:
         headers: Mapping[str, str] | None = None,
     ) -> IdentifyReply:
         """Asks a node for its identity, and changes nothing. A new node asks its peers before it bootstraps a cluster."""
-        return await self._transport.call(_METHOD_RAFT_IDENTIFY, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RAFT_IDENTIFY, [{}], _options)
 
     async def report(
         self,
@@ -5322,10 +5402,12 @@ class AsyncRaftService:
             to_incarnation: The receiver's incarnation, as the sender's membership names it.
             membership_index: The index of the entry from which the sender's membership comes.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_RAFT_REPORT,
             [_given({"cluster": cluster, "protocol": protocol, "from": from_, "to": to, "cluster_id": cluster_id, "from_incarnation": from_incarnation, "to_incarnation": to_incarnation, "membership_index": membership_index})],
-            _Options(timeout, headers),
+            _options,
         )
 
 
@@ -5349,7 +5431,9 @@ class AsyncRsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_RSM_OPEN_SESSION, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_OPEN_SESSION, [{}], _options)
 
     async def submit(
         self,
@@ -5368,10 +5452,12 @@ class AsyncRsmService:
         Raises:
             ReplyErr: The method's own error.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_RSM_SUBMIT,
             [_given({"ticket": ticket, "command": command})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def query(
@@ -5389,7 +5475,9 @@ class AsyncRsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_RSM_QUERY, [{"question": question}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_QUERY, [{"question": question}], _options)
 
     async def submit_batch(
         self,
@@ -5410,10 +5498,12 @@ class AsyncRsmService:
         Raises:
             ReplyErr: The method's own error.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_RSM_SUBMIT_BATCH,
             [{"session": session, "answered_below": answered_below, "commands": commands}],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def query_batch(
@@ -5431,11 +5521,9 @@ class AsyncRsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return await self._transport.call(
-            _METHOD_RSM_QUERY_BATCH,
-            [{"questions": questions}],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_QUERY_BATCH, [{"questions": questions}], _options)
 
     async def read_index(
         self,
@@ -5448,11 +5536,15 @@ class AsyncRsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_RSM_READ_INDEX, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_READ_INDEX, [{}], _options)
 
     async def status(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> StatusReply:
         """Returns the role, term and progress of this node."""
-        return await self._transport.call(_METHOD_RSM_STATUS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_STATUS, [{}], _options)
 
     async def versions(
         self,
@@ -5461,19 +5553,27 @@ class AsyncRsmService:
         headers: Mapping[str, str] | None = None,
     ) -> VersionsReply:
         """Returns the versions of the services of this node."""
-        return await self._transport.call(_METHOD_RSM_VERSIONS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_VERSIONS, [{}], _options)
 
     async def space(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> SpaceReply:
         """Returns the size of this node's state, and what limits it."""
-        return await self._transport.call(_METHOD_RSM_SPACE, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_SPACE, [{}], _options)
 
     async def retry_timers(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Runs the timers that have panicked again. Only for admins."""
-        return await self._transport.call(_METHOD_RSM_RETRY_TIMERS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_RETRY_TIMERS, [{}], _options)
 
     async def reset_date(self, *, timeout: float | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Sets the date that commands see to the leader's system time, even if that is earlier. Only for admins."""
-        return await self._transport.call(_METHOD_RSM_RESET_DATE, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_RESET_DATE, [{}], _options)
 
     async def forward(
         self,
@@ -5490,7 +5590,9 @@ class AsyncRsmService:
         Raises:
             ReplyErr: The method's own error.
         """
-        return await self._transport.call(_METHOD_RSM_FORWARD, [{"commands": commands}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_FORWARD, [{"commands": commands}], _options)
 
     async def overview(
         self,
@@ -5508,11 +5610,9 @@ class AsyncRsmService:
             id: The member. By default, the node that receives the call.
             probe_ms: If set, the node calls each of its peers, and waits this many milliseconds for them, but at most 5,000.
         """
-        return await self._transport.call(
-            _METHOD_RSM_OVERVIEW,
-            [_given({"id": id, "probe_ms": probe_ms})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_OVERVIEW, [_given({"id": id, "probe_ms": probe_ms})], _options)
 
     async def probe(
         self,
@@ -5522,7 +5622,9 @@ class AsyncRsmService:
         headers: Mapping[str, str] | None = None,
     ) -> list[UnreachablePeer]:
         """Returns the members that an empty node cannot reach. A leader asks before it adds the node. Only for nodes."""
-        return await self._transport.call(_METHOD_RSM_PROBE, [{"members": members}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_PROBE, [{"members": members}], _options)
 
     async def key_holders(
         self,
@@ -5531,7 +5633,9 @@ class AsyncRsmService:
         headers: Mapping[str, str] | None = None,
     ) -> KeyHoldersReply:
         """Returns the callers whose idempotency keys take the most. Only for admins."""
-        return await self._transport.call(_METHOD_RSM_KEY_HOLDERS, [{}], _Options(timeout, headers))
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_KEY_HOLDERS, [{}], _options)
 
     async def drop_keys(
         self,
@@ -5548,10 +5652,12 @@ class AsyncRsmService:
             caller: The name of the caller.
             anonymous: Drops the keys of all callers without a name. The default is `false`.
         """
+        _options = _Options(timeout, headers)
+        del headers
         return await self._transport.call(
             _METHOD_RSM_DROP_KEYS,
             [_given({"caller": caller, "anonymous": anonymous})],
-            _Options(timeout, headers),
+            _options,
         )
 
     async def pause(
@@ -5568,11 +5674,9 @@ class AsyncRsmService:
             method: The name of the command on the wire.
             reason: The reason that refused callers get, in at most 256 bytes. Null resumes the command.
         """
-        return await self._transport.call(
-            _METHOD_RSM_PAUSE,
-            [_given({"method": method, "reason": reason})],
-            _Options(timeout, headers),
-        )
+        _options = _Options(timeout, headers)
+        del headers
+        return await self._transport.call(_METHOD_RSM_PAUSE, [_given({"method": method, "reason": reason})], _options)
 
 
 class _AsyncServices:

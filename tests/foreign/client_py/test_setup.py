@@ -50,8 +50,8 @@ def connect(request):
         kind = store.Client if request.param == "blocking" else store.AsyncClient
         client = kind(url, **{"timeout": NEVER_SECONDS} | options)
 
-        def put():
-            reply = client.kv.put(key="a", value="", version=0)
+        def put(**call_options):
+            reply = client.kv.put(key="a", value="", version=0, **call_options)
             return loop.run_until_complete(reply) if asyncio.iscoroutine(reply) else reply
 
         return put
@@ -172,6 +172,7 @@ def test_no_report_has_the_token(connect):
     assert_not_executed(connect(url, token=f"{TOKEN}\0"), "invalid character")
     assert_not_executed(connect(url, token=lambda: f"{TOKEN}\0"), "invalid character")
     assert_not_executed(connect(url, headers={"authorization": f"{TOKEN}\0"}), "invalid character")
+    assert_not_executed(lambda: connect(url)(headers={"authorization": f"{TOKEN}\0"}), "invalid character")
     for kind, fail in [
         (ValueError, lambda: connect("no URL", token=TOKEN, headers={"x-key": TOKEN})),
         (TypeError, connect(url, token=TOKEN.encode())),

@@ -39,6 +39,8 @@ pub(super) struct Method {
     input: Input,
     /// The parameters for the runtime's `_Options`, in its order.
     options: Vec<(String, Hint)>,
+    /// The name of the option with the headers.
+    headers_name: String,
     reply: Hint,
     exception: Option<String>,
 }
@@ -93,8 +95,10 @@ impl Method {
             Input::Message(types.of_document(arguments))
         };
         // These claim their names last, so that `timeout=5` sets a field of that name, if the message has one.
+        let timeout_name = scope.claim("timeout");
+        let headers_name = scope.claim("headers");
         let headers = Hint::Standard("Mapping", vec![Hint::plain("str"); 2]);
-        let mut options = vec![(scope.claim("timeout"), Hint::plain("float")), (scope.claim("headers"), headers)];
+        let mut options = vec![(timeout_name, Hint::plain("float")), (headers_name.clone(), headers)];
         if takes_key(service, method) {
             options.push((scope.claim("idempotency_key"), Hint::plain("str")));
         }
@@ -108,6 +112,7 @@ impl Method {
             facts,
             input,
             options,
+            headers_name,
             reply: types.of_document(&messages.reply.document),
             exception,
         }
@@ -148,10 +153,18 @@ impl Method {
         };
         let parameters = self.parameters(mode, members);
         let signature = list("    ", &format!("{define} {}(", self.name), &parameters, &format!(") -> {returned}:"));
-        let options: Vec<_> = self.options.iter().map(|(name, _)| name.as_str()).collect();
-        let passed = [self.constant.clone(), self.messages(), format!("_Options({})", options.join(", "))];
+        let options: Vec<_> = self.options.iter().map(|(name, _)| name.clone()).collect();
+        let passed = [self.constant.clone(), self.messages(), "_options".to_owned()];
         let indent = "        ";
-        signature + &docstring(&self.docs(), indent) + &list(indent, &format!("return {call}("), &passed, ")")
+        [
+            signature,
+            docstring(&self.docs(), indent),
+            list(indent, "_options = _Options(", &options, ")"),
+            // They may have a token, and a report of an error shows the variables of each frame.
+            format!("{indent}del {}\n", self.headers_name),
+            list(indent, &format!("return {call}("), &passed, ")"),
+        ]
+        .concat()
     }
 
     fn parameters(&self, mode: Mode, members: &[&str]) -> Vec<String> {
