@@ -104,6 +104,10 @@ async fn saved_files(browser: Arc<Browser>) {
         ("a;=1+1\n=2+2", "\"a;'=1+1\n'=2+2\""),
         ("a\",=1+1,\"ü", r#""a"",=1+1,""ü""#),
         ("007", r#""'007""#),
+        ("1-2", r#""'1-2""#),
+        ("12:30", r#""'12:30""#),
+        ("1,50", r#""'1,50""#),
+        ("2 apples", r#""2 apples""#),
         ("<img src=x onerror=alert(1)>", r#""<img src=x onerror=alert(1)>""#),
         (&long, &long_cell),
     ];
@@ -117,12 +121,12 @@ async fn saved_files(browser: Arc<Browser>) {
         lines.push(json!({ "table": "jobs.open", "key": number, "value": value }));
     }
     browser.open(&format!("{}/#table=jobs.open&where=attempt+%3D+0", jobs.machines.url(1))).await;
-    browser.until(&shows("#scan-state", "11 found in 11 rows.")).await;
+    browser.until(&shows("#scan-state", "15 found in 15 rows.")).await;
     assert_eq!(save(&browser, "#save-csv", "jobs.open.csv").await, csv);
     assert_eq!(parse_lines(&save(&browser, "#save-jsonl", "jobs.open.jsonl").await), lines);
 
     filter(&browser, "task", "contains", "<img src=x").await;
-    browser.until(&format!("{} && {}", shows("#scan-state", "1 found in 11"), begins_with("#rows", 10))).await;
+    browser.until(&format!("{} && {}", shows("#scan-state", "1 found in 15"), begins_with("#rows", 14))).await;
     browser.until(&format!("{} && !document.querySelector('img')", shows("#conditions", "<img src=x"))).await;
     assert_eq!(browser.console().await, Vec::<String>::new());
 

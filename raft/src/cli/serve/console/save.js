@@ -10,6 +10,9 @@ const SPREADSHEET_DIGITS_MAX = 15;
  */
 const FORMULA = /(^|[;\t\r\n])((?:[^\S\t\r\n]|")*[=+\-@＝＋－＠])/g;
 
+/** Digits with separators, which a spreadsheet reads as a number, a date or a time: `007` as 7, `1-2` as a day. */
+const FIGURES = /^ *[.,]?\d[\d .,:/-]*(e[+-]?\d+|%)?$/i;
+
 /**
  * A cell of a CSV file. It has an apostrophe before whatever a spreadsheet would run or change.
  * @param {unknown} value
@@ -21,8 +24,7 @@ function csvCell(value) {
     const wouldBeRounded = /^-?\d+$/.test(text) && text.replace("-", "").length > SPREADSHEET_DIGITS_MAX;
     return wouldBeRounded ? `"'${text}"` : text;
   }
-  // The text `007` would become the number 7.
-  const guarded = /^\d+(\.\d+)?(e[+-]?\d+)?$/i.test(text) ? `'${text}` : text.replace(FORMULA, "$1'$2");
+  const guarded = FIGURES.test(text) ? `'${text}` : text.replace(FORMULA, "$1'$2");
   return `"${guarded.replaceAll('"', '""')}"`;
 }
 
