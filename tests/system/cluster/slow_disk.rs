@@ -1,18 +1,21 @@
 //! The example `ledger` on a disk with slow reads. The tests count which threads read, and time nothing.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::process::Command;
 use traitwire::{RpcClient, RpcError, ServiceError};
 
 use super::tables::find;
-use crate::common::http_client;
 use crate::common::machines::{Machines, PATIENCE, Program, binary};
+use crate::common::process::{Process, new_command};
 use crate::common::slow_disk::SlowDisk;
-use crate::common::wait::until;
+use crate::common::wait::{until, within};
+use crate::common::{exit, http_client};
 
 #[traitwire::service(prefix = "ledger", replicated)]
 trait Ledger {
@@ -93,6 +96,21 @@ impl Bank {
         assert!(reads.most_at_once > 1, "{reads:?}");
     }
 
+    /// A command of an operator, who works in `directory` on the same disk. `line` has its arguments.
+    fn command(&self, directory: &Path, line: &str) -> Command {
+        let mut command = new_command(binary("ledger"));
+        command.args(line.split(' ')).current_dir(directory).kill_on_drop(true);
+        command.env("LEDGER_ENDPOINTS", self.machines.urls().join(",")).envs(self.disk.variables());
+        command
+    }
+
+    /// Runs such a command, which must succeed, and returns its output.
+    async fn output_of(&self, directory: &Path, line: &str) -> String {
+        let output = within(2 * PATIENCE, line, self.command(directory, line).output()).await.unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     async fn counter(&self, id: u64, name: &str) -> f64 {
         let metrics = http_client().get(format!("{}/metrics", self.machines.url(id))).send().await.unwrap();
         let metrics = metrics.text().await.unwrap();
@@ -137,6 +155,46 @@ async fn commands_queries_and_replays_have_their_rows_read_ahead() {
         assert_eq!(balance(first_account(number)).await, u64::from(CENTS) - number);
         assert_eq!(balance(first_account(number) + 50).await, u64::from(CENTS) + number);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_calls_of_an_archive_have_their_rows_read_ahead() {
+    let mut bank = Bank::open().await;
+    bank.disk.set_delay(Duration::ZERO);
+    let ledger = LedgerStub::cluster(bank.machines.urls());
+    // The rows of a smaller backup would stay in memory.
+    for number in 0..TENANTS {
+        ledger.open(tenant(number), ACCOUNTS, CENTS).await.unwrap();
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    std::fs::create_dir(directory.join("archive")).unwrap();
+    let mut archiver = Process::start(&mut bank.command(directory, "backup --follow --out archive")).unwrap();
+    archiver.logged(&["saved revision"]).await;
+    for number in 0..TENANTS {
+        let from = first_account(number);
+        ledger.transfer(tenant(number), from, from + 50, number).await.unwrap();
+    }
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::SUCCESS));
+    let live = bank.output_of(directory, "state export").await;
+    // Their reads would count too.
+    bank.machines.kill_all().await;
+
+    let read_ahead = async |line| {
+        bank.disk.set_delay(READ_TIME);
+        let output = bank.output_of(directory, line).await;
+        let reads = bank.disk.reads();
+        assert!(reads.most_at_once > 2, "{line}: {reads:?}");
+        output
+    };
+    read_ahead("replay archive").await;
+    read_ahead("restore archive --rerun --data again").await;
+    assert_eq!(std::fs::read_to_string(directory.join("rerun-changes.jsonl")).unwrap(), "");
+    let restored = read_ahead("state export --from archive").await;
+    // The first line and the last one name the moment.
+    let rows = |export: &str| export.lines().filter(|line| line.contains(r#""table":"#)).collect::<Vec<_>>().join("\n");
+    assert!(!rows(&live).is_empty() && rows(&restored) == rows(&live), "the archive has other rows than the cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]
