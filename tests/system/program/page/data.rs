@@ -161,6 +161,12 @@ async fn sizes(browser: &Browser, url: &str) {
     let unnamed = "const fields = [...document.querySelectorAll('input, select')];
         return fields.filter((field) => !field.labels.length && !field.ariaLabel).map(({ id }) => id)";
     assert_eq!(browser.run(unnamed).await, json!([]));
+
+    let last_tab_fits = "document.documentElement.style.fontSize = '200%';
+        const { right } = document.querySelector('#tabs a:last-child').getBoundingClientRect();
+        document.documentElement.style.fontSize = '';
+        return right <= innerWidth";
+    assert_eq!(browser.run(last_tab_fits).await, true, "with large letters, the last tab is cut");
 }
 
 #[tokio::test(flavor = "multi_thread")]
