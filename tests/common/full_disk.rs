@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -134,14 +135,28 @@ pub(crate) async fn add_large_jobs_and_restart(machines: &mut Machines) {
     restart_all(machines).await;
 }
 
-/// Sends a call until it succeeds, or has been refused for several seconds. A checkpoint may make room meanwhile.
-pub(crate) async fn unless_refused(call: &Call) -> Option<String> {
-    for _ in 0..3 {
-        match call.attempt().await {
+/// Whether node 1 has refused a call only because it is still writing rows, which takes long on a slow machine.
+async fn is_only_behind(machines: &Machines, refusal: &str) -> bool {
+    let problem = machines.status_of(1).await.problem.unwrap_or_default();
+    refusal.contains("too many changed rows") && !problem.contains("No space left")
+}
+
+/// Sends a call until it succeeds, or has found no room for several seconds. A checkpoint may make room meanwhile.
+pub(crate) async fn unless_refused(machines: &Machines, call: &Call) -> Option<String> {
+    let deadline = Instant::now() + BURST_PATIENCE;
+    let mut refusals = 0;
+    while refusals < 3 {
+        let refusal = match call.attempt().await {
             Outcome::Done(reply) => return Some(reply),
-            Outcome::Refused(_) => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
+            Outcome::Refused(refusal) => refusal,
             Outcome::Unknown(error) => panic!("a call has neither succeeded nor been refused: {error}"),
+        };
+        if is_only_behind(machines, &refusal).await {
+            promised!(Instant::now() < deadline, "the node does not catch up: {refusal}");
+        } else {
+            refusals += 1;
         }
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
     None
 }
@@ -150,7 +165,7 @@ pub(crate) async fn unless_refused(call: &Call) -> Option<String> {
 pub(crate) async fn fill_queue(machines: &Machines, task_bytes: usize) -> u64 {
     let add = add_job(machines, task_bytes);
     let mut count = 0;
-    while unless_refused(&add).await.is_some() {
+    while unless_refused(machines, &add).await.is_some() {
         count += 1;
     }
     count
@@ -159,9 +174,9 @@ pub(crate) async fn fill_queue(machines: &Machines, task_bytes: usize) -> u64 {
 /// Takes and finishes up to `count` jobs. Returns how many, and the refused `finish` if that has ended it.
 pub(crate) async fn work_off(machines: &Machines, count: u64, result_bytes: usize) -> (u64, Option<Call>) {
     for done in 0..count {
-        let Some(taken) = unless_refused(&take_job(machines)).await else { return (done, None) };
+        let Some(taken) = unless_refused(machines, &take_job(machines)).await else { return (done, None) };
         let finish = finish_job(machines, &taken, result_bytes);
-        if unless_refused(&finish).await.is_none() {
+        if unless_refused(machines, &finish).await.is_none() {
             return (done, Some(finish));
         }
     }

@@ -46,8 +46,12 @@ async fn a_disk_that_results_have_filled_serves_reads_and_a_backup() {
     for _ in 0..1_000 {
         Call::new(&machines, 1, "jobs.add", json!({ "task": "t" })).insist().await;
     }
-    let (finished, _) = work_off(&machines, 1_000, 200_000).await;
     let delete = Call::new(&machines, 1, "jobs.delivered", json!({ "number": 1 }));
-    assert_eq!(unless_refused(&delete).await, None, "the old release is not stuck");
+    let mut finished = 0;
+    // A compaction may make room after a refusal. The release is stuck only once it cannot even delete.
+    while unless_refused(&machines, &delete).await.is_some() {
+        finished += work_off(&machines, 1_000 - finished, 200_000).await.0;
+        assert!(finished < 1_000, "the old release is not stuck");
+    }
     assert!((1_000 - finished..1_000).contains(&upgrade_and_read(&mut machines).await));
 }
