@@ -53,8 +53,10 @@ def check_balancer(site: Site, kind: str, puts: int) -> None:
     holders = []
     for number in range(HOLDERS):
         lock = site.command(client(number), url, "lock", f"lock-{number}", "--ttl=10", "--", "sh", "-c", "echo && cat")
-        holders.append(subprocess.Popen(lock, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
-    assert all(holder.stdout and holder.stdout.readline() for holder in holders)
+        holder = subprocess.Popen(lock, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        # One at a time: on a slow machine, a proxy needs longer for the handshakes of all than `lock` waits.
+        assert holder.stdout and holder.stdout.readline(), f"holder {number} has not got its lock"
+        holders.append(holder)
     backups_at = {puts * number // BACKUPS: number for number in range(BACKUPS)}
     with ThreadPoolExecutor(WRITERS) as pool:
         commands: list[Future[None]] = []
