@@ -70,7 +70,8 @@ def test_a_typed_error_is_an_exception_of_its_own_and_says_if_it_is_replayed():
 
 def test_many_tasks_share_a_client_and_each_has_its_event():
     async def main():
-        async with jobs.AsyncClient(url(jobs)) as client:
+        # The last call waits for all others within its timeout, which on a slow machine takes longer than the default.
+        async with jobs.AsyncClient(url(jobs), timeout=600) as client:
             events = client.jobs.events()
             assert (await anext(events))["events"] == []
             numbers = await asyncio.gather(*(client.jobs.add(task="print") for _ in range(2_000)))
