@@ -67,6 +67,15 @@ impl Corpus {
         self.0.get(behaviour).map_or(&[], |way| &way.steps)
     }
 
+    /// The shortest way whose last step is a call of this method that changes the state. It is empty if none is known.
+    pub(super) fn shortest_way_to_effect(&self, method: &str) -> &[Step] {
+        let is_effective_call = |step: &Step| {
+            !step.seen.changed.is_empty() && step.action.request().is_some_and(|request| request.method.name == method)
+        };
+        let ways = self.ways().filter(|way| way.last().is_some_and(is_effective_call));
+        ways.min_by_key(|way| way.len()).unwrap_or_default()
+    }
+
     /// A way to go on from. Those that were used least are the most likely, and so are the newest.
     pub(super) fn choose(&mut self, random: &mut Rng) -> Vec<Step> {
         // After a step without an effect, the state is that of a shorter way.

@@ -2,6 +2,7 @@
 
 mod calls;
 mod growth;
+mod limits;
 mod ways;
 
 use std::ops::RangeInclusive;
@@ -77,6 +78,7 @@ impl<'a> Search<'a> {
         self.summary.note_gaps();
         if self.runner.target.is_replicated() {
             self.check_clock_and_growth().await?;
+            self.check_limits().await?;
         }
         self.summary.notes.extend(self.runner.target.notes());
         Ok(self.summary.clone())

@@ -1,4 +1,4 @@
-//! The last part of a check: whether behaviour depends on the clock, and whether `frees_space` commands keep growing.
+//! Checks whether behaviour depends on the clock, and whether `frees_space` commands keep growing.
 
 use traitwire_schema::MethodDescriptor;
 
@@ -35,12 +35,7 @@ impl Search<'_> {
 
     /// Adds a note if a `frees_space` command keeps enlarging the state.
     async fn check_growth(&mut self, method: &'static MethodDescriptor) -> Result<(), Stop> {
-        let is_effective_call = |step: &Step| {
-            !step.seen.changed.is_empty()
-                && step.action.request().is_some_and(|request| request.method.name == method.name)
-        };
-        let ways = self.corpus.ways().filter(|way| way.last().is_some_and(is_effective_call));
-        let way = ways.min_by_key(|way| way.len()).unwrap_or_default().to_vec();
+        let way = self.corpus.shortest_way_to_effect(method.name).to_vec();
         let mut draft = self.begin(&way, GROWTH_EDGE_PERCENT).await;
         let allowed_growths = draft.run.steps.len() + GROWTHS_MAX;
         let mut largest_bytes = 0;
