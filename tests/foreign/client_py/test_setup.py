@@ -122,7 +122,8 @@ def test_a_running_client_follows_a_new_ca_and_keeps_its_token_from_a_revoked_no
 
 def test_a_call_does_not_ask_for_the_passphrase_of_a_new_key(connect, recorder, caplog):
     put = connect(recorder.url, ca="new/ca.pem", cert="new/ada.pem", key="new/ada.key")
-    subprocess.run("openssl pkey -in new/ada.key -aes128 -passout pass:open -out locked.key".split(), check=True)
+    encrypt = ["openssl", "pkey", "-in", "new/ada.key", "-aes128", "-passout", "pass:open", "-out", "locked.key"]
+    subprocess.run(encrypt, check=True)
     shutil.copy("locked.key", "new/ada.key")
     assert put() == {}
     assert "the old certificates stay in use: `key` is encrypted" in caplog.text
