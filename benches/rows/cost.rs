@@ -1,4 +1,4 @@
-//! The rate of a call and the CPU time that servers spend on it, over several runs.
+//! The rate of a call, and the CPU time and memory that processes spend on it, over several runs.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -24,6 +24,13 @@ pub(crate) async fn measure(callers: Vec<impl Worker>, time: Duration, used: imp
     let Ok(figures) = tokio::time::timeout(time + PATIENCE, run).await.expect("a call has no reply");
     assert_eq!(figures.errors, 0, "calls had wrong replies");
     Cost { per_second: figures.calls_per_second, cpu_us: figures.servers_cpu_us }
+}
+
+/// The most memory that a process has had in RAM so far. `None` once it has exited.
+pub(crate) fn peak_memory_mib(pid: u32) -> Option<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1)?;
+    Some(kib.parse::<f64>().unwrap() / 1_024.0)
 }
 
 /// The runs of several cases, in the order of their first run.

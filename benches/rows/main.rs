@@ -10,8 +10,10 @@ mod common;
 mod connections;
 mod cost;
 mod etcd;
+mod export;
 #[path = "../../tests/common/jobs.rs"]
 mod jobs;
+mod ledger;
 mod postgres;
 mod protocols;
 mod queue;
@@ -20,8 +22,18 @@ mod slow_disk;
 mod transfers;
 mod updates;
 
-const PARTS: [&str; 9] =
-    ["postgres", "slow-disk", "slower-disk", "protocols", "updates", "transfers", "queue", "large", "removed"];
+const PARTS: [&str; 10] = [
+    "postgres",
+    "slow-disk",
+    "slower-disk",
+    "protocols",
+    "updates",
+    "transfers",
+    "queue",
+    "large",
+    "export",
+    "removed",
+];
 
 fn main() -> std::process::ExitCode {
     let has = |word: &str| std::env::args().any(|argument| argument == word);
@@ -57,6 +69,9 @@ fn main() -> std::process::ExitCode {
         }
         if runs("large") {
             queue::beyond_memory(rows).await;
+        }
+        if runs("export") {
+            export::pages_and_export(rows).await;
         }
         if runs("removed") {
             removed::first_reads().await;

@@ -10,6 +10,7 @@ use crate::callers::{CALLERS, TASK_BYTES, print, rate, rate_during, repeat};
 use crate::common::machines::{Machines, Program, binary};
 use crate::common::process::new_command;
 use crate::common::wait::until;
+use crate::cost::peak_memory_mib;
 use crate::jobs::{JobsStub, agree, connect, tables};
 
 const BACKUPS: usize = 20;
@@ -46,7 +47,7 @@ pub(crate) async fn back_up(machines: &Machines, binary: &Path) {
     assert!(backup.stdout(Stdio::null()).stderr(Stdio::null()).status().await.unwrap().success());
 }
 
-async fn term(machines: &Machines) -> u64 {
+pub(crate) async fn term(machines: &Machines) -> u64 {
     machines.status_of(machines.leader().await).await.term
 }
 
@@ -163,10 +164,7 @@ pub(crate) async fn beyond_memory(rows: u64) {
         3.0 * rate,
         began.elapsed().as_secs()
     );
-    let peak = |id| {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", machines.process(id).pid())).unwrap();
-        status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap().parse::<f64>().unwrap() / 1_024.0
-    };
+    let peak = |id| peak_memory_mib(machines.process(id).pid()).unwrap();
     print(
         &format!("peak memory of a node under a limit of {} MiB, MiB", MEMORY_BYTES >> 20),
         (1..=3).map(peak).collect(),

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde_json::{Value, json};
 
 use crate::beside_postgres::{CONNECTIONS, Operation, read, take_turns, update};
 use crate::cluster::{Build, start_on, suspend, used_by};
-use crate::common::http_client;
 use crate::common::machines::{Machines, Program};
 use crate::common::slow_disk::SlowDisk;
 use crate::connections::JsonCaller;
 use crate::cost::measure;
+use crate::ledger::{CENTS, open_accounts, random_transfer};
 use crate::postgres::{self, Machine, Postgres};
 use crate::updates::fill;
 
@@ -24,9 +23,6 @@ const CACHE_MIB: u64 = 16;
 /// Either table is several times that cache.
 const JOBS: u64 = 1_000_000;
 const ACCOUNTS: u64 = 4_000_000;
-
-const ACCOUNTS_PER_CALL: u64 = 5_000;
-const CENTS: u64 = 1_000_000;
 
 const READ_TIME: Duration = Duration::from_millis(1);
 
@@ -54,7 +50,7 @@ pub(crate) async fn compare() {
     let mut clusters = Vec::new();
     for build in Build::all() {
         let machines = start_on(small_machines(build.ledger, &disk).await, &[]).await;
-        open_accounts(&machines).await;
+        open_accounts(&machines, ACCOUNTS).await;
         suspend(&machines).await;
         clusters.push((build.name, machines));
     }
@@ -87,22 +83,7 @@ async fn small_machines(binary: PathBuf, disk: &Arc<SlowDisk>) -> Machines {
     Machines::with_program(3, Program::OnSlowDisk(binary, MEMORY_BYTES, disk.clone())).await
 }
 
-/// Opens the accounts of one tenant, which are numbered from 1.
-async fn open_accounts(machines: &Machines) {
-    let url = machines.url(machines.leader().await);
-    let client = http_client();
-    let call = async |method: &str, arguments: Value| {
-        let response = client.post(format!("{url}/ledger.{method}")).json(&arguments).send().await.unwrap();
-        assert!(response.status().is_success(), "{}", response.text().await.unwrap());
-    };
-    call("add_tenant", json!({ "tenant": "acme" })).await;
-    for _ in 0..ACCOUNTS / ACCOUNTS_PER_CALL {
-        call("open", json!({ "tenant": "acme", "accounts": ACCOUNTS_PER_CALL, "cents": CENTS })).await;
-    }
-    machines.settled().await;
-}
-
-/// The same for PostgreSQL.
+/// The statements that open the accounts in PostgreSQL.
 fn accounts() -> Vec<String> {
     vec![
         "CREATE TABLE accounts (tenant text, number bigint, cents bigint NOT NULL CHECK (cents >= 0))".to_owned(),
@@ -113,11 +94,7 @@ fn accounts() -> Vec<String> {
 
 /// Moves a cent between two random accounts. PostgreSQL does it in one statement, which is its quickest way.
 fn transfer() -> Operation {
-    let arguments = || {
-        let from = fastrand::u64(1..=ACCOUNTS);
-        let to = fastrand::u64(1..=ACCOUNTS);
-        format!(r#"{{"tenant":"acme","from":{from},"to":{to},"cents":1}}"#)
-    };
+    let arguments = || random_transfer(ACCOUNTS);
     let script = format!(
         "\\set from random(1, {ACCOUNTS})\n\\set to random(1, {ACCOUNTS})\n\
          UPDATE accounts SET cents = cents + CASE number WHEN :from THEN -1 ELSE 1 END \
