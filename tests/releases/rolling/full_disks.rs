@@ -11,6 +11,9 @@ use crate::common::full_disk::{
 };
 use crate::common::machines::{Machines, Program, binary};
 
+/// How often a release may refuse work and still delete before a test gives up on it. A refusal takes 3 s.
+const RECOVERIES_MAX: u32 = 100;
+
 fn old_jobs() -> PathBuf {
     let is_0_1_4 = |old: &PathBuf| old.to_string_lossy().contains("011d50b8");
     super::binaries("TRAITWIRE_RELEASE_JOBS", "jobs").into_iter().find(is_0_1_4).unwrap()
@@ -48,10 +51,12 @@ async fn a_disk_that_results_have_filled_serves_reads_and_a_backup() {
     }
     let delete = Call::new(&machines, 1, "jobs.delivered", json!({ "number": 1 }));
     let mut finished = 0;
+    let mut recoveries = 0;
     // A compaction may make room after a refusal. The release is stuck only once it cannot even delete.
     while unless_refused(&machines, &delete).await.is_some() {
         finished += work_off(&machines, 1_000 - finished, 200_000).await.0;
-        assert!(finished < 1_000, "the old release is not stuck");
+        assert!(finished < 1_000 && recoveries < RECOVERIES_MAX, "the old release is not stuck");
+        recoveries += 1;
     }
     assert!((1_000 - finished..1_000).contains(&upgrade_and_read(&mut machines).await));
 }
