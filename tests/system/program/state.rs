@@ -210,12 +210,13 @@ async fn the_log_and_a_backup_show_what_was_stored() {
     assert!(text.contains("table       jobs.free (rows: 2, "), "{text}");
 }
 
-/// A backup in which `old` is replaced by `new`, with correct checksums.
+/// A backup in which `old`, which must occur once, is replaced by `new`, with correct checksums.
 fn rewritten(backup: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     let mut reader = Reader::open(backup).unwrap();
     let mut state = Vec::new();
     std::io::Read::read_to_end(&mut reader, &mut state).unwrap();
-    let start = state.windows(old.len()).position(|bytes| bytes == old).unwrap();
+    let starts: Vec<usize> = (0..state.len()).filter(|start| state[*start..].starts_with(old)).collect();
+    let [start] = starts[..] else { panic!("the text occurs at {starts:?}") };
     state[start..][..new.len()].copy_from_slice(new);
     let mut writer = Writer::new(Vec::new(), reader.header()).unwrap();
     writer.write(&state).unwrap();
@@ -264,8 +265,9 @@ async fn an_export_says_whether_it_is_complete() {
         jobs.run(&format!("state export {options}")).await.assert_fails(exit::USAGE, message);
     }
 
-    // The first job loses its field `attempt`. All other rows follow it.
-    let ran = export(&rewritten(&backup, b"attempt", b"attemps"), None).await;
+    // The first job loses its field `attempt`. All other rows follow it. Until the next consistency check, the head of
+    // a backup names that field too. So this looks for its CBOR, after the job's task.
+    let ran = export(&rewritten(&backup, b"print\x67attempt", b"print\x67attemps"), None).await;
     ran.assert_fails(exit::FAILED, "cannot read 1 of the rows and fields; in `jobs.open`, the stored row (1) is not");
     let damaged = ran.lines();
     assert!(damaged[3]["error"].as_str().unwrap().contains("missing field `attempt`"), "{}", damaged[3]);
