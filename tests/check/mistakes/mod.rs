@@ -2,6 +2,7 @@
 
 pub(crate) mod claims;
 mod determinism;
+mod limits;
 mod messages;
 mod panics;
 mod snapshots;

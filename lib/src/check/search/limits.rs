@@ -2,39 +2,49 @@
 //!
 //! A call beyond such a limit often takes a path of its own. With generated numbers, chance alone seldom gets there.
 
-use serde_json::Value;
-use traitwire_schema::MethodDescriptor;
+use serde_json::{Number, Value};
 
 use super::calls::vary;
 use super::{Search, Stop};
-use crate::check::run::Action;
+use crate::check::run::{Action, Step};
 use crate::check::target::Request;
 
 /// How many calls follow the one that has used up the limit. Each differs in one argument, which may be the wrong one.
 const CALLS_BEYOND_LIMIT: usize = 12;
 
 impl Search<'_> {
-    /// Repeats the shortest way to the effect of each command with the smallest numbers, and then calls it again.
+    /// Repeats the shortest way to the effect of each command with the smallest numbers, and then goes beyond them.
     pub(super) async fn check_limits(&mut self) -> Result<(), Stop> {
         for method in &self.runner.contract.called {
-            self.check_limits_of(method).await?;
+            let way = self.lowered(self.corpus.shortest_way_to_effect(method.name));
+            if !way.is_empty() {
+                self.repeat_last_call(&way).await?;
+            }
         }
         Ok(())
     }
 
-    async fn check_limits_of(&mut self, method: &'static MethodDescriptor) -> Result<(), Stop> {
-        let mut way = self.corpus.shortest_way_to_effect(method.name).to_vec();
-        if way.is_empty() {
-            return Ok(());
-        }
-        for request in way.iter_mut().filter_map(|step| step.action.request_mut()) {
-            let mut lowered = request.clone();
-            lower_numbers(&mut lowered.arguments);
-            if self.runner.contract.allows(&lowered) {
-                *request = lowered;
+    /// The way with the smallest numbers that the schemas allow.
+    fn lowered(&self, way: &[Step]) -> Vec<Step> {
+        let mut returned: Vec<&Value> = self.prepared.steps.iter().flat_map(|step| &step.returned).collect();
+        let mut lowered_way = Vec::new();
+        for original in way {
+            let mut step = original.clone();
+            if let Some(request) = step.action.request_mut() {
+                let mut lowered = request.clone();
+                lower_numbers(&mut lowered.arguments, &returned);
+                if self.runner.contract.allows(&lowered) {
+                    *request = lowered;
+                }
             }
+            returned.extend(&original.returned);
+            lowered_way.push(step);
         }
-        let mut draft = self.begin(&way, 0).await;
+        lowered_way
+    }
+
+    async fn repeat_last_call(&mut self, way: &[Step]) -> Result<(), Stop> {
+        let mut draft = self.begin(way, 0).await;
         // The replay has put the ids of this run into the call.
         if let Some(last) = draft.run.requests().last().cloned() {
             let document = self.runner.contract.arguments(last.method);
@@ -50,12 +60,29 @@ impl Search<'_> {
 }
 
 /// Sets each positive integer to 1. Most services refuse a limit of 0.
-fn lower_numbers(value: &mut Value) {
+///
+/// A number that the service has `returned` stays. It is probably an id, and 1 would name another thing or none.
+fn lower_numbers(value: &mut Value, returned: &[&Value]) {
     match value {
-        Value::Number(number) if number.as_u64().is_some_and(|number| number > 1) => *number = 1.into(),
-        Value::Array(items) => items.iter_mut().for_each(lower_numbers),
-        Value::Object(fields) => fields.values_mut().for_each(lower_numbers),
+        Value::Number(number) => {
+            let is_above_one = number.as_u64().is_some_and(|number| number > 1);
+            let was_returned = returned.iter().any(|reply| has_number(reply, number));
+            if is_above_one && !was_returned {
+                *number = 1.into();
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| lower_numbers(item, returned)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| lower_numbers(field, returned)),
         _ => {}
+    }
+}
+
+fn has_number(value: &Value, wanted: &Number) -> bool {
+    match value {
+        Value::Number(number) => number == wanted,
+        Value::Array(items) => items.iter().any(|item| has_number(item, wanted)),
+        Value::Object(fields) => fields.values().any(|field| has_number(field, wanted)),
+        _ => false,
     }
 }
 
@@ -66,13 +93,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_positive_integers_are_lowered() {
+    fn only_positive_integers_that_were_not_returned_are_lowered() {
+        let returned = [&json!(1000), &json!({ "ids": [1001], "title": "40" })];
         for (mut value, expected) in [
             (json!({ "seats": 40, "title": "40" }), json!({ "seats": 1, "title": "40" })),
             (json!({ "items": [{ "count": u64::MAX }] }), json!({ "items": [{ "count": 1 }] })),
             (json!([0, -7, 2.5, null]), json!([0, -7, 2.5, null])),
+            (json!({ "ids": [1000, 1001], "seats": 1002 }), json!({ "ids": [1000, 1001], "seats": 1 })),
         ] {
-            lower_numbers(&mut value);
+            lower_numbers(&mut value, &returned);
             assert_eq!(value, expected);
         }
     }
