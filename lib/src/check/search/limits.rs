@@ -5,6 +5,7 @@
 use serde_json::{Number, Value};
 
 use super::calls::vary;
+use super::ways::joined;
 use super::{Search, Stop};
 use crate::check::run::{Action, Step};
 use crate::check::target::Request;
@@ -19,6 +20,7 @@ impl Search<'_> {
             let way = self.lowered(self.corpus.shortest_way_to_effect(method.name));
             if !way.is_empty() {
                 self.repeat_last_call(&way).await?;
+                self.repeat_endings(&way).await?;
             }
         }
         Ok(())
@@ -55,6 +57,16 @@ impl Search<'_> {
             }
         }
         self.expect_no_violation(draft.run).await?;
+        Ok(())
+    }
+
+    /// Makes the last steps of a way once more. A limit may take several commands in turn, such as `order` and `pay`.
+    async fn repeat_endings(&mut self, way: &[Step]) -> Result<(), Stop> {
+        for start in 1..way.len() {
+            let repeated = joined(way.to_vec(), way[start..].to_vec());
+            let draft = self.begin(&repeated, 0).await;
+            self.expect_no_violation(draft.run).await?;
+        }
         Ok(())
     }
 }
