@@ -71,7 +71,7 @@ fn is_unusual(value: &Value) -> bool {
     }
 }
 
-fn contains(message: &Value, part: &Value) -> bool {
+pub(super) fn contains(message: &Value, part: &Value) -> bool {
     match message {
         _ if message == part => true,
         Value::Array(items) => items.iter().any(|item| contains(item, part)),

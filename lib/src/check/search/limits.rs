@@ -2,11 +2,12 @@
 //!
 //! A call beyond such a limit often takes a path of its own. With generated numbers, chance alone seldom gets there.
 
-use serde_json::{Number, Value};
+use serde_json::Value;
 
 use super::calls::vary;
 use super::ways::joined;
 use super::{Search, Stop};
+use crate::check::accepted::contains;
 use crate::check::run::{Action, Step};
 use crate::check::target::Request;
 
@@ -76,25 +77,16 @@ impl Search<'_> {
 /// A number that the service has `returned` stays. It is probably an id, and 1 would name another thing or none.
 fn lower_numbers(value: &mut Value, returned: &[&Value]) {
     match value {
-        Value::Number(number) => {
-            let is_above_one = number.as_u64().is_some_and(|number| number > 1);
-            let was_returned = returned.iter().any(|reply| has_number(reply, number));
+        Value::Number(_) => {
+            let is_above_one = value.as_u64().is_some_and(|number| number > 1);
+            let was_returned = returned.iter().any(|message| contains(message, value));
             if is_above_one && !was_returned {
-                *number = 1.into();
+                *value = 1.into();
             }
         }
         Value::Array(items) => items.iter_mut().for_each(|item| lower_numbers(item, returned)),
         Value::Object(fields) => fields.values_mut().for_each(|field| lower_numbers(field, returned)),
         _ => {}
-    }
-}
-
-fn has_number(value: &Value, wanted: &Number) -> bool {
-    match value {
-        Value::Number(number) => number == wanted,
-        Value::Array(items) => items.iter().any(|item| has_number(item, wanted)),
-        Value::Object(fields) => fields.values().any(|field| has_number(field, wanted)),
-        _ => false,
     }
 }
 
