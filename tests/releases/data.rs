@@ -32,6 +32,41 @@ async fn the_folders_of_three_nodes_open_whole() {
     }
 }
 
+/// The logs name the nodes with the older binary, and each `answers.json` says since when its node runs which.
+#[tokio::test]
+async fn the_directories_of_a_rollout_open_whole() {
+    for name in ["rollout-begun", "rollout-finished"] {
+        for release in releases_with(&format!("{name}.tar.gz")) {
+            open_folders(&release, name, 3).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn commands_stay_paused_until_they_are_resumed() {
+    for release in releases_with("pauses.tar.gz") {
+        let mut machines = Machines::with_program(1, Program::Store(traitwire())).await;
+        unpack(&release, "pauses", machines.data(1).parent().unwrap()).await;
+        machines.start(1, &[]).await;
+        // The reads are stale ones, so the node must have replayed its log.
+        let client = machines.client([1]);
+        client.try_get("kept", PATIENCE).await.unwrap();
+        machines.problem(1, &["paused in the snapshot", "paused in the log"]).await;
+        let contents = Contents::read(&release, "pauses");
+        for call in &contents.calls {
+            let (status, reply) = contents.send(call, async || machines.url(1)).await;
+            contents.compare(call, status, &reply);
+        }
+
+        for call in contents.calls.iter().filter(|call| call.status != 200) {
+            succeed(program().args(["method", "resume", &call.method, "--endpoints"]).arg(machines.url(1))).await;
+            let (status, reply) = contents.send(call, async || machines.url(1)).await;
+            promised!(status == 200, "{}: `{}` is resumed, and gets {reply}", release.display(), call.method);
+        }
+        machines.settled().await;
+    }
+}
+
 #[tokio::test]
 async fn a_backup_is_restored_whole() {
     for release in releases_with("backup") {
@@ -58,7 +93,8 @@ async fn tokens_have_exactly_their_rights() {
     }
 }
 
-/// The logs have commands that only the stored limits have refused. With the node's own limits, all of them would run.
+/// The logs of 011d50b8 have commands that only the stored limits have refused. With the node's own limits, all of them
+/// would run. Later logs have only the commands that the leader has admitted, and none of those may be refused.
 #[tokio::test]
 async fn the_stored_limits_refuse_the_same_commands() {
     for name in ["limits-in-snapshot", "limits-in-log"] {

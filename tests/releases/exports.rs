@@ -59,7 +59,7 @@ async fn a_backup_keeps_its_large_rows() {
 }
 
 /// Compares only the rows and the fields, because a running node has its own revision and dates.
-async fn compare_rows(machines: &Machines, frozen: &[Value], release: &Path) {
+pub(crate) async fn compare_rows(machines: &Machines, frozen: &[Value], release: &Path) {
     let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
     machines.status_when(1, "past its log", |status| status.applied_index >= last).await;
     let today = export(export_of_jobs().arg("--endpoints").arg(machines.url(1))).await;
@@ -81,13 +81,13 @@ async fn export(command: &mut Command) -> Vec<Value> {
     read(&path)
 }
 
-fn read(path: &Path) -> Vec<Value> {
+pub(crate) fn read(path: &Path) -> Vec<Value> {
     let text = std::fs::read_to_string(path).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// The lines must be the same and in the same order, but may have new fields.
-fn compare(today: &[Value], frozen: &[Value], release: &Path) {
+pub(crate) fn compare(today: &[Value], frozen: &[Value], release: &Path) {
     let release = release.display();
     assert!(frozen.len() > 3, "lines are missing in an export of {release}");
     for (new, old) in today.iter().zip(frozen) {

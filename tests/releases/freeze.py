@@ -146,6 +146,20 @@ def examples_of(commit: str) -> list[str]:
     return ["jobs", "seats"] if has_jobs else []
 
 
+def node_urls(count: int) -> list[str]:
+    return [f"http://127.0.0.1:{FIRST_PORT + index}" for index in range(count)]
+
+
+def serve_command(name: str, node: int, count: int) -> list[str]:
+    """The arguments that run one of `count` nodes on the directory `name/ID`."""
+    urls = node_urls(count)
+    command = ["serve", "--listen", urls[node - 1].removeprefix("http://"), "--data", f"{name}/{node}"]
+    if count > 1:
+        peers = ",".join(f"{peer}={url}" for peer, url in enumerate(urls, 1))
+        command += ["--id", str(node), "--peers", peers]
+    return command
+
+
 class Release:
     """A program of a release, a directory for its work, and the directory of the results."""
 
@@ -171,6 +185,20 @@ class Release:
     def has_limits(self) -> bool:
         """Whether this is 011d50b8 or later, with limits in the log, chunks, exports and a Python client."""
         return "rsm.drop_keys" in self.methods
+
+    @property
+    def has_archives(self) -> bool:
+        """Whether this is ff563c3d or later, with archives, pauses, viewers and guarded rollouts."""
+        return "backup.log" in self.methods
+
+    def rebuilt(self) -> "Release":
+        """The same release as another binary. Nodes tell binaries apart by a checksum, so one more byte is enough."""
+        directory = self.work / "rebuilt"
+        directory.mkdir(exist_ok=True)
+        program = Path(shutil.copy(self.program, directory))
+        with program.open("ab") as file:
+            file.write(b"\0")
+        return Release(program, self.work, self.out)
 
     def example(self, name: str) -> "Release":
         # The name of the file is the name of the cluster.
@@ -198,14 +226,21 @@ class Release:
     @contextmanager
     def nodes(self, name: str, count: int, *more: str) -> Iterator[list[str]]:
         """Runs nodes on the directories `name/ID`."""
-        urls = [f"http://127.0.0.1:{FIRST_PORT + index}" for index in range(count)]
-        peers = ",".join(f"{node}={url}" for node, url in enumerate(urls, 1))
         with ExitStack() as stack:
-            for node, url in enumerate(urls, 1):
-                command = ["serve", "--listen", url.removeprefix("http://"), *more]
-                command += ["--data", f"{name}/{node}"] + (["--id", str(node), "--peers", peers] if count > 1 else [])
-                stack.enter_context(self.started(*command))
-            yield urls
+            for node in range(1, count + 1):
+                stack.enter_context(self.started(*serve_command(name, node, count), *more))
+            yield node_urls(count)
+
+    @contextmanager
+    def archiver(self, *arguments: str) -> Iterator[None]:
+        """Runs `backup --follow`, and stops it with a signal, so that it saves all calls up to then."""
+        command = [str(self.program), "backup", "--follow", *arguments]
+        with subprocess.Popen(command, cwd=self.work, env=ENVIRONMENT) as process:
+            try:
+                yield
+            finally:
+                process.terminate()
+        assert process.returncode == 0, f"{command} has not saved all calls"
 
     def secure(self, name: str) -> list[str]:
         """Creates the certificates of one node. Returns its options, with the tokens in `name/tokens.json`."""
@@ -349,13 +384,18 @@ def change_members(release: Release, url: str, node: int) -> None:
         release.run("member", "remove", str(node), "--endpoints", url, "--json")
 
 
+def compared_index(url: str) -> int:
+    """The entry at which a node has last compared its state, or 0 if it has not done so since its start."""
+    return int(ask(url, "rsm.status").get("state_check", {}).get("index", 0))
+
+
 def wait_for_comparison(release: Release, name: str, urls: list[str]) -> None:
     """Waits until each log has a comparison of all that was written so far."""
     url = leader(urls)
     if release.has_versions:
         end = ask(url, "rsm.status")["last_log_index"]
         fill(url, 1)
-        until("a comparison", lambda: all(ask(it, "rsm.status")["state_check"]["index"] > end for it in urls))
+        until("a comparison", lambda: all(compared_index(it) > end for it in urls))
         return
     fill(url, COMPARE_EVERY - ask(url, "rsm.status")["last_log_index"])
     comparison = b'"compare":{"index":%d,' % COMPARE_EVERY
@@ -413,6 +453,8 @@ def freeze_tokens(release: Release) -> None:
     rights = {"reader": ["--read=a/"], "writer": ["--read=a/", "--write=b/"], "admin": ["--admin"]}
     if release.has_versions:
         rights |= {"querier": ["--query"], "commander": ["--command"], "putter": ["--method=put", "--read=a/"]}
+    if release.has_archives:
+        rights["viewer"] = ["--viewer"]
     tokens: dict[str, str | None] = {"nobody": None}
     tokens.update(release.add_tokens("tokens", rights | {"removed": ["--admin"]}))
     release.run("token", "remove", "removed", "--file", "tokens/tokens.json")
@@ -420,6 +462,8 @@ def freeze_tokens(release: Release) -> None:
         rotated = release.run("token", "rotate", "writer", "--json", "--file", "tokens/tokens.json")
         tokens["writer with the new token"] = json.loads(rotated)["token"]
         assert json.loads((release.work / "tokens/tokens.json").read_text())["format"] >= 3
+    if release.has_archives:
+        assert json.loads((release.work / "tokens/tokens.json").read_text())["format"] >= 4
     release.pack("tokens")
 
     calls: list[Call] = [("member.list", {}), ("backup.begin", {}), ("lease.grant", {"ttl_ms": DAY_MS})]
@@ -613,7 +657,7 @@ def freeze_chunks(jobs: Release) -> None:
         ask(url, "jobs.take", seconds=DAY_MS // 1000)
         ask(url, "jobs.add", task=large_text("logged", 2))
         end = ask(url, "rsm.status")["last_log_index"]
-        until("a comparison", lambda: ask(url, "rsm.status").get("state_check", {}).get("index", 0) > end)
+        until("a comparison", lambda: compared_index(url) > end)
         jobs.run("backup", "--endpoints", url, f"--out={copies}/backup")
 
     files = b"".join(path.read_bytes() for path in (jobs.work / "chunks/1").glob("tables-*/**/*") if path.is_file())
@@ -638,12 +682,15 @@ def fill_key_space(url: str, prefix: str) -> dict[str, bool]:
 
 
 def record_limits(release: Release, name: str, bursts: list[dict[str, bool]]) -> None:
-    """Checks that the log has accepted and refused commands of each burst, and records which entries exist."""
+    """Checks that the limit has refused a part of each burst, and records which entries exist."""
+    # Since ff563c3d, the leader refuses a command before it reaches the log.
+    expected_in_log = {True} if release.has_archives else {True, False}
     log = json.dumps(release.replayed_log(name))
     created: dict[str, bool] = {}
     for burst in bursts:
         outcomes_in_log = {is_created for key, is_created in burst.items() if f'"{key}"' in log}
-        assert outcomes_in_log == {True, False}, f"the limit has not divided the log of {burst}"
+        assert set(burst.values()) == {True, False}, f"the limit has not divided {burst}"
+        assert outcomes_in_log == expected_in_log, f"the log has other commands of {burst}"
         created |= burst
     release.pack(name)
     # Without its small quota, the node gets the same results only from the limits in its files.
@@ -692,6 +739,121 @@ def freeze_limits_in_log(release: Release) -> None:
 
 def actions(release: Release, name: str) -> set[str]:
     return {entry["action"] for entry in release.replayed_log(name)}
+
+
+def freeze_rollout(release: Release, name: str, replaced: int) -> None:
+    """Writes the directories of three nodes, of which the first `replaced` have changed to another binary."""
+    with release.nodes(name, 3, "--snapshot-log-bytes=2000") as urls:
+        url = leader(urls)
+        fill(url, 100)
+        until("snapshots", lambda: all(ask(it, "rsm.status")["snapshot_index"] > 0 for it in urls))
+
+    rebuilt = release.rebuilt()
+    calls: list[Call] = [("get", {"key": "filler"})]
+    with ExitStack() as cluster:
+        processes = {node: cluster.enter_context(ExitStack()) for node in [1, 2, 3]}
+
+        def restart(binary: Release, node: int) -> None:
+            processes[node].close()
+            processes[node].enter_context(binary.started(*serve_command(name, node, 3), "--snapshot-log-bytes=0"))
+
+        for node in processes:
+            restart(release, node)
+        wait_for_comparison(release, name, urls)
+        for node in range(1, replaced + 1):
+            restart(rebuilt, node)
+            calls += write_story(release, leader(urls), f"after node {node}/")
+            wait_for_comparison(release, name, urls)
+        leader(urls)
+
+    assert all(b'"seniors":[' in release.log(name, node) for node in processes), "no check names the old nodes"
+    binaries = [binary_in_marker(release, name, node) for node in processes]
+    assert binaries.count(binaries[0]) == replaced, f"the nodes have recorded the binaries {binaries}"
+    release.pack(name)
+    with release.nodes(name, 3) as urls:
+        record(release.out / f"{name}.jsonl", leader(urls), calls)
+
+
+def binary_in_marker(release: Release, name: str, node: int) -> int:
+    # The end of a longer, older line may follow the first.
+    line = (release.work / name / str(node) / "answers.json").read_bytes().splitlines()[0]
+    return int(json.loads(line)["answered"]["program"])
+
+
+def freeze_pauses(release: Release) -> None:
+    """Pauses `delete` and `txn` in a snapshot. The log resumes `txn`, pauses `lease.grant`, and has refused calls."""
+    name = "pauses"
+    delete: Call = ("delete", {"key": "kept", "version": 1})
+    grant: Call = ("lease.grant", {"ttl_ms": DAY_MS})
+
+    def create(key: str) -> Call:
+        return ("txn", {"then": [{"put": {"key": key, "value": ""}}]})
+
+    with release.nodes(name, 1, "--snapshot-log-bytes=2000") as urls:
+        url = leader(urls)
+        ask(url, "put", key="kept", value="", version=0)
+        for method in ["delete", "txn"]:
+            release.run("method", "pause", method, "--reason=paused in the snapshot", "--endpoints", url)
+        paused = ask(url, "rsm.status")["last_log_index"]
+        fill(url, 100)
+        until("a snapshot", lambda: ask(url, "rsm.status")["snapshot_index"] >= paused)
+
+    with release.nodes(name, 1, "--snapshot-log-bytes=0") as urls:
+        url = leader(urls)
+        assert all(send(url, call)[0] != 200 for call in [delete, create("refused")])
+        release.run("method", "resume", "txn", "--endpoints", url)
+        release.run("method", "pause", "lease.grant", "--reason=paused in the log", "--endpoints", url)
+        assert send(url, create("resumed"))[0] == 200
+        assert send(url, grant)[0] != 200
+        wait_for_comparison(release, name, urls)
+
+    snapshots = b"".join(path.read_bytes() for path in (release.work / name / "1").glob("snap*"))
+    assert b"paused in the snapshot" in snapshots and b"paused in the log" not in snapshots
+    assert '"refused"' in json.dumps(release.replayed_log(name)), "the log has no call that a pause has refused"
+    release.pack(name)
+
+    path = release.out / f"{name}.jsonl"
+    with release.nodes(name, 1) as urls:
+        url = leader(urls)
+        for call in [delete, grant]:
+            status, error = send(url, call)
+            record_reply(path, call, {field: error[field] for field in ["code", "details"]}, "call", status)
+        reads: list[Call] = [("get", {"key": key}) for key in ["kept", "refused", "resumed"]]
+        record(path, url, [*reads, ("lease.list", {})])
+        record_reply(path, create("today"), {"succeeded": send(url, create("today"))[1]["succeeded"]}, "call")
+
+
+def freeze_archive(jobs: Release) -> None:
+    """Writes an archive of `jobs` with two backups, each followed by log files, and what the release reads in it."""
+    tokens = jobs.add_tokens("archivists", {"ada": ["--admin"], "bob": ["--command"], "archiver": ["--viewer"]})
+    ada = tokens["ada"]
+    secured = jobs.secure("archivists")
+    archive = jobs.work / "archive"
+    archive.mkdir()
+    (jobs.work / "archiver.token").write_text(tokens["archiver"])
+    with jobs.nodes("archived", 1, *secured) as urls:
+        url = urls[0].replace("http:", "https:")
+        options = ["--endpoints", url, secured[0], "--token-file=archiver.token", "--out=archive", "--keep=7d"]
+        until("a leader", lambda: send(url, ("jobs.open", {}), ada)[0] == 200)
+        with jobs.archiver(*options):
+            until("the first backup", lambda: any(archive.glob("*.backup")))
+            write_jobs(url, tokens, "early")
+            ask(url, "rsm.pause", ada, method="jobs.add", reason="too much work")
+            assert send(url, ("jobs.add", {"task": "paused"}), ada)[0] != 200
+            ask(url, "rsm.pause", ada, method="jobs.add", reason=None)
+            assert send(url, ("jobs.add", {"task": "the moment"}, "once"), ada)[0] == 200
+        jobs.run("backup", *options)
+        with jobs.archiver(*options):
+            logs = set(archive.glob("log/*.log"))
+            ask(url, "jobs.finish", tokens["bob"], number=2, attempt=1, result="a mistake")
+            until("a log file", lambda: set(archive.glob("log/*.log")) > logs)
+            ask(url, "jobs.add", ada, task="the last")
+    assert len(list(archive.glob("*.backup"))) == 2
+    jobs.pack("archive")
+
+    (jobs.out / "archive-log.txt").write_text(jobs.run("log", "archive"), encoding="utf-8")
+    (jobs.out / "archive-verify.json").write_text(jobs.run("backup", "verify", "archive", "--json"))
+    jobs.export(archive, jobs.out / "archive.export")
 
 
 def freeze_kubernetes(release: Release) -> None:
@@ -760,6 +922,11 @@ def freeze_data(release: Release) -> None:
         freeze_exports(release, jobs)
         freeze_kubernetes(release)
         freeze_python_clients(release, jobs)
+    if release.has_archives:
+        freeze_rollout(release, "rollout-begun", 1)
+        freeze_rollout(release, "rollout-finished", 3)
+        freeze_pauses(release)
+        freeze_archive(release.example("jobs"))
 
 
 def main() -> None:

@@ -6,6 +6,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod archives;
 mod data;
 mod exports;
 #[path = "../common/jobs.rs"]
@@ -36,7 +37,7 @@ fn releases() -> Vec<PathBuf> {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures");
     let mut releases: Vec<_> = std::fs::read_dir(fixtures).unwrap().map(|entry| entry.unwrap().path()).collect();
     releases.sort();
-    assert!(releases.len() >= 5, "releases are missing: {releases:?}");
+    assert!(releases.len() >= 6, "releases are missing: {releases:?}");
     releases
 }
 

@@ -74,6 +74,7 @@ impl Prober {
             ["run", ref arguments @ ..] => self.run(arguments).await,
             ["start", ref arguments @ ..] => self.start(arguments).await,
             ["declarations", directory] => self.declarations(directory).await,
+            ["archive", name] => self.archive(name).await,
             ["file", name, text] => {
                 std::fs::write(self.folder.path().join(name), text).unwrap();
                 Vec::new()
@@ -115,6 +116,31 @@ impl Prober {
         let line = process.next_line().await.unwrap_or_default();
         self.started.push(process);
         self.shapes("stdout", &line)
+    }
+
+    async fn archive(&mut self, name: &str) -> Vec<String> {
+        let directory = self.folder.path().join(name);
+        std::fs::create_dir(&directory).unwrap();
+        let help = output(&mut self.command(&["backup", "--help"])).await;
+        if !String::from_utf8_lossy(&help.stdout).contains("--follow") {
+            return Vec::new();
+        }
+        let mut archiver = Process::start(&mut self.command(&["backup", "--follow", "--out", name])).unwrap();
+        let find_backup = async || {
+            let mut paths = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path());
+            paths.find(|path| path.extension().is_some_and(|extension| extension == "backup"))
+        };
+        until(PATIENCE, "the first backup of the archive", find_backup).await;
+        // The first check after a backup is not compared, so `replay` needs a second one.
+        for key in ["archived-1", "archived-2"] {
+            self.run(&["kv", "put", key, "1"]).await;
+            let rsm = RsmStub::new(RpcClient::new(self.fields["$NODE"].clone(), 0));
+            let put = until(PATIENCE, "the status", async || rsm.status().await.ok()).await.applied_index;
+            let is_checked = async || rsm.status().await.ok()?.state_check.filter(|check| check.index >= put);
+            until(PATIENCE, "a check of the call", is_checked).await;
+        }
+        archiver.signal("TERM").await;
+        vec![format!("exit {}", archiver.exited().await.code().unwrap())]
     }
 
     fn request(&self, method: &str, path: &str, body: String) -> RequestBuilder {
