@@ -18,6 +18,8 @@ mod programs_of_011d50b8;
 mod programs_of_b6070811;
 #[path = "../user/tests/d3403db9/features/mod.rs"]
 mod programs_of_d3403db9;
+#[path = "../user/tests/ff563c3d/features/mod.rs"]
+mod programs_of_ff563c3d;
 mod recorded;
 mod rolling;
 mod services;

@@ -6,6 +6,7 @@ mod b6070811;
 mod d3403db9;
 mod e36efbb;
 mod e682fa9;
+mod ff563c3d;
 mod floats;
 mod jsonrpsee;
 #[path = "011d50b8/mod.rs"]
