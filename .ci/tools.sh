@@ -2,11 +2,11 @@
 # What the steps of the gate know about the programs of others.
 
 # The commit whose API `.ci/semver` compares with today's.
-LAST_RELEASE=011d50b8
+LAST_RELEASE=ff563c3d
 # The commits from which a cluster is upgraded under load.
-UPGRADED_RELEASES=(e36efbb d3403db9 b6070811 "$LAST_RELEASE")
+UPGRADED_RELEASES=(e36efbb d3403db9 b6070811 011d50b8 "$LAST_RELEASE")
 # Those of them that have the example `jobs`, which is upgraded too.
-UPGRADED_JOBS=(d3403db9 b6070811 "$LAST_RELEASE")
+UPGRADED_JOBS=(d3403db9 b6070811 011d50b8 "$LAST_RELEASE")
 
 # Where the gate keeps what it installs and what it builds of others, for all clones on this machine.
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/traitwire
