@@ -18,6 +18,7 @@ use traitwire_schema::MethodDescriptor;
 #[cfg(feature = "grpc")]
 pub(crate) use self::reply_headers::EarlyHeaders;
 pub(crate) use self::reply_headers::ReplyHeaders;
+use crate::error::Subject;
 use crate::log::HeaderNames;
 use crate::stream::StreamSlot;
 
@@ -160,8 +161,17 @@ impl Call {
     /// What the handler needs: its context, and the method and arguments to dispatch.
     pub(crate) fn into_context(self) -> (CallContext, Cow<'static, str>, Bytes) {
         let Self { deadline, headers, extensions, reply_headers, shares_headers, stream, input, .. } = self;
-        let context =
-            CallContext { deadline, headers, extensions, reply_headers, shares_headers, stream, input, wrapped: None };
+        let context = CallContext {
+            deadline,
+            headers,
+            extensions,
+            reply_headers,
+            shares_headers,
+            stream,
+            input,
+            wrapped: None,
+            outlives_caller: outlives_caller(self.descriptor),
+        };
         (context, self.method, self.arguments)
     }
 
@@ -201,6 +211,12 @@ impl fmt::Debug for Call {
     }
 }
 
+/// Whether the handler of `method` runs to its end even if its caller gives up. One without a descriptor may do
+/// anything, so it does.
+pub(crate) fn outlives_caller(method: Option<&MethodDescriptor>) -> bool {
+    method.is_none_or(|method| method.detach)
+}
+
 /// The deadline of a caller that waits for `time`. `None` if it is too far in the future for the clock.
 pub(crate) fn deadline_after(time: Duration) -> Option<Instant> {
     Instant::now().checked_add(time)
@@ -217,8 +233,9 @@ tokio::task_local! {
 
 /// What a handler can ask about the call that it serves.
 ///
-/// Calls that the handler makes through an [`RpcClient`](crate::RpcClient) inherit the deadline and the trace, so a
-/// chain of services stops working on a call once its first caller has given up.
+/// Calls that the handler makes through an [`RpcClient`](crate::RpcClient) inherit the trace. Those of a `read_only`
+/// handler also inherit the deadline, so a chain of reads stops once its first caller has given up. A handler that may
+/// change state runs to its end, and so its calls have only their own timeouts.
 ///
 /// ```
 /// use traitwire::{CallContext, RpcClient, RpcResult};
@@ -260,6 +277,8 @@ pub struct CallContext {
     pub(crate) input: Option<StreamSlot>,
     /// The `WrappedLayers` for calls inside this one. They are held as `Any`, because their module uses this one.
     pub(crate) wrapped: Option<Arc<dyn Any + Send + Sync>>,
+    /// Whether the handler runs to its end even if its caller gives up.
+    pub(crate) outlives_caller: bool,
 }
 
 impl CallContext {
@@ -370,11 +389,15 @@ impl CallContext {
         polled
     }
 
-    /// Lets an outgoing call inherit the deadline, if that is earlier than its own, and the trace, if it has none.
-    pub(crate) fn inherit(call: &mut Call) {
+    /// Lets an outgoing call inherit the trace, if it has none, and the deadline, if that is earlier than its own.
+    /// `subject` says whether the call forwards the current one.
+    pub(crate) fn inherit(call: &mut Call, subject: Subject) {
         // Outside a handler there is nothing to inherit.
         let _ = CURRENT.try_with(|context| {
-            call.deadline = earlier(call.deadline, context.deadline);
+            // A handler that must run to its end cannot do so if its caller's deadline cuts its calls short.
+            if !context.outlives_caller || subject == Subject::ThisCall {
+                call.deadline = earlier(call.deadline, context.deadline);
+            }
             if let Some(trace) = context.headers.get(&TRACEPARENT)
                 && !call.headers.contains_key(&TRACEPARENT)
             {
@@ -404,6 +427,7 @@ impl From<&Call> for CallContext {
             stream: call.stream.clone(),
             input: call.input.clone(),
             wrapped: None,
+            outlives_caller: outlives_caller(call.descriptor),
         }
     }
 }

@@ -96,7 +96,8 @@ impl<S: Server + ?Sized> Server for Arc<S> {
 /// What `Server::dispatch` of a generated server returns: the reply, or the JSON of the error.
 pub fn to_wire(result: RpcResult<String>) -> String {
     result.unwrap_or_else(|error| {
-        serde_json::to_string(&error).expect("an error has string keys, and writing to a string cannot fail")
+        serde_json::to_string(&error.for_caller())
+            .expect("an error has string keys, and writing to a string cannot fail")
     })
 }
 

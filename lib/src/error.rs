@@ -3,6 +3,7 @@
 pub(crate) mod embedded;
 pub(crate) mod handshake;
 mod internal;
+mod origin;
 mod service_error;
 mod wire;
 
@@ -15,9 +16,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use traitwire_schema::MethodDescriptor;
 
+use self::origin::Origin;
 use crate::log::brief;
 
 pub use self::internal::OrInternal;
+pub(crate) use self::origin::Subject;
 pub use self::service_error::ServiceError;
 pub use traitwire_schema::Code;
 
@@ -52,6 +55,9 @@ pub enum Executed {
 /// assert_eq!(failed.executed(), Executed::Unknown);
 /// ```
 ///
+/// The promise belongs to one call. If a handler or a layer returns the error of a stub, as `?` does, its own caller
+/// gets the code, but [`Executed::Unknown`]: the handler has run, whatever became of the call that it made.
+///
 /// On the wire, an error is the JSON of the Connect protocol: `{"code": "...", "message": "...", "details": [...]}`. If
 /// the method is not read-only, the first detail has the key `executed`, which is `"no"` or `"unknown"`. Every detail
 /// also has the keys `type` and `value` that clients of the Connect protocol expect. Messages of more than 4 KiB are
@@ -72,6 +78,7 @@ struct Inner {
     /// The JSON of the first typed error, if it has integers that a [`Value`] cannot hold.
     exact: Option<String>,
     cause: Uncompared<Cause>,
+    origin: Uncompared<Origin>,
 }
 
 /// What the runtime has made an error of, for code in this process that must not go by its message.
@@ -120,6 +127,7 @@ impl RpcError {
             details: Vec::new(),
             exact: None,
             cause: Uncompared::default(),
+            origin: Uncompared::default(),
         };
         Self { inner: Box::new(inner) }
     }
@@ -154,10 +162,11 @@ impl RpcError {
         Self::new(Code::Internal, message)
     }
 
-    /// Promises that the request has not taken effect and never will.
+    /// Promises that the request has not taken effect and never will. On the error of a stub, this is a promise about
+    /// the call that the handler is serving.
     #[must_use]
     pub fn not_executed(self) -> Self {
-        self.with_executed(Some(Executed::No))
+        self.with_executed(Some(Executed::No)).about(Subject::ThisCall)
     }
 
     /// Withdraws that promise: the request, or an earlier copy of it, may have taken effect.

@@ -19,11 +19,11 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::{Instrument, field};
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
-use crate::call::{Call, CallContext};
+use crate::call::{Call, CallContext, outlives_caller};
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
 use crate::layer::wrapped::{ServerLayers, WrappedLayers};
-use crate::layer::{Endpoint, Layer, Next};
+use crate::layer::{Endpoint, Layer, Next, Runs};
 use crate::log::{Excerpt, LogThrottle};
 
 /// How often panics are logged. Callers may be able to cause any number of them.
@@ -43,6 +43,7 @@ struct ServerEndpoint {
     /// Whether any of the methods that were called may change state.
     may_change_state: Arc<AtomicBool>,
     wrapped: Arc<WrappedLayers>,
+    runs: Runs,
 }
 
 #[async_trait]
@@ -59,12 +60,13 @@ impl Endpoint for ServerEndpoint {
             // A layer may have made this call out of a read-only one. An error must then say whether it was executed.
             self.may_change_state.store(true, Ordering::Relaxed);
         }
+        let run = self.runs.begin(&call);
         if is_past(deadline) {
-            return Err(too_late(method));
+            return run.end(Err(too_late(method)));
         }
         let handler =
             dispatch(Arc::clone(&self.server), call, Some(Arc::clone(&self.wrapped)), Arc::clone(&self.guard));
-        RunningHandler::new(handler, method, deadline).await
+        run.end(RunningHandler::new(handler, method, deadline).await)
     }
 }
 
@@ -136,8 +138,9 @@ impl Handler {
         // The arguments of this call may wrap another call, which the handler runs. The layers must surround that one
         // too, so they are passed on to the handler.
         let wrapped = Arc::new(WrappedLayers { layers: Arc::clone(&self.layers), headers: Arc::clone(&call.headers) });
+        let server = Arc::clone(&self.server);
         let endpoint =
-            ServerEndpoint { server: Arc::clone(&self.server), guard: Arc::new(guard), may_change_state, wrapped };
+            ServerEndpoint { server, guard: Arc::new(guard), may_change_state, wrapped, runs: Runs::default() };
         let running = async move {
             // The block also catches the panic of a layer that has not returned its future yet.
             let layered = async { Next::new(&layers.all, &endpoint).run(call).await };
@@ -166,7 +169,10 @@ fn dispatch<G: Send + 'static>(
         let dispatched = async { (*server).try_dispatch(&method, arguments).await };
         let result = AssertUnwindSafe(dispatched).catch_unwind().await;
         drop(guard);
-        result.unwrap_or_else(|panic| Err(panic_error("the handler", &panic)))
+        match result {
+            Ok(returned) => returned.map_err(RpcError::for_caller),
+            Err(panic) => Err(panic_error("the handler", &panic)),
+        }
     };
     Box::pin(context.scope(handler))
 }
@@ -244,8 +250,7 @@ impl RunningHandler {
 
     /// Decides, as for the handler of `method`, whether the future continues on a task of its own if this is dropped.
     pub(crate) fn detached_like(mut self, method: Option<&MethodDescriptor>) -> Self {
-        // A method without a descriptor may do anything, so it runs to its end.
-        self.detaches = method.is_none_or(|method| method.detach);
+        self.detaches = outlives_caller(method);
         self
     }
 

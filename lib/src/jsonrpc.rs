@@ -184,7 +184,7 @@ impl From<ErrorObject> for RpcError {
                 INTERNAL_ERROR => Code::Internal,
                 _ => Code::Unknown,
             };
-            Self::new(code, object.message)
+            Self::new(code, object.message).written_by_server()
         })
     }
 }

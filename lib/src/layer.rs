@@ -1,14 +1,17 @@
 //! Layers: what a user puts around every call, on the client or on the server, such as tracing or authentication.
 
+mod runs;
 pub(crate) mod wrapped;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 
+pub(crate) use self::runs::Runs;
 use crate::call::Call;
-use crate::error::RpcResult;
+use crate::error::{RpcError, RpcResult};
 
 /// Middleware around every call. The same trait serves both sides: on a client, `next` sends the call; on a server, it
 /// runs the handler.
@@ -83,15 +86,18 @@ impl<'a> Next<'a> {
         Self { layers, endpoint }
     }
 
-    /// Passes the call on and returns its reply. A layer that keeps a copy of `Next` can run a call again.
+    /// Passes the call on and returns its reply. A layer that keeps a copy of `Next` can run a call again. An error
+    /// then says "not executed" only if that holds for all runs.
     pub fn run(self, mut call: Call) -> impl Future<Output = RpcResult<Bytes>> + Send + 'a {
         // This is not an `async fn`, for which each layer would keep room for another copy of the call.
         // The previous layer may have changed the method, so the descriptor of the call is set again.
         self.endpoint.describe(&mut call);
-        match self.layers.split_first() {
+        let reply = match self.layers.split_first() {
             Some((layer, layers)) => layer.call(call, Next { layers, endpoint: self.endpoint }),
             None => self.endpoint.finish(call),
-        }
+        };
+        // A layer may return the error of a call of its own, such as one to an audit service after this call has run.
+        reply.map_err(RpcError::for_caller)
     }
 }
 

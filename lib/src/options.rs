@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 
 use crate::call::{CLIENT_ID, Call, is_forwarded};
-use crate::error::RpcError;
+use crate::error::{RpcError, Subject};
 use crate::idempotency::{self, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME};
 use crate::log::HeaderNames;
 use crate::retry::Retry;
@@ -47,6 +47,8 @@ pub struct CallOptions {
     pub(crate) extensions: Extensions,
     /// The error of all calls, if the idempotency key cannot be sent.
     pub(crate) invalid_key: Option<RpcError>,
+    /// Set by [`CallOptions::forwarding`].
+    pub(crate) subject: Option<Subject>,
 }
 
 impl CallOptions {
@@ -120,6 +122,33 @@ impl CallOptions {
     pub fn idempotency_lifetime(self, lifetime: Duration) -> Self {
         let seconds = lifetime.as_secs().saturating_add(u64::from(lifetime.subsec_nanos() > 0));
         self.header(IDEMPOTENCY_LIFETIME.clone(), seconds.max(1).into())
+    }
+
+    /// Says that the calls forward the one that a handler is serving, as those of a gateway do. They inherit its
+    /// deadline, and if the handler returns their error, that keeps its promise of "not executed".
+    ///
+    /// This is right only for a handler that has no other effect. Otherwise its caller may repeat that effect.
+    ///
+    /// ```
+    /// use traitwire::{CallOptions, RpcResult};
+    ///
+    /// #[traitwire::service]
+    /// trait Mail: Send + Sync {
+    ///     async fn send(&self, to: String) -> RpcResult<()>;
+    /// }
+    ///
+    /// struct Gateway(MailStub);
+    ///
+    /// #[traitwire::service]
+    /// impl Mail for Gateway {
+    ///     async fn send(&self, to: String) -> RpcResult<()> {
+    ///         self.0.with(CallOptions::new().forwarding()).send(to).await
+    ///     }
+    /// }
+    /// ```
+    pub fn forwarding(mut self) -> Self {
+        self.subject = Some(Subject::ThisCall);
+        self
     }
 
     /// Adds a value for the layers of the client; see [`Call::extensions`](crate::Call::extensions).

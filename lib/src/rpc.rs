@@ -17,9 +17,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use traitwire_schema::MethodDescriptor;
 
-use self::pipeline::Pipeline;
+use self::pipeline::{Pipeline, SentCall};
 use crate::call::{Call, CallContext, deadline_after};
-use crate::error::{Executed, RpcError, RpcResult};
+use crate::error::{Executed, RpcError, RpcResult, Subject};
 use crate::idempotency::IDEMPOTENCY_KEY;
 use crate::json::decode;
 use crate::json::encode::{self, Unencodable};
@@ -68,6 +68,8 @@ struct Shared {
     retry: Option<Retry>,
     /// The error of all calls, if the idempotency key cannot be sent.
     invalid_key: Option<RpcError>,
+    /// The call that its errors are about: another one than a handler is serving, unless the client forwards that.
+    subject: Subject,
     pipeline: Arc<Pipeline>,
 }
 
@@ -147,6 +149,7 @@ impl RpcClient {
             timeout: options.timeout.or(self.shared.timeout),
             retry: options.retry.or_else(|| self.shared.retry.clone()),
             invalid_key: options.invalid_key.or(inherited_invalid_key),
+            subject: options.subject.unwrap_or(self.shared.subject),
             pipeline: Arc::clone(pipeline),
         }
     }
@@ -173,7 +176,7 @@ impl RpcClient {
         R: DeserializeOwned,
     {
         let call = self.new_call(Cow::Owned(method.to_owned()), None, encode::untyped(args))?;
-        decode_reply(&self.shared.pipeline.send(call).await?)
+        decode_reply(&self.send(call).await?)
     }
 
     /// Calls a method by its descriptor, as generated code does: with the deadline and the retries that it declares.
@@ -215,7 +218,7 @@ impl RpcClient {
         E: From<RpcError> + DeserializeOwned,
     {
         let call = self.new_call(Cow::Borrowed(method.name), Some(method), Ok(json))?;
-        let reply = self.shared.pipeline.run(call, self.shared.retry.as_ref()).await;
+        let reply = self.send(call).await;
         // If the error carries an `E` that the handler has returned, that is decoded. Any other is converted.
         reply.map_err(|error| error.typed_as().unwrap_or_else(|| error.into()))
     }
@@ -244,7 +247,7 @@ impl RpcClient {
         // This adjusts what an error says about execution: a read-only method has no effect to report.
         let for_method = move |error: RpcError| error.for_method(Some(method));
         let call = self.new_call(Cow::Borrowed(method.name), Some(method), arguments).map_err(for_method);
-        let sent = call.map(|call| self.shared.pipeline.run(call, self.shared.retry.as_ref()));
+        let sent = call.map(|call| self.send(call));
         // The first `?` is for a call that could not be built, the second for one that has failed.
         async move { decode_reply(&sent?.await?).map_err(for_method) }
     }
@@ -252,14 +255,19 @@ impl RpcClient {
     /// Sends a call of another client, once, with its own headers and deadline. This is for transports and layers.
     ///
     /// Headers that belong to the connection on which a server has received the call are left out, such as `Host`.
+    /// An error counts as that of the forwarded call, so it keeps its promise when a layer returns it.
     pub async fn forward(&self, mut call: Call) -> RpcResult<Bytes> {
         call.remove_connection_headers();
         self.shared.pipeline.send(call).await
     }
 
+    /// Sends a call that this client has made, and retries it if its method allows that.
+    fn send(&self, call: Call) -> SentCall<'_> {
+        self.shared.pipeline.run(call, self.shared.retry.as_ref()).about(self.shared.subject)
+    }
+
     /// A call with the headers and the deadline of this client. Inside a handler, it also inherits the trace of the
-    /// call being served, and its deadline if that is earlier. Fails if the arguments or the idempotency key cannot be
-    /// sent.
+    /// call being served, and may inherit its deadline. Fails if the arguments or the idempotency key cannot be sent.
     fn new_call(
         &self,
         method: Cow<'static, str>,
@@ -267,11 +275,12 @@ impl RpcClient {
         arguments: Result<impl Into<Bytes>, Unencodable>,
     ) -> RpcResult<Call> {
         if let Some(error) = &self.shared.invalid_key {
-            return Err(error.clone());
+            return Err(error.clone().about(self.shared.subject));
         }
         let arguments = arguments.map_err(|error| {
             let error = brief(error);
             RpcError::invalid_argument(format!("the arguments of `{method}` cannot be sent as JSON: {error}"))
+                .about(self.shared.subject)
         })?;
         let declared = || descriptor.and_then(|method| method.timeout_ms).map(Duration::from_millis);
         let timeout = self.shared.timeout.or_else(declared).unwrap_or(self.shared.default_timeout);
@@ -287,7 +296,7 @@ impl RpcClient {
             stream: None,
             input: None,
         };
-        CallContext::inherit(&mut call);
+        CallContext::inherit(&mut call, self.shared.subject);
         Ok(call)
     }
 }

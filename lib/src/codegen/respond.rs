@@ -67,7 +67,8 @@ where
         Ok(json) => json,
         // A variant with `#[serde(skip)]` is sent as the plain error that it stands for.
         Err(failed) if failed.to_string().contains(SKIPPED_VARIANT) => {
-            return status(error).unwrap_or_else(|| unencodable(method, "error", &failed));
+            let plain = status(error).unwrap_or_else(|| unencodable(method, "error", &failed));
+            return plain.without_typed_error_of_other_call();
         }
         Err(failed) => return unencodable(method, "error", &failed),
     };

@@ -197,7 +197,7 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
             Err(error) => {
                 // An error is the last item. `for_method` drops its statement about execution if the method only reads.
                 *items = None;
-                Poll::Ready(Some(Err(error.for_method(Some(method)))))
+                Poll::Ready(Some(Err(error.for_caller().for_method(Some(method)))))
             }
         }
     }

@@ -7,11 +7,12 @@
 //! Serde offers no way to hand such context to the `Serialize` and `Deserialize` of a nested value, so it travels in a
 //! thread-local variable while one typed error is encoded or decoded.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 
 use traitwire_schema::MethodDescriptor;
 
-use super::{Executed, RpcError};
+use super::{Executed, RpcError, Subject};
 
 thread_local! {
     /// Set while this thread encodes or decodes a typed error.
@@ -21,6 +22,8 @@ thread_local! {
 /// What an [`RpcError`] inside a typed error must know, and what it leaves behind.
 struct Scope {
     promise: Promise,
+    /// The call that a decoded error is about: that of the error around it.
+    subject: Subject,
     /// The first error that was encoded. Its `executed` covers all errors that were encoded.
     found: Option<RpcError>,
 }
@@ -56,7 +59,7 @@ impl Scope {
 /// Encodes a typed error of `method`. Also returns the [`RpcError`] inside it, if there is one.
 pub(crate) fn encode<T>(method: &MethodDescriptor, encode: impl FnOnce() -> T) -> (T, Option<RpcError>) {
     let promise = if method.is_read_only() { Promise::Meaningless } else { Promise::Own };
-    Scope { promise, found: None }.run(encode)
+    Scope { promise, subject: Subject::ThisCall, found: None }.run(encode)
 }
 
 /// Runs `decode`, which decodes a typed error that arrived in `envelope`. An [`RpcError`] inside it then promises no
@@ -69,21 +72,22 @@ pub(crate) fn decode<T>(envelope: &RpcError, decode: impl FnOnce() -> T) -> T {
         // The envelope makes the strongest promise, so the error inside can keep its own statement.
         Some(Executed::No) => Promise::Own,
     };
-    let (decoded, _) = Scope { promise, found: None }.run(decode);
+    let (decoded, _) = Scope { promise, subject: envelope.subject(), found: None }.run(decode);
     decoded
 }
 
-/// What the JSON of `error` must say about execution; `None` for nothing. That is the error's own statement, except
-/// inside a typed error of a read-only method, where it is left out.
+/// The error whose JSON stands for `error`. Inside a typed error, the error of another call loses its promise, and one
+/// of a read-only method says nothing about execution.
 ///
 /// The first error inside a typed error is also recorded in `Scope::found`, so that the envelope can adopt it.
-pub(super) fn on_serialize(error: &RpcError) -> Option<Executed> {
+pub(super) fn on_serialize(error: &RpcError) -> Cow<'_, RpcError> {
     SCOPE.with_borrow_mut(|scope| {
-        let Some(scope) = scope else { return error.inner.executed };
+        let Some(scope) = scope else { return Cow::Borrowed(error) };
+        let sent = error.clone().for_caller_unlogged();
         let executed = match scope.promise {
             Promise::Meaningless => None,
             // Only a scope for decoding has `Promise::Unknown`. An error that says nothing may have been executed.
-            Promise::Unknown | Promise::Own => Some(error.inner.executed.unwrap_or(Executed::Unknown)),
+            Promise::Unknown | Promise::Own => Some(sent.inner.executed.unwrap_or(Executed::Unknown)),
         };
         match &mut scope.found {
             None => scope.found = Some(error.clone().with_executed(executed)),
@@ -91,17 +95,23 @@ pub(super) fn on_serialize(error: &RpcError) -> Option<Executed> {
             Some(first) if executed == Some(Executed::Unknown) => first.inner.executed = executed,
             Some(_) => {}
         }
-        executed
+        Cow::Owned(sent.with_executed(executed))
     })
 }
 
 /// What a decoded error says about execution: the statement `given` in its JSON, or `Unknown` if there is none. Inside
 /// a typed error, the envelope overrides this if it says nothing, or says `Unknown`.
-pub(super) fn on_deserialize(given: Option<Executed>) -> Option<Executed> {
-    let promise = SCOPE.with_borrow(|scope| scope.as_ref().map_or(Promise::Own, |scope| scope.promise));
-    match promise {
+///
+/// Also returns the call that the error is about.
+pub(super) fn on_deserialize(given: Option<Executed>) -> (Option<Executed>, Subject) {
+    let (promise, subject) = SCOPE.with_borrow(|scope| match scope {
+        Some(scope) => (scope.promise, scope.subject),
+        None => (Promise::Own, Subject::ThisCall),
+    });
+    let executed = match promise {
         Promise::Meaningless => None,
         Promise::Unknown => Some(Executed::Unknown),
         Promise::Own => Some(given.unwrap_or(Executed::Unknown)),
-    }
+    };
+    (executed, subject)
 }

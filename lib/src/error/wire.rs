@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::origin::{Author, Origin};
 use super::{Code, Executed, Inner, RpcError, TYPED_ERROR, Uncompared, embedded, is_rounded};
 
 /// The prefix of the types of our own details: the entry about execution, a typed error, or anything else.
@@ -58,9 +59,16 @@ impl RpcError {
 
 impl Serialize for RpcError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // The statement about execution is the first detail. Inside a typed error, `on_serialize` adapts it to the
-        // method, and notes this error, whose code and message the error around it may adopt.
-        let executed = embedded::on_serialize(self).map(|executed| json!({ "executed": executed }));
+        // Inside a typed error, `on_serialize` adapts the error to the method and its caller, and notes it, because the
+        // error around it may adopt its code and message.
+        embedded::on_serialize(self).write(serializer)
+    }
+}
+
+impl RpcError {
+    fn write<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // The statement about execution is the first detail.
+        let executed = self.inner.executed.map(|executed| json!({ "executed": executed }));
         // This is the original text of a typed error whose integers a `Value` would round.
         let mut exact = self.inner.exact.as_deref().and_then(|exact| serde_json::from_str::<&RawValue>(exact).ok());
         let mut details = Vec::new();
@@ -94,8 +102,8 @@ impl<'de> Deserialize<'de> for RpcError {
         if executed.is_some() {
             details.remove(0);
         }
-        // Inside a typed error, the error around this one may weaken the statement.
-        let executed = embedded::on_deserialize(executed);
+        // Inside a typed error, the error around this one may weaken the statement, and says which call it is about.
+        let (executed, subject) = embedded::on_deserialize(executed);
         let inner = Inner {
             code: wire.code,
             message: wire.message.into_owned(),
@@ -103,6 +111,7 @@ impl<'de> Deserialize<'de> for RpcError {
             details,
             exact,
             cause: Uncompared::default(),
+            origin: Uncompared(Origin { subject, author: Author::Server }),
         };
         Ok(Self { inner: Box::new(inner) })
     }

@@ -266,7 +266,7 @@ pub(crate) fn read(trailers: &HeaderMap, method: &GrpcMethod) -> Option<RpcResul
             error = add_detail(error, detail, method);
         }
     }
-    Some(Err(error))
+    Some(Err(error.written_by_server()))
 }
 
 /// Adds a received detail to `error`. Traitwire's `ErrorInfo` says whether the request was executed, and carries the

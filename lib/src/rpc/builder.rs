@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::pipeline::Pipeline;
 use super::{RpcClient, Shared};
 use crate::call::CLIENT_ID;
+use crate::error::Subject;
 use crate::layer::Layer;
 use crate::retry::Retry;
 use crate::transport::Transport;
@@ -175,6 +176,7 @@ impl RpcClientBuilder {
                 timeout: None,
                 retry: None,
                 invalid_key: None,
+                subject: Subject::OtherCall,
                 pipeline: Arc::new(Pipeline::new(self.retry, self.layers, transport)),
             }),
         }

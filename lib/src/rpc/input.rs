@@ -29,7 +29,7 @@ impl RpcClient {
         R: DeserializeOwned,
     {
         let (call, explain) = self.call_with_items(method, items)?;
-        self.shared.pipeline.send(call).await.and_then(|reply| decode_reply(&reply)).map_err(explain)
+        self.send(call).await.and_then(|reply| decode_reply(&reply)).map_err(explain)
     }
 
     /// Calls a method that takes a stream of `items`, and returns the stream of its replies.

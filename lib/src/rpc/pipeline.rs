@@ -16,8 +16,8 @@ use traitwire_schema::MethodDescriptor;
 
 use crate::backoff::Backoff;
 use crate::call::Call;
-use crate::error::{Executed, RpcResult};
-use crate::layer::{Endpoint, Layer, Next};
+use crate::error::{Executed, RpcResult, Subject};
+use crate::layer::{Endpoint, Layer, Next, Runs};
 use crate::retry::{Retry, RetryBudget, max_attempts};
 use crate::transport::{Transport, with_timer};
 
@@ -26,40 +26,54 @@ pub(super) struct Pipeline {
     retry: Retry,
     budget: RetryBudget,
     layers: Vec<Arc<dyn Layer>>,
-    endpoint: TransportEndpoint,
+    transport: Arc<dyn Transport>,
 }
 
 /// The reply to a call that has begun. This is not an `async fn`, whose future would keep room for the whole call.
 pub(super) struct SentCall<'a> {
     reply: BoxFuture<'a, RpcResult<Bytes>>,
     method: Option<&'static MethodDescriptor>,
+    subject: Subject,
+}
+
+impl SentCall<'_> {
+    /// Says which call its error is about, for the handler or the layer that has made it.
+    pub(super) fn about(self, subject: Subject) -> Self {
+        Self { subject, ..self }
+    }
 }
 
 impl Future for SentCall<'_> {
     type Output = RpcResult<Bytes>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
-        self.reply.as_mut().poll(context).map_err(|error| error.for_method(self.method))
+        self.reply.as_mut().poll(context).map_err(|error| error.for_method(self.method).about(self.subject))
     }
 }
 
-struct TransportEndpoint(Arc<dyn Transport>);
+/// What the layers surround for one attempt.
+struct TransportEndpoint<'a> {
+    transport: &'a dyn Transport,
+    runs: Runs,
+}
 
 #[async_trait]
-impl Endpoint for TransportEndpoint {
+impl Endpoint for TransportEndpoint<'_> {
     async fn finish(&self, call: Call) -> RpcResult<Bytes> {
-        self.0.send(call).await
+        let run = self.runs.begin(&call);
+        // A transport speaks for the call that it carries, even if it has sent that through clients of its own.
+        run.end(self.transport.send(call).await.map_err(|error| error.about(Subject::ThisCall)))
     }
 }
 
 impl Pipeline {
     pub(super) fn new(retry: Retry, layers: Vec<Arc<dyn Layer>>, transport: Arc<dyn Transport>) -> Self {
-        Self { retry, budget: RetryBudget::default(), layers, endpoint: TransportEndpoint(transport) }
+        Self { retry, budget: RetryBudget::default(), layers, transport }
     }
 
     /// The pipeline for calls with these headers, if they have connections of their own.
     pub(super) fn for_headers(&self, headers: &Arc<HeaderMap>) -> Option<Self> {
-        let transport = self.endpoint.0.for_headers(headers)?;
+        let transport = self.transport.for_headers(headers)?;
         Some(Self::new(self.retry.clone(), self.layers.clone(), transport))
     }
 
@@ -78,7 +92,8 @@ impl Pipeline {
             return self.send(call);
         }
         let backoff = retry.unwrap_or(&self.retry).backoff;
-        SentCall { reply: Box::pin(self.send_repeatedly(call, method, max_attempts, backoff)), method: Some(method) }
+        let reply = Box::pin(self.send_repeatedly(call, method, max_attempts, backoff));
+        SentCall { reply, method: Some(method), subject: Subject::ThisCall }
     }
 
     /// Sends a call until it succeeds or fails with an error other than `unavailable`. It gives up with the last error
@@ -150,12 +165,17 @@ impl Pipeline {
     pub(super) fn send(&self, call: Call) -> SentCall<'_> {
         let deadline = call.deadline;
         let method = call.descriptor;
-        let Self { layers, endpoint, .. } = self;
-        let sent =
-            if layers.is_empty() { endpoint.0.send(call) } else { Box::pin(Next::new(layers, endpoint).run(call)) };
+        let Self { layers, transport, .. } = self;
+        let sent = if layers.is_empty() { transport.send(call) } else { Box::pin(self.send_through_layers(call)) };
         // A transport that enforces deadlines saves the timer here, but only without layers: those may wait for
         // anything.
-        let keeps_deadline = layers.is_empty() && endpoint.0.keeps_deadlines();
-        SentCall { reply: if keeps_deadline { sent } else { with_timer(deadline, sent) }, method }
+        let keeps_deadline = layers.is_empty() && transport.keeps_deadlines();
+        let reply = if keeps_deadline { sent } else { with_timer(deadline, sent) };
+        SentCall { reply, method, subject: Subject::ThisCall }
+    }
+
+    async fn send_through_layers(&self, call: Call) -> RpcResult<Bytes> {
+        let endpoint = TransportEndpoint { transport: &*self.transport, runs: Runs::default() };
+        Next::new(&self.layers, &endpoint).run(call).await
     }
 }

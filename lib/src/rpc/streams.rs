@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -66,15 +66,13 @@ impl RpcClient {
         let slot = StreamSlot::default();
         call.stream = Some(slot.clone());
         let method = call.descriptor;
-        // Only a method with a descriptor may be retried, which `run` does and `send` does not.
-        match method {
-            Some(_) => self.shared.pipeline.run(call, self.shared.retry.as_ref()).await?,
-            None => self.shared.pipeline.send(call).await?,
+        self.send(call).await?;
+        let Some(items) = slot.take() else {
+            let message = "the reply is not a stream: the transport or a layer does not pass streams on";
+            return Err(RpcError::unimplemented(message).for_method(method));
         };
-        slot.take().ok_or_else(|| {
-            RpcError::unimplemented("the reply is not a stream: the transport or a layer does not pass streams on")
-                .for_method(method)
-        })
+        let subject = self.shared.subject;
+        Ok(Box::pin(items.map_err(move |error| error.about(subject))))
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::interface::Transport;
 use crate::call::Call;
 use crate::dispatch::Server;
-use crate::error::RpcResult;
+use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;
 
 /// Calls a [`Server`] without a network. Messages are still encoded as JSON and decoded again.
@@ -32,7 +32,7 @@ impl InProcessTransport {
 impl Transport for InProcessTransport {
     async fn send(&self, mut call: Call) -> RpcResult<Bytes> {
         call.descriptor = self.handler.method(&call.method);
-        self.handler.run(call, ()).await
+        self.handler.run(call, ()).await.map_err(RpcError::written_by_server)
     }
 }
 

@@ -43,6 +43,8 @@ struct Other {
 
 impl Other {
     fn new(url: Option<&str>, client: RpcClient) -> Self {
+        // A node calls another only to forward the call that it serves, so it passes on deadlines and promises.
+        let client = client.with(CallOptions::new().forwarding());
         Self { url: url.map(str::to_owned), client, bound: OnceLock::new() }
     }
 
