@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep_until};
-use tracing::{Instrument, field};
+use tracing::{Instrument, Span, field};
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
 use crate::call::{Call, CallContext, outlives_caller};
@@ -216,8 +216,21 @@ pub(crate) struct RunningHandler {
     timer: Option<Pin<Box<Sleep>>>,
     /// Whether the handler continues on a task of its own if this is dropped.
     detaches: bool,
-    /// The runtime on which the handler would continue. Set while it has begun and not ended.
-    runtime: Option<Handle>,
+    /// Where the handler would continue. Set while it has begun and not ended.
+    place: Option<Place>,
+}
+
+/// Where a handler runs.
+struct Place {
+    runtime: Handle,
+    span: Span,
+}
+
+impl Place {
+    /// `None` outside a runtime.
+    fn current() -> Option<Self> {
+        Some(Self { runtime: Handle::try_current().ok()?, span: Span::current() })
+    }
 }
 
 /// What decides whether an error says that its call may have been executed.
@@ -238,14 +251,14 @@ impl RunningHandler {
         method: Option<&'static MethodDescriptor>,
         deadline: Option<Instant>,
     ) -> Self {
-        Self { handler, errors: Errors::OfMethod(method), deadline, timer: None, detaches: false, runtime: None }
+        Self { handler, errors: Errors::OfMethod(method), deadline, timer: None, detaches: false, place: None }
             .detached_like(method)
     }
 
     /// A future that has no deadline and is not detached.
     pub(crate) fn plain(reply: impl Future<Output = RpcResult<Bytes>> + Send + 'static) -> Self {
         let handler = Box::pin(reply);
-        Self { handler, errors: Errors::Complete, deadline: None, timer: None, detaches: false, runtime: None }
+        Self { handler, errors: Errors::Complete, deadline: None, timer: None, detaches: false, place: None }
     }
 
     /// Decides, as for the handler of `method`, whether the future continues on a task of its own if this is dropped.
@@ -259,16 +272,16 @@ impl RunningHandler {
         Self::plain(std::future::ready(Err(error)))
     }
 
-    /// Polls the handler, and then the deadline. If the handler is pending and must run to its end, this also notes the
-    /// runtime on which `drop` would spawn it.
+    /// Polls the handler, and then the deadline. If the handler is pending and must run to its end, this also notes
+    /// where `drop` would spawn it.
     fn poll_result(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
         // Taken first: if the handler ends or panics now, nothing is left that could continue.
-        let runtime = self.runtime.take();
+        let place = self.place.take();
         if let Poll::Ready(result) = self.handler.as_mut().poll(context) {
             return Poll::Ready(result);
         }
         if self.detaches {
-            self.runtime = runtime.or_else(|| Handle::try_current().ok());
+            self.place = place.or_else(Place::current);
         }
         let Some(deadline) = self.deadline else { return Poll::Pending };
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
@@ -299,10 +312,10 @@ impl Future for RunningHandler {
 impl Drop for RunningHandler {
     /// Moves a handler that has begun and must run to its end to a task of its own.
     fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
+        if let Some(Place { runtime, span }) = self.place.take() {
             let placeholder = Box::pin(std::future::pending());
             let handler = std::mem::replace(&mut self.handler, placeholder);
-            runtime.spawn(handler);
+            runtime.spawn(handler.instrument(span));
         }
     }
 }

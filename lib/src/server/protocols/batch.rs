@@ -23,6 +23,7 @@ use futures_util::{FutureExt, StreamExt};
 use serde_json::value::RawValue;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
+use tracing::Instrument;
 use traitwire_schema::MethodDescriptor;
 
 use self::replies::{Answer, Reply, ReplyWriter};
@@ -81,7 +82,7 @@ pub(super) fn gather(
     }
     let (caller, gathered) = oneshot::channel();
     // Not a part of the connection's task: a batch that waits for its turn must not stop the others there.
-    tokio::spawn(batch.gather(caller));
+    tokio::spawn(batch.gather(caller).in_current_span());
     Ok(gathered)
 }
 
@@ -163,7 +164,7 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
         return Ok(batch.replies.into_answer());
     }
     let (chunks, mut receiver) = mpsc::unbounded_channel();
-    tokio::spawn(batch.stream_replies(chunks));
+    tokio::spawn(batch.stream_replies(chunks).in_current_span());
     let chunks = stream::poll_fn(move |task| receiver.poll_recv(task).map(|chunk| chunk.map(Ok::<_, Infallible>)));
     Ok(Answer::Streamed(Body::from_stream(chunks)))
 }

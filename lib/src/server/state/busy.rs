@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
+use tracing::Instrument;
 
 use super::{ServerCall, shutting_down};
 use crate::error::RpcResult;
@@ -55,7 +56,8 @@ impl BusyCalls {
     /// Moves a call to a task of its own.
     pub(in crate::server) fn spawn(self: &Arc<Self>, mut call: ServerCall) -> ServerCall {
         let busy = Arc::clone(self);
-        let mut task = Task(tokio::spawn(std::future::poll_fn(move |context| busy.poll(&mut call, context))));
+        let running = std::future::poll_fn(move |context| busy.poll(&mut call, context));
+        let mut task = Task(tokio::spawn(running.in_current_span()));
         let ended = async move { task.end().await };
         RunningHandler::plain(ended).into()
     }

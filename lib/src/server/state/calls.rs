@@ -15,6 +15,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use tracing::Span;
 
 use super::callers::quota_exceeded;
 use super::{ServerState, Shared, shutting_down};
@@ -164,8 +165,10 @@ impl ServerState {
             };
             // If the deadline passes first, the handler refuses to begin.
             let permit = timeout(call.time_left().unwrap_or(Duration::MAX), Arc::clone(threads).acquire_owned()).await;
+            let span = Span::current();
             let begun = spawn_blocking(move || {
                 let _permit = permit;
+                let _entered = span.enter();
                 let mut handler = state.shared.handler.run(call, permits);
                 let result = (&mut handler).now_or_never();
                 (result, handler)

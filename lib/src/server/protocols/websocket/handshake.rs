@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use tokio::time::Instant;
+use tracing::Instrument;
 
 use super::serve;
 use crate::call::PEER;
@@ -85,7 +86,7 @@ pub(in crate::server) fn upgrade(
         connection.continue_with(session);
     } else {
         // An application owns the connection.
-        tokio::spawn(session);
+        tokio::spawn(session.in_current_span());
     }
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
