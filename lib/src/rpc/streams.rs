@@ -69,7 +69,7 @@ impl RpcClient {
         self.send(call).await?;
         let Some(items) = slot.take() else {
             let message = "the reply is not a stream: the transport or a layer does not pass streams on";
-            return Err(RpcError::unimplemented(message).for_method(method));
+            return Err(RpcError::unimplemented(message).maybe_executed().for_method(method));
         };
         let subject = self.shared.subject;
         Ok(Box::pin(items.map_err(move |error| error.about(subject))))
@@ -163,7 +163,7 @@ impl<A: Serialize + DeserializeOwned> ResumableCall<A> {
         {
             let noted = set_position(&mut self.arguments, &position);
             if let Err(error) = noted {
-                return Some(Err(error));
+                return Some(Err(error.maybe_executed()));
             }
         }
         json.map(|json| decode_reply(&json))
@@ -182,7 +182,8 @@ impl<A: Serialize + DeserializeOwned> ResumableCall<A> {
             };
             let is_unreachable = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
             if !is_unreachable || Instant::now() >= give_up_at {
-                return Err(error.for_method(Some(self.method)));
+                // The first call has run, whatever has become of this one.
+                return Err(error.maybe_executed().for_method(Some(self.method)));
             }
             tracing::debug!(method = self.method.name, %error, "a stream cannot continue yet");
         }

@@ -103,7 +103,9 @@ impl HttpClient {
             return Err(error_from_response(response, max_reply_bytes).await);
         }
         if response.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == lines::EVENT_STREAM) {
-            return Err(RpcError::invalid_argument("the reply is a stream: call the method with `RpcClient::stream`"));
+            // The method has run: only its reply is of the wrong kind.
+            let message = "the reply is a stream: call the method with `RpcClient::stream`";
+            return Err(RpcError::invalid_argument(message).maybe_executed());
         }
         read_body(response, max_reply_bytes).await
     }

@@ -31,7 +31,8 @@ const MISSED_HEARTBEATS_MAX: u32 = 3;
 pub(super) fn items(response: Response, heartbeat: Duration, max_item_bytes: usize) -> RpcResult<Items> {
     let content_type = response.headers().get(header::CONTENT_TYPE);
     if content_type.is_none_or(|found| !found.as_bytes().starts_with(JSON_LINES.as_bytes())) {
-        return Err(RpcError::unimplemented("the server has sent a single reply instead of a stream"));
+        // The method has run: only its reply is of the wrong kind.
+        return Err(RpcError::unimplemented("the server has sent a single reply instead of a stream").maybe_executed());
     }
     let silence_max = heartbeat.saturating_mul(MISSED_HEARTBEATS_MAX);
     let chunks = stream::try_unfold(response, move |mut response| async move {
