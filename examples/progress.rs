@@ -71,7 +71,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:7302".to_owned());
     let listener = tokio::net::TcpListener::bind(address).await?;
     println!("http://{}", listener.local_addr()?);
-    let api = HttpServer::new(JobsServer::new(Running::default())).into_router();
+    let api = HttpServer::new(JobsServer::new(Running::default())).into_service().router();
     let page = get(async || Html(include_str!("progress.html")));
     axum::serve(listener, Router::new().route("/", page).nest("/api", api)).await?;
     Ok(())

@@ -41,6 +41,10 @@ pub(crate) static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-even
 #[cfg(any(feature = "client", feature = "server"))]
 pub(crate) static FAREWELL: HeaderValue = HeaderValue::from_static("farewell");
 
+/// The header by which a router says that it takes no batches, and its value.
+pub(crate) static BATCHES: HeaderName = HeaderName::from_static("x-traitwire-batches");
+pub(crate) static NO_BATCHES: HeaderValue = HeaderValue::from_static("no");
+
 /// The header that marks a request as coming from another server of the same cluster; see
 /// [`HttpServer::reserve_for_peers`](crate::HttpServer::reserve_for_peers).
 pub static PEER: HeaderName = HeaderName::from_static("x-traitwire-peer");

@@ -1,9 +1,11 @@
-//! Names of the release e682fa9 that have successors. `docs/reference/rust-renames.md` lists what has no alias.
+//! Names of earlier releases that have successors. `docs/reference/rust-renames.md` lists what has no alias.
 
 use std::sync::Arc;
 
 use crate::retry::Retry;
 use crate::rpc::RpcClientBuilder;
+#[cfg(feature = "server")]
+use crate::server::{HttpServer, HttpService};
 #[cfg(feature = "client")]
 use crate::transport::CoalesceLimits;
 use crate::transport::{InProcessTransport, Transport};
@@ -34,5 +36,25 @@ impl CoalesceLimits {
     #[deprecated(note = "use `CoalesceLimits::disabled`")]
     pub fn off() -> Self {
         Self::disabled()
+    }
+}
+
+#[cfg(feature = "server")]
+impl HttpService {
+    /// A router whose fallback answers every path and every protocol.
+    #[deprecated(note = "use `router`: `route_layer` skips this router, and its batches get past guards by path")]
+    pub fn into_router(self) -> axum::Router {
+        axum::Router::new().fallback_service(self)
+    }
+}
+
+#[cfg(feature = "server")]
+impl HttpServer {
+    /// A router whose fallback answers every path and every protocol.
+    #[deprecated(
+        note = "use `into_service().router()`: `route_layer` skips this router, and its batches get past guards by path"
+    )]
+    pub fn into_router(self) -> axum::Router {
+        axum::Router::new().fallback_service(self.into_service())
     }
 }

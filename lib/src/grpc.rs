@@ -39,15 +39,13 @@ pub(crate) mod method;
 mod nulls;
 pub(crate) mod status;
 
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, STANDARD_PAD_INDIFFERENT};
-use http::{HeaderMap, HeaderValue};
+use http::HeaderValue;
 
 #[doc(hidden)]
 pub use self::codec::{Codec, Mistake, Role};
-use crate::sync::Mutex;
+pub use crate::reply_metadata::ReplyMetadata;
 
 /// The value of metadata whose name ends in `-bin`.
 ///
@@ -70,36 +68,4 @@ pub fn decode_binary(value: &HeaderValue) -> Option<Vec<u8>> {
 /// not base64.
 pub fn decode_binary_values(value: &HeaderValue) -> Option<Vec<Vec<u8>>> {
     value.to_str().ok()?.split(',').map(|one| STANDARD_PAD_INDIFFERENT.decode(one.trim()).ok()).collect()
-}
-
-/// Receives the metadata that a gRPC server sends with its reply. Pass a clone to
-/// [`CallOptions::extension`](crate::CallOptions::extension), and read it after the call.
-#[derive(Clone, Debug, Default)]
-pub struct ReplyMetadata(Arc<Mutex<Received>>);
-
-#[derive(Debug, Default)]
-struct Received {
-    headers: HeaderMap,
-    trailers: HeaderMap,
-}
-
-impl ReplyMetadata {
-    /// What came before the first message.
-    pub fn headers(&self) -> HeaderMap {
-        self.0.lock().headers.clone()
-    }
-
-    /// What came with the status. It is empty until the call or its stream has ended.
-    pub fn trailers(&self) -> HeaderMap {
-        self.0.lock().trailers.clone()
-    }
-
-    /// Begins a reply, and forgets the trailers of an earlier one.
-    pub(crate) fn set_headers(&self, headers: &HeaderMap) {
-        *self.0.lock() = Received { headers: headers.clone(), trailers: HeaderMap::new() };
-    }
-
-    pub(crate) fn set_trailers(&self, trailers: &HeaderMap) {
-        self.0.lock().trailers.clone_from(trailers);
-    }
 }

@@ -53,7 +53,7 @@
 //! | ask about the caller in a handler | [`CallContext`] |
 //! | choose what callers see of an error | [`ServiceError`], [`OrInternal`] |
 //! | set a deadline or a header for one call | [`CallOptions`] |
-//! | embed a server in an application | [`HttpService`], [`Listener`] |
+//! | embed a server in an application | [`HttpService::router`] for axum, [`HttpService`], [`Listener`] |
 //! | offer methods to assistants as MCP tools | `#[rpc(tool)]` in [`macro@service`]; the server answers at `/mcp` |
 //! | replicate a service's state | the option `replicated` of [`macro@service`], and the crate `traitwire-raft` |
 //! | export schemas, or check compatibility | the crate `traitwire-schema`, or the feature `cli` |
@@ -141,6 +141,7 @@ mod network;
 mod options;
 #[cfg(feature = "server")]
 mod persister;
+mod reply_metadata;
 mod retry;
 mod rpc;
 #[cfg(feature = "server")]
@@ -184,6 +185,7 @@ pub use persister::Persister;
 /// The library of the metrics that [`HttpServer::metrics`] takes.
 #[cfg(feature = "metrics")]
 pub use prometheus_client;
+pub use reply_metadata::ReplyMetadata;
 pub use retry::Retry;
 pub use rpc::{RpcClient, RpcClientBuilder, Server};
 #[cfg(feature = "server")]
@@ -194,7 +196,7 @@ pub use server::Reading;
 #[cfg(feature = "server")]
 pub use server::{
     AllowedHost, AllowedOrigin, ClientCertificate, ConnectionInfo, HttpServer, HttpService, InvalidAddress, Limits,
-    Listener, Probe, raise_descriptor_limit, serve,
+    Listener, Probe, RouterConfig, raise_descriptor_limit, serve,
 };
 pub use stream::RpcStream;
 #[cfg(feature = "tls")]

@@ -42,6 +42,6 @@ pub use admission::limits::Limits;
 pub use pages::health::Probe;
 #[cfg(feature = "metrics")]
 pub use pages::metrics::Reading;
-pub use service::HttpService;
+pub use service::{HttpService, RouterConfig};
 pub use sockets::descriptors::{HeldDescriptors, raise_descriptor_limit};
 pub use sockets::listener::{ClientCertificate, ConnectionInfo, Listener};

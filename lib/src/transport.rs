@@ -11,6 +11,8 @@
 //! - A stream that is cut off ends with an error, in both directions.
 
 #[cfg(feature = "client")]
+mod batch_support;
+#[cfg(feature = "client")]
 mod coalesce;
 #[cfg(feature = "client")]
 mod connecting;

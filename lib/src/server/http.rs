@@ -5,7 +5,6 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 
-use axum::Router;
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 use serde::Serialize;
@@ -302,17 +301,13 @@ impl HttpServer {
         self
     }
 
-    /// Turns the server into a service for an application that owns the connections, such as one of axum.
+    /// Turns the server into a service for an application that owns the connections. [`HttpService::router`] mounts
+    /// that in axum.
     ///
     /// # Panics
     /// Where [`HttpServer::serve`] fails.
     pub fn into_service(self) -> HttpService {
         HttpService::new(ServerState::new(self.parts))
-    }
-
-    /// Turns the server into an axum router; see [`HttpServer::into_service`].
-    pub fn into_router(self) -> Router {
-        self.into_service().into_router()
     }
 
     /// Turns the server into a network that leads straight to it, for an [`HttpTransport`](crate::HttpTransport) in a

@@ -64,6 +64,12 @@ impl Routes {
         self.own.keys().map(String::as_str)
     }
 
+    /// Those paths, and the ones of health and reflection.
+    pub(super) fn all_paths(&self) -> impl Iterator<Item = &str> {
+        let standard = self.standard.get_or_init(|| self.derive_standard());
+        self.paths().chain(standard.keys().map(String::as_str))
+    }
+
     /// The path of a method, if its service has the option `grpc`.
     pub(super) fn path_of(&self, method: &MethodDescriptor) -> Option<String> {
         let route = self.own.values().find(|route| route.method.descriptor().name == method.name)?;

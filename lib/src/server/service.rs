@@ -1,5 +1,7 @@
 //! The server as a part of another application.
 
+mod router;
+
 use std::convert::Infallible;
 use std::fmt;
 use std::task::{Context, Poll};
@@ -11,12 +13,14 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use tower_service::Service;
 
+pub use self::router::RouterConfig;
 use super::admission::access::LocalAddress;
 use super::admission::source::RequestSource;
-use super::protocols::router;
+use super::protocols;
 use super::state::ServerState;
 
-/// An [`HttpServer`](crate::HttpServer) as a `tower::Service`, for applications that own the connections.
+/// An [`HttpServer`](crate::HttpServer) in an application that owns the connections. [`HttpService::router`] mounts it
+/// in axum. It is also a `tower::Service`, which answers every path and every protocol.
 ///
 /// Clones share everything. Keep one to finish the calls when the application shuts down:
 ///
@@ -41,7 +45,7 @@ use super::state::ServerState;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() {
 /// let rpc = HttpServer::new(ClockServer::new(Fixed)).into_service();
-/// let application: axum::Router = axum::Router::new().nest("/rpc", rpc.clone().into_router());
+/// let application: axum::Router = axum::Router::new().nest("/rpc", rpc.router());
 /// // Serve the application here. When it shuts down:
 /// rpc.shutdown().await;
 /// # drop(application);
@@ -66,9 +70,21 @@ impl HttpService {
         Self { state }
     }
 
-    /// A router for an axum application, which can be nested and wrapped in tower layers.
-    pub fn into_router(self) -> Router {
-        Router::new().fallback_service(self)
+    /// An axum router with a route for each method and each page, for an application with any state.
+    ///
+    /// Each request runs one call, so middleware acts on a call as it does on any other route: `route_layer`, guards by
+    /// path, spans, task-locals, timeouts and cookies. Stubs notice that, and send each call alone.
+    /// [`HttpService::router_with`] adds batches and other protocols.
+    ///
+    /// Stubs of release 0.1.5 and earlier need [`CoalesceLimits::disabled`](crate::CoalesceLimits::disabled), or a
+    /// router with batches.
+    pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.router_with(RouterConfig::new())
+    }
+
+    /// [`HttpService::router`] with further protocols, or with the methods of a hand-written server.
+    pub fn router_with<S: Clone + Send + Sync + 'static>(&self, config: RouterConfig) -> Router<S> {
+        router::router(&self.state, config)
     }
 
     /// Refuses new calls, and waits until those under way have ended, but no longer than
@@ -94,11 +110,14 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let state = self.state.clone();
-        Box::pin(async move {
-            let source = RequestSource { address: LocalAddress::Unknown, connection: None, extensions: None };
-            Ok(router::respond(&state, source, request.map(Body::new)).await)
-        })
+        Box::pin(async move { Ok(respond(&state, request.map(Body::new)).await) })
     }
+}
+
+/// Answers a request on a connection of the application.
+async fn respond(state: &ServerState, request: Request<Body>) -> Response<Body> {
+    let source = RequestSource { address: LocalAddress::Unknown, connection: None, extensions: None };
+    protocols::router::respond(state, source, request).await
 }
 
 impl fmt::Debug for HttpService {

@@ -5,10 +5,11 @@ mod callers;
 mod calls;
 #[cfg(feature = "grpc")]
 mod grpc;
+mod mount;
 pub(super) mod positional;
 mod replies;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -16,7 +17,7 @@ use axum::body::Body;
 use http::{Extensions, HeaderMap, Response};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-use traitwire_schema::{MethodDescriptor, Parameters};
+use traitwire_schema::{MethodDescriptor, Parameters, ServiceDescriptor};
 
 use self::busy::BusyCalls;
 pub(super) use self::callers::StreamPermit;
@@ -24,6 +25,7 @@ use self::callers::{Callers, Quota};
 #[cfg(feature = "grpc")]
 pub(super) use self::calls::LARGE_ARGUMENTS_BYTES;
 pub(super) use self::calls::ServerCall;
+pub(super) use self::mount::Mount;
 use self::positional::PositionalArguments;
 pub(super) use self::replies::reply_too_large;
 use super::admission::access::Access;
@@ -49,6 +51,7 @@ pub(super) struct ServerState {
     shared: Arc<Shared>,
     /// Whether this answers health checks and `/metrics` only.
     only_monitoring: bool,
+    mount: Mount,
     /// What the caller of this connection may take. `None` if it may take everything.
     quota: Option<Arc<Quota>>,
     /// Whether the caller of this connection may use what is reserved for peers.
@@ -154,6 +157,7 @@ impl ServerState {
             |total_bytes: usize| Budget::new((total_bytes / 4).max(limits.body_bytes.saturating_mul(2)));
         Self {
             only_monitoring: false,
+            mount: Mount::Whole,
             quota: None,
             may_be_peer: true,
             has_succeeded: None,
@@ -205,6 +209,15 @@ impl ServerState {
         Self { only_monitoring: true, ..self.clone() }
     }
 
+    /// The same server, for requests that reach it in this way.
+    pub(super) fn mounted(&self, mount: Mount) -> Self {
+        Self { mount, ..self.clone() }
+    }
+
+    pub(super) fn mount(&self) -> Mount {
+        self.mount
+    }
+
     /// Whether only health checks and `/metrics` are answered.
     pub(super) fn is_only_monitoring(&self) -> bool {
         self.only_monitoring
@@ -247,6 +260,20 @@ impl ServerState {
     /// The response of the endpoint at `path`; `None` if there is none.
     pub(super) fn endpoint(&self, path: &str) -> Option<Response<Body>> {
         self.shared.endpoints.get(path).map(|respond| respond())
+    }
+
+    /// The paths of the health checks, the metrics and the endpoints, without a slash at their beginning.
+    pub(super) fn page_paths(&self) -> BTreeSet<String> {
+        let mut paths: BTreeSet<String> = self.shared.endpoints.keys().cloned().collect();
+        paths.extend(HealthChecks::PATHS.map(str::to_owned));
+        if self.shared.metrics.is_some() {
+            paths.insert("metrics".to_owned());
+        }
+        paths
+    }
+
+    pub(super) fn services(&self) -> Vec<&'static ServiceDescriptor> {
+        self.shared.handler.services()
     }
 
     /// The descriptor of a method.

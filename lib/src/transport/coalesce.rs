@@ -7,12 +7,15 @@
 //! - Otherwise a few batches ([`CoalesceLimits::max_inflight_batches`]) wait for their first reply, and further calls
 //!   queue. When a first reply arrives, the queued calls go out as the next batch.
 //! - No call waits longer than [`CoalesceLimits::linger`], so a slow call never holds up a fast one for long.
+//!
+//! A server that takes no batches gets each call in a request of its own.
 
 pub(super) mod batch;
 pub(super) mod limits;
 mod pending;
 #[cfg(test)]
 mod tests;
+mod unbatched;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, MutexGuard};
@@ -28,6 +31,8 @@ use tokio::time::Instant;
 use self::batch::{QueuedCall, can_share_request, encode, latest_deadline, shared_headers};
 use self::limits::CoalesceLimits;
 use self::pending::PendingReplies;
+use self::unbatched::Unbatched;
+use super::batch_support::BatchSupport;
 use super::http_client::{HttpClient, error_from_response};
 use super::interface::with_timer;
 use super::receive::{check_reply_bytes, next_chunk};
@@ -37,6 +42,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::idempotency::IDEMPOTENCY_KEY;
 use crate::jsonrpc::splitter::Splitter;
 use crate::log::Excerpt;
+use crate::reply_metadata::ReplyMetadata;
 use crate::sync::Mutex;
 
 /// With up to this many calls under way, a server has time to spare. One more batch then costs the others little, and
@@ -52,6 +58,13 @@ const FEW_CALLS_BATCHES: usize = 2;
 fn is_path_segment(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     name.bytes().all(is_plain) && !matches!(name, "" | "." | "..")
+}
+
+fn queue_is_full(max_queued_calls: usize) -> RpcError {
+    RpcError::resource_exhausted(format!(
+        "{max_queued_calls} calls wait to be sent, which is the limit: make fewer calls at once, or raise \
+         `CoalesceLimits::max_queued_calls`"
+    ))
 }
 
 /// What happens to a new call.
@@ -73,6 +86,7 @@ pub(super) struct Batcher {
     batch_done: Notify,
     /// Notified when a caller gives up.
     abandoned: Notify,
+    unbatched: Unbatched,
 }
 
 #[derive(Default)]
@@ -99,7 +113,14 @@ impl State {
 
 impl Batcher {
     pub(super) fn new(client: HttpClient, limits: CoalesceLimits) -> Arc<Self> {
-        Arc::new(Self { client, limits, state: Mutex::default(), batch_done: Notify::new(), abandoned: Notify::new() })
+        Arc::new(Self {
+            client,
+            unbatched: Unbatched::new(&limits),
+            limits,
+            state: Mutex::default(),
+            batch_done: Notify::new(),
+            abandoned: Notify::new(),
+        })
     }
 
     /// Sends a call and returns its reply, or an error at its deadline. A call that is queued is sent even if nobody
@@ -112,6 +133,10 @@ impl Batcher {
         // Batches are switched off, or this call alone would fill one.
         if self.limits.max_batch_calls <= 1 || call.arguments.len() >= self.limits.max_batch_bytes {
             return with_timer(deadline, Box::pin(self.send_alone(call, None)));
+        }
+        // The calls of a batch have no headers of their own in its response.
+        if self.client.batch_support() == BatchSupport::Refused || ReplyMetadata::wanted_by(&call).is_some() {
+            return Box::pin(self.send_unbatched(call));
         }
         match self.admit(call) {
             Ok(Admission::Queued(reply, deadline)) => with_timer(deadline, Box::pin(reply)),
@@ -140,12 +165,8 @@ impl Batcher {
         if has_room && state.last_batch_calls <= 1 && state.queue.is_empty() {
             return Ok(Admission::SendNow(call, self.start_batch(&mut state, 1)));
         }
-        let max_queued_calls = self.limits.max_queued_calls;
-        if state.queue.len() >= max_queued_calls {
-            return Err(RpcError::resource_exhausted(format!(
-                "{max_queued_calls} calls wait to be sent, which is the limit: make fewer calls at once, or raise \
-                 `CoalesceLimits::max_queued_calls`"
-            )));
+        if state.queue.len() >= self.limits.max_queued_calls {
+            return Err(queue_is_full(self.limits.max_queued_calls));
         }
         let now = Instant::now();
         let runtime = Handle::current().id();
@@ -255,7 +276,10 @@ impl Batcher {
         let id = self.state().table.open(call.deadline, ());
         let reply = PendingReply::new(self, id);
         let batch = vec![QueuedCall { call, id, since: Instant::now() }];
-        Box::pin(self.send_batch(PendingReplies::new(self, &batch), batch, inflight)).await;
+        let mut pending = PendingReplies::new(self, &batch);
+        if let Some(response) = Box::pin(self.post_batch(&mut pending, &batch)).await {
+            Box::pin(self.distribute(response, pending, inflight)).await;
+        }
         reply.await
     }
 
@@ -265,7 +289,7 @@ impl Batcher {
         let mut pending = PendingReplies::new(&self, &batch);
         tokio::spawn(async move {
             if batch.len() > 1 {
-                return self.send_batch(pending, batch, Some(inflight)).await;
+                return self.send_batch(pending, batch, inflight).await;
             }
             // A single call needs no batch. `while_wanted` cancels the request and yields `None` if its caller gives
             // up.
@@ -276,27 +300,61 @@ impl Batcher {
         });
     }
 
-    /// Sends calls in one request and distributes their replies.
+    /// Sends calls in one request and distributes their replies, or sends each alone if the server takes no batches.
     ///
     /// When all callers have given up, the request is cancelled, which closes its connection. This is how the server
     /// learns that it can stop working on calls that change nothing.
-    async fn send_batch(&self, mut pending: PendingReplies, batch: Vec<QueuedCall>, inflight: Option<InflightBatch>) {
-        let headers = shared_headers(&batch[0].call);
-        let deadline = latest_deadline(&batch);
-        let body = encode(&batch, deadline);
-        drop(batch);
-        // `None`, here and from `receive`, means that all callers have given up.
-        let posted = pending.while_wanted(self.client.post("", body, &headers, deadline)).await;
-        let error = match posted {
-            None => return,
-            Some(Err(error)) => error,
-            Some(Ok(response)) => match self.receive(response, &mut pending, inflight).await {
+    async fn send_batch(
+        self: &Arc<Self>,
+        mut pending: PendingReplies,
+        batch: Vec<QueuedCall>,
+        inflight: InflightBatch,
+    ) {
+        if self.client.batch_support() != BatchSupport::Confirmed {
+            let headers = shared_headers(&batch[0].call);
+            match pending.while_wanted(Box::pin(self.client.takes_batches(&headers))).await {
                 None => return,
-                Some(error) => error,
-            },
-        };
-        // Only the calls that still have no reply get this error.
-        pending.finish(&Err(error));
+                // Only the question was sent.
+                Some(Err(error)) => return pending.finish(&Err(error.not_executed())),
+                Some(Ok(false)) => return self.split_batch(pending, batch),
+                Some(Ok(true)) => {}
+            }
+        }
+        let Some(response) = self.post_batch(&mut pending, &batch).await else { return };
+        // Another release has taken the place of the server that had answered the question.
+        if BatchSupport::is_refused_in(response.headers()) {
+            return self.split_batch(pending, batch);
+        }
+        drop(batch);
+        self.distribute(response, pending, Some(inflight)).await;
+    }
+
+    /// Posts a batch, and returns the response as soon as its headers have arrived. `None` if all callers have given
+    /// up, or have got the error of the request.
+    async fn post_batch(&self, pending: &mut PendingReplies, batch: &[QueuedCall]) -> Option<reqwest::Response> {
+        let headers = shared_headers(&batch[0].call);
+        let deadline = latest_deadline(batch);
+        let body = encode(batch, deadline);
+        match pending.while_wanted(self.client.post("", body, &headers, deadline)).await? {
+            Ok(response) => Some(response),
+            Err(error) => {
+                pending.finish(&Err(error));
+                None
+            }
+        }
+    }
+
+    /// Gives each call its reply from the response to its batch, or else an error.
+    async fn distribute(
+        &self,
+        response: reqwest::Response,
+        mut pending: PendingReplies,
+        inflight: Option<InflightBatch>,
+    ) {
+        if let Some(error) = self.receive(response, &mut pending, inflight).await {
+            // Only the calls that still have no reply get this error.
+            pending.finish(&Err(error));
+        }
     }
 
     /// Distributes replies as they arrive, until the body ends. Returns the error for the calls that got no reply, even

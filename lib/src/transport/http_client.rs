@@ -11,6 +11,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Body, Client, ClientBuilder, Method, Request, Response, Url};
 use tokio::time::Instant;
 
+use super::batch_support::{BatchSupport, SharedBatchSupport, is_json_rpc};
 use super::connecting::{CONNECT_TIMEOUT, IDLE_TIMEOUT, KEEPALIVE, KEEPALIVE_PROBES};
 use super::dns::Resolver;
 use super::items::ItemsBody;
@@ -21,6 +22,7 @@ use crate::call::{Call, FAREWELL, TIMEOUT_MS, TIMEOUT_MS_MAX};
 use crate::error::{Code, RpcError, RpcResult};
 use crate::idempotency::IDEMPOTENT_REPLAYED;
 use crate::log::Excerpt;
+use crate::reply_metadata::ReplyMetadata;
 use crate::sync::Mutex;
 
 /// How many method URLs are cached. Callers may make up method names without end.
@@ -32,6 +34,9 @@ const REDIRECTS_MAX: usize = 5;
 /// How long a server may be silent in a stream whose method is not known. That is what methods have by default.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(15);
 
+/// The longest answer to an empty batch that is read. JSON-RPC's error takes about a hundred bytes.
+const EMPTY_BATCH_ANSWER_BYTES_MAX: usize = 4 << 10;
+
 const JSON: &str = "application/json";
 
 /// Sends HTTP requests to one server.
@@ -41,6 +46,7 @@ pub(super) struct HttpClient {
     /// Sends the requests without streams, if the URL and the settings need nothing more.
     plain: Option<PlainClient>,
     urls: Mutex<HashMap<String, Arc<MethodUrl>>>,
+    batch_support: SharedBatchSupport,
 }
 
 /// The URL of a path, in the forms of both clients.
@@ -86,19 +92,63 @@ impl HttpClient {
     }
 
     fn with_target(target: Result<(Connector, Url), RpcError>) -> Self {
-        Self { target: target.map_err(RpcError::not_executed), plain: None, urls: Mutex::default() }
+        let target = target.map_err(RpcError::not_executed);
+        Self {
+            target,
+            plain: None,
+            urls: Mutex::default(),
+            batch_support: SharedBatchSupport::new(BatchSupport::Unknown),
+        }
     }
 
     /// A client whose requests a test carries itself.
     #[cfg(all(any(test, feature = "testing"), feature = "server"))]
     pub(super) fn with_network(network: Arc<dyn crate::network::Network>) -> Self {
         let base = Url::parse("http://network.test/").expect("a constant URL is valid");
-        Self::with_target(Ok((Connector::Network(network), base)))
+        // A network leads straight to a server, with no application in between.
+        let batch_support = SharedBatchSupport::new(BatchSupport::Confirmed);
+        Self { batch_support, ..Self::with_target(Ok((Connector::Network(network), base))) }
+    }
+
+    pub(super) fn batch_support(&self) -> BatchSupport {
+        self.batch_support.get()
+    }
+
+    /// Whether a batch with these headers would reach a JSON-RPC server. It asks with an empty one, unless the server
+    /// has said no. Fails if the server cannot answer at the moment, because single calls would only add to its load.
+    pub(super) async fn takes_batches(&self, headers: &HeaderMap) -> RpcResult<bool> {
+        if self.batch_support() == BatchSupport::Refused {
+            return Ok(false);
+        }
+        let response = self.post("", Bytes::from_static(b"[]"), headers, None).await?;
+        let status = response.status();
+        if code_from_status(status) == Code::Unavailable {
+            return Err(error_from_response(response, EMPTY_BATCH_ANSWER_BYTES_MAX).await);
+        }
+        let body = read_body(response, EMPTY_BATCH_ANSWER_BYTES_MAX).await;
+        let takes_batches = status.is_success() && body.is_ok_and(|body| is_json_rpc(&body));
+        if takes_batches {
+            self.batch_support.set(BatchSupport::Confirmed);
+        }
+        Ok(takes_batches)
+    }
+
+    /// Notes what a response says about batches.
+    fn note(&self, response: &Response) {
+        let before = self.batch_support.get();
+        let after = before.after_response(response.status(), response.headers());
+        if after != before {
+            self.batch_support.set(after);
+        }
     }
 
     /// Sends one call as `POST /{method}` and returns its reply of at most `max_reply_bytes`.
     pub(super) async fn call(&self, call: Call, max_reply_bytes: usize) -> RpcResult<Bytes> {
+        let metadata = ReplyMetadata::wanted_by(&call).cloned();
         let response = self.post(&call.method, call.arguments, &call.headers, call.deadline).await?;
+        if let Some(metadata) = metadata {
+            metadata.set_headers_with_trailers(response.headers());
+        }
         if !response.status().is_success() {
             return Err(error_from_response(response, max_reply_bytes).await);
         }
@@ -116,12 +166,16 @@ impl HttpClient {
         call.set_header(header::ACCEPT, HeaderValue::from_static(lines::JSON_LINES));
         // The deadline only covers opening a stream of replies, but a server would apply it to the whole stream.
         let deadline = if call.wants_stream() { None } else { call.deadline };
+        let metadata = ReplyMetadata::wanted_by(&call).cloned();
         // The content type and the body: the caller's stream of items if it sends one, or else its arguments.
         let body = match call.input {
             Some(slot) => (lines::JSON_LINES, Body::wrap(ItemsBody::new(slot, Box::new(lines::write_line)))),
             None => (JSON, call.arguments.into()),
         };
         let response = self.post_as(&call.method, body, &call.headers, deadline).await?;
+        if let Some(metadata) = metadata {
+            metadata.set_headers_with_trailers(response.headers());
+        }
         if !response.status().is_success() {
             return Err(error_from_response(response, max_item_bytes).await);
         }
@@ -146,6 +200,7 @@ impl HttpClient {
             && let MethodUrl { url, uri: Some(uri) } = &*self.url(base, path)
             && let Some(response) = plain.post(url, uri, request_headers(headers, JSON, deadline), body.clone()).await?
         {
+            self.note(&response);
             return Ok(response);
         }
         // Boxed, or each call would carry room for both requests.
@@ -165,7 +220,9 @@ impl HttpClient {
         let mut request = Request::new(Method::POST, self.url(base, path).url.clone());
         *request.headers_mut() = request_headers(headers, content_type, deadline);
         *request.body_mut() = Some(body);
-        connector.execute(request).await
+        let response = connector.execute(request).await?;
+        self.note(&response);
+        Ok(response)
     }
 
     /// Sends a `GET` to the URL of the server, whose `headers` ask for an upgrade to another protocol, such as

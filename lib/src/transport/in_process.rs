@@ -7,10 +7,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::interface::Transport;
-use crate::call::Call;
+use crate::call::{Call, ReplyHeaders};
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;
+use crate::reply_metadata::ReplyMetadata;
 
 /// Calls a [`Server`] without a network. Messages are still encoded as JSON and decoded again.
 ///
@@ -32,7 +33,18 @@ impl InProcessTransport {
 impl Transport for InProcessTransport {
     async fn send(&self, mut call: Call) -> RpcResult<Bytes> {
         call.descriptor = self.handler.method(&call.method);
-        self.handler.run(call, ()).await.map_err(RpcError::written_by_server)
+        let wanted = ReplyMetadata::wanted_by(&call).cloned();
+        // A call that a server forwards keeps the headers of its own response.
+        let added = match wanted {
+            Some(_) => Some(call.reply_headers.insert(ReplyHeaders::default()).clone()),
+            None => None,
+        };
+        let result = self.handler.run(call, ()).await;
+        if let Some((metadata, added)) = wanted.zip(added) {
+            metadata.set_headers(&added.take());
+            metadata.set_trailers(&added.take_trailers());
+        }
+        result.map_err(RpcError::written_by_server)
     }
 }
 

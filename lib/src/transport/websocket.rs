@@ -30,6 +30,7 @@ use super::table::PendingReply;
 use crate::call::Call;
 use crate::error::{Code, RpcResult};
 use crate::idempotency::IDEMPOTENCY_KEY;
+use crate::reply_metadata::ReplyMetadata;
 use crate::sync::Mutex;
 
 /// How long calls go over HTTP after the server was not reached, and after it has refused a WebSocket.
@@ -70,8 +71,9 @@ impl WebSocketTransport {
         let limits = &self.http.batcher.limits;
         let has_stream = call.wants_stream() || call.sends_stream();
         let is_large = call.arguments.len() >= limits.max_batch_bytes.min(limits.max_websocket_call_bytes);
+        let needs_response = has_stream || ReplyMetadata::wanted_by(call).is_some();
         // `can_share_request` compares the headers: a WebSocket sends them only once, for all its calls.
-        if has_stream || is_large || !can_share_request(&self.template, call) {
+        if needs_response || is_large || !can_share_request(&self.template, call) {
             return None;
         }
         Some(match self.begin(call)? {

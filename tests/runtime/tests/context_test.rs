@@ -274,9 +274,8 @@ async fn a_unix_socket_carries_calls_and_the_identity_of_the_caller() {
 async fn an_axum_application_embeds_a_server_and_shuts_it_down() {
     let books = Arc::new(Books::default());
     let rpc = server(&books).into_service();
-    let application = axum::Router::new()
-        .nest("/rpc", rpc.clone().into_router())
-        .layer(axum::Extension(User("the application".to_owned())));
+    let application =
+        axum::Router::new().nest("/rpc", rpc.router()).layer(axum::Extension(User("the application".to_owned())));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/rpc", listener.local_addr().unwrap());
     let serving = application.into_make_service_with_connect_info::<SocketAddr>();

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, oneshot};
-use traitwire::{CoalesceLimits, Code, Executed, HttpServer, Limits, RpcClient, RpcResult, Server};
+use traitwire::{CoalesceLimits, Code, Executed, HttpServer, Limits, RouterConfig, RpcClient, RpcResult, Server};
 
 /// `echo` returns its arguments. `wait` ends after a signal, and counts how often it did. `panic` panics.
 #[derive(Default)]
@@ -540,7 +540,7 @@ fn a_client_outlives_the_runtimes_that_use_it() {
 async fn a_server_nests_in_an_axum_application() {
     let app = axum::Router::new()
         .route("/", axum::routing::get(async || "the application"))
-        .nest("/rpc", HttpServer::new(Echo::default()).into_router())
+        .nest("/rpc", HttpServer::new(Echo::default()).into_service().router_with(RouterConfig::new().method("echo")))
         .layer(axum::middleware::map_response(async |mut response: axum::response::Response| {
             response.headers_mut().insert("x-layer", "seen".parse().unwrap());
             response

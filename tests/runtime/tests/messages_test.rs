@@ -436,5 +436,5 @@ impl Server for Doubled {
 #[test]
 #[should_panic(expected = "the wire name `twice.one` is used twice")]
 fn a_server_with_conflicting_wire_names_does_not_start() {
-    drop(HttpServer::new(Doubled).into_router());
+    drop(HttpServer::new(Doubled).into_service());
 }

@@ -80,7 +80,7 @@ settings! {
         /// The lowest rate at which a large body may arrive. 64 KiB/s.
         body_bytes_per_second: usize = 64 << 10,
         /// How long a caller may take to read 64 KiB of a reply, or the rest of it. 30 s. An application that serves
-        /// [`HttpServer::into_router`](crate::HttpServer::into_router) owns the connections and must enforce this
+        /// [`HttpServer::into_service`](crate::HttpServer::into_service) owns the connections and must enforce this
         /// itself.
         write_timeout: Duration = Duration::from_secs(30),
         /// With the feature `grpc`: from this size on, a reply is compressed if its caller asks for that. 16 KiB.

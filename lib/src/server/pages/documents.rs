@@ -119,6 +119,11 @@ impl Documents {
         if may_be_connect(path) { self.connect_methods().get(path).cloned() } else { None }
     }
 
+    /// The paths of all methods in the Connect protocol.
+    pub(in crate::server) fn connect_paths(&self) -> Vec<String> {
+        self.connect_methods().keys().cloned().collect()
+    }
+
     /// Whether [`Documents::connect_method`] would have to derive all methods for this path.
     pub(in crate::server) fn lacks_connect_methods(&self, path: &str) -> bool {
         self.connect.get().is_none() && may_be_connect(path)

@@ -30,6 +30,9 @@ struct HealthCheck {
 }
 
 impl HealthChecks {
+    /// The paths at which [`HealthChecks::respond`] answers.
+    pub(in crate::server) const PATHS: [&str; 3] = ["livez", "healthz", "readyz"];
+
     pub(in crate::server) fn add(&mut self, probe: Probe, name: String, run: Run) {
         self.0.push(HealthCheck { probe, name, run });
     }

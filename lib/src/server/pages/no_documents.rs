@@ -56,6 +56,10 @@ impl Documents {
         None
     }
 
+    pub(in crate::server) fn connect_paths(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     pub(in crate::server) fn connect_method(&self, _: &str) -> Option<Arc<ConnectMethod>> {
         None
     }

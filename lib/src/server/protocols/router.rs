@@ -143,7 +143,7 @@ async fn route(
     let is_root = target.name.is_empty();
     match head.method {
         Method::POST => {}
-        Method::GET if is_root && websocket::is_requested(&head.headers) => {
+        Method::GET if is_root && state.mount().has_websockets() && websocket::is_requested(&head.headers) => {
             return websocket::upgrade(state, source, head);
         }
         Method::GET | Method::HEAD => return Box::pin(get(state, &target.name, &head)).await,
@@ -171,6 +171,10 @@ async fn route(
     };
     let body = text::receive(state, source, &head.headers, body, BodyKind { is_gzip, is_peer }).await?;
     if is_root {
+        // This comes after the body, because a caller that is still sending it would not get the answer.
+        if !state.mount().has_batches() {
+            return Err(no_batches());
+        }
         return Ok(Box::pin(json_rpc(state, source, head, body, is_peer)).await);
     }
     let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
@@ -343,6 +347,12 @@ async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<B
 /// Answers health checks and `/metrics`. Returns `None` for other paths.
 fn monitor(state: &ServerState, path: &str, head: &Parts) -> Option<Response<Body>> {
     if path == "metrics" { state.metrics(&head.headers) } else { state.health().respond(path, head.uri.query()) }
+}
+
+fn no_batches() -> Rejection {
+    let message = "this router runs one call for each request, at the path of its method: turn batches off in the client \
+                   (`CoalesceLimits::disabled`), or on in the router (`RouterConfig::batches`)";
+    RpcError::new(Code::FailedPrecondition, message).not_executed().into()
 }
 
 fn nothing_at(path: &str) -> Rejection {

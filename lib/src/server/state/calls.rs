@@ -110,7 +110,9 @@ impl ServerState {
             call.deadline = method.timeout_ms.and_then(|ms| deadline_after(Duration::from_millis(ms)));
         }
         match self.take_permits(&call) {
-            Ok(permits) if blocks_runtime(&call) => self.begin_on_other_thread(call, permits),
+            Ok(permits) if blocks_runtime(&call) && self.mount.may_change_threads() => {
+                self.begin_on_other_thread(call, permits)
+            }
             Ok(permits) => self.shared.handler.run(call, permits),
             Err(error) => refuse(error),
         }

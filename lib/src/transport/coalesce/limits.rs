@@ -38,6 +38,10 @@ settings! {
         min_batch_calls: usize = 4,
         /// How long a call waits at most for others to share a request with. 1 ms by default.
         linger: Duration = Duration::from_millis(1),
+        /// Calls that are under way to a server that takes no batches, such as
+        /// [`HttpService::router`](crate::HttpService::router). Each has a connection, and further calls wait. 256 by
+        /// default.
+        max_unbatched_calls: usize = 256,
         /// Calls that wait to be sent. Further calls fail with `resource_exhausted`. 65,536 by default.
         max_queued_calls: usize = 65_536,
         /// Bytes of one reply. 64 MiB by default.

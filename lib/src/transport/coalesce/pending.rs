@@ -143,6 +143,11 @@ impl PendingReplies {
         Ok(())
     }
 
+    /// Leaves the calls open, for others to answer.
+    pub(super) fn hand_over(mut self) {
+        self.open = 0;
+    }
+
     /// Gives this result to all calls that have no reply yet.
     pub(super) fn finish(&mut self, result: &RpcResult<Bytes>) {
         let table = &mut self.batcher.state().table;

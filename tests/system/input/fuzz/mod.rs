@@ -72,7 +72,7 @@ struct Target {
     /// Without it, there is consensus alone.
     node: Option<KvNode>,
     client: RpcClient,
-    http: TowerToHyperService<axum::Router>,
+    http: TowerToHyperService<traitwire::HttpService>,
     catalogue: Catalogue,
 }
 
@@ -101,7 +101,7 @@ impl Target {
 
     fn new(raft: Arc<RaftHandle>, here: Services, there: Services) -> Self {
         let client = RpcClient::in_process(here);
-        let http = TowerToHyperService::new(HttpServer::new(there).into_router());
+        let http = TowerToHyperService::new(HttpServer::new(there).into_service());
         Self { raft, node: None, client, http, catalogue: Catalogue::new(SERVICES).unwrap() }
     }
 
