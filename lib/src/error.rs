@@ -62,13 +62,13 @@ pub enum Executed {
 /// the method is not read-only, the first detail has the key `executed`, which is `"no"` or `"unknown"`. Every detail
 /// also has the keys `type` and `value` that clients of the Connect protocol expect. Messages of more than 4 KiB are
 /// shortened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct RpcError {
     // Boxed, because results move through every layer of a call and nearly all of them are successes.
     inner: Box<Inner>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 struct Inner {
     code: Code,
     message: String,
@@ -95,7 +95,7 @@ pub(crate) enum Cause {
 }
 
 /// A part of an error that is not sent. An error still equals the one that its receiver reads.
-#[derive(Clone, Copy, Debug, Default, Eq)]
+#[derive(Clone, Copy, Default, Eq)]
 struct Uncompared<T>(T);
 
 impl<T> PartialEq for Uncompared<T> {
@@ -135,6 +135,11 @@ impl RpcError {
     /// The arguments are invalid.
     pub fn invalid_argument(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, message)
+    }
+
+    /// What the call names does not exist.
+    pub fn not_found(message: impl Into<String>) -> Self {
+        Self::new(Code::NotFound, message)
     }
 
     /// The server has no such method.
@@ -367,6 +372,17 @@ fn is_rounded(value: &Value) -> bool {
 impl fmt::Display for RpcError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.inner.code, self.inner.message)
+    }
+}
+
+impl fmt::Debug for RpcError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("RpcError");
+        fields.field("code", &self.code()).field("message", &self.message()).field("executed", &self.executed());
+        if !self.details().is_empty() {
+            fields.field("details", &self.details());
+        }
+        fields.finish()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Responses with a JSON body, and rejections of requests that never reach a method.
 
 use axum::body::Body;
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
@@ -79,6 +80,13 @@ impl Rejection {
 impl From<RpcError> for Rejection {
     fn from(error: RpcError) -> Self {
         Self::new(error.http_status(), error)
+    }
+}
+
+/// Lets the routes and the middleware of an axum application fail as a method does, so that stubs can read the error.
+impl IntoResponse for RpcError {
+    fn into_response(self) -> Response<Body> {
+        Rejection::from(self.for_caller()).into_response()
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use percent_encoding::percent_decode_str;
 use reqwest::redirect::Policy;
 use reqwest::{Body, Client, ClientBuilder, Method, Request, Response, Url};
 use tokio::time::Instant;
@@ -290,7 +291,7 @@ impl Address {
     }
 }
 
-/// Reads the URL of a server: `http://..`, `https://..` or `unix:PATH`.
+/// Reads the URL of a server: `http://..`, `https://..`, `unix:SOCKET` or `http+unix://SOCKET/PATH`.
 fn parse(url: &str) -> RpcResult<Address> {
     let invalid =
         |why: &str| RpcError::invalid_argument(format!("`{}` is not a valid server URL: {why}", Excerpt(url)));
@@ -301,9 +302,19 @@ fn parse(url: &str) -> RpcResult<Address> {
         let base = Url::parse("http://localhost/").expect("a constant URL is valid");
         return Ok(Address { base, socket: Some(path.into()) });
     }
+    // Any text can be the name of a file, so a URL with a path has its own scheme. Its host is the socket.
+    if let Some(rest) = url.strip_prefix("http+unix://") {
+        let (socket, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if socket.is_empty() {
+            return Err(invalid("write each `/` of the socket as `%2F`, as in `http+unix://%2Frun%2Fshop.sock/rpc`"));
+        }
+        let socket = percent_decode_str(socket).decode_utf8().map_err(|error| invalid(&error.to_string()))?;
+        let base = Url::parse(&format!("http://localhost/{path}")).map_err(|error| invalid(&error.to_string()))?;
+        return Ok(Address { base, socket: Some(socket.into_owned().into()) });
+    }
     let base = Url::parse(url).map_err(|error| invalid(&error.to_string()))?;
     if !["http", "https"].contains(&base.scheme()) {
-        return Err(invalid("it must begin with http://, https:// or unix:"));
+        return Err(invalid("it must begin with http://, https://, unix: or http+unix://"));
     }
     Ok(Address { base, socket: None })
 }
@@ -380,8 +391,17 @@ pub(super) async fn error_from_response(response: Response, max_bytes: usize) ->
         |more: &str| RpcError::new(code_from_status(status), format!("the server answered HTTP {status}{more}"));
     let is_replayed = response.headers().contains_key(&IDEMPOTENT_REPLAYED);
     match read_body(response, max_bytes).await {
-        Ok(body) => serde_json::from_slice(&body).unwrap_or_else(|_| answered("")).replayed_if(is_replayed),
+        Ok(body) => serde_json::from_slice(&body).unwrap_or_else(|_| answered(&quoted(&body))).replayed_if(is_replayed),
         Err(error) => answered(&format!(", and its error cannot be read: {}", error.message())),
+    }
+}
+
+/// The beginning of what middleware or a proxy has written in place of an error object, after a colon. Empty if there
+/// is no text, or if it is a web page, whose beginning says nothing.
+fn quoted(body: &[u8]) -> String {
+    match std::str::from_utf8(body).map(str::trim) {
+        Ok(text) if !text.is_empty() && !text.starts_with('<') => format!(": {}", Excerpt(text)),
+        Ok(_) | Err(_) => String::new(),
     }
 }
 
