@@ -589,10 +589,11 @@ async fn changes_by_a_servers_layer_reach_the_handler_and_its_calls() {
     })
     .await;
     seer.go.notify_one();
-    for seen in [stub.look(1).await, stub.change(1).await] {
+    // Only a read hands its deadline on. The call of a write has its own 5 s.
+    for (seen, expected_ms) in [(stub.look(1).await, 1_000..=2_000), (stub.change(1).await, 2_001..=5_000)] {
         let (number, tenant, left_ms, trace) = seen.unwrap();
         assert_eq!((number, tenant.as_deref(), trace.as_deref()), (2, Some("a"), Some("00-3-4-01")));
-        assert!((1_000..=2_000).contains(&left_ms), "{left_ms}");
+        assert!(expected_ms.contains(&left_ms), "{left_ms}");
     }
 }
 

@@ -5,7 +5,9 @@ mod common;
 #[path = "common/way.rs"]
 mod way;
 
+mod application;
 mod arguments_test;
+mod chains;
 mod client_test;
 mod context_test;
 mod farewell_test;
