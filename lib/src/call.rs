@@ -1,6 +1,7 @@
 //! One call on its way: what a transport carries, what a layer sees, and what a handler can ask about its caller.
 
 mod reply_headers;
+mod typed_errors;
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -18,7 +19,8 @@ use traitwire_schema::MethodDescriptor;
 #[cfg(feature = "grpc")]
 pub(crate) use self::reply_headers::EarlyHeaders;
 pub(crate) use self::reply_headers::ReplyHeaders;
-use crate::error::Subject;
+use self::typed_errors::ReceivedTypedErrors;
+use crate::error::{Executed, RpcError, Subject};
 use crate::log::HeaderNames;
 use crate::stream::StreamSlot;
 
@@ -175,6 +177,7 @@ impl Call {
             input,
             wrapped: None,
             outlives_caller: outlives_caller(self.descriptor),
+            typed_errors: ReceivedTypedErrors::default(),
         };
         (context, self.method, self.arguments)
     }
@@ -283,6 +286,7 @@ pub struct CallContext {
     pub(crate) wrapped: Option<Arc<dyn Any + Send + Sync>>,
     /// Whether the handler runs to its end even if its caller gives up.
     pub(crate) outlives_caller: bool,
+    typed_errors: ReceivedTypedErrors,
 }
 
 impl CallContext {
@@ -393,6 +397,22 @@ impl CallContext {
         polled
     }
 
+    /// Notes the error of an outgoing call, if a stub will turn it into a value of its method's error type.
+    pub(crate) fn note_received(error: &RpcError) {
+        if error.typed_error().is_some() {
+            // Outside a handler, nobody passes it on.
+            let _ = CURRENT.try_with(|context| context.typed_errors.note(error));
+        }
+    }
+
+    /// The error for the caller of the current handler, which has returned `error`. That of another call loses its
+    /// promise, also if it has been a typed error in between.
+    pub(crate) fn error_for_caller(error: RpcError) -> RpcError {
+        let error = error.for_caller();
+        let is_passed_on = || CURRENT.try_with(|context| context.typed_errors.may_contain(&error)).unwrap_or(false);
+        if error.executed() == Executed::No && is_passed_on() { error.maybe_executed() } else { error }
+    }
+
     /// Lets an outgoing call inherit the trace, if it has none, and the deadline, if that is earlier than its own.
     /// `subject` says whether the call forwards the current one.
     pub(crate) fn inherit(call: &mut Call, subject: Subject) {
@@ -432,6 +452,7 @@ impl From<&Call> for CallContext {
             input: call.input.clone(),
             wrapped: None,
             outlives_caller: outlives_caller(call.descriptor),
+            typed_errors: ReceivedTypedErrors::default(),
         }
     }
 }

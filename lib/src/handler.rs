@@ -147,7 +147,10 @@ impl Handler {
             let result = AssertUnwindSafe(layered).catch_unwind().await;
             // This releases the guard, unless a handler that has moved to its own task still holds it.
             drop(endpoint);
-            result.unwrap_or_else(|panic| Err(panic_error("a layer", &panic)))
+            match result {
+                Ok(returned) => returned.map_err(CallContext::error_for_caller),
+                Err(panic) => Err(panic_error("a layer", &panic)),
+            }
         };
         Box::pin(context.scope(running))
     }
@@ -170,7 +173,7 @@ fn dispatch<G: Send + 'static>(
         let result = AssertUnwindSafe(dispatched).catch_unwind().await;
         drop(guard);
         match result {
-            Ok(returned) => returned.map_err(RpcError::for_caller),
+            Ok(returned) => returned.map_err(CallContext::error_for_caller),
             Err(panic) => Err(panic_error("the handler", &panic)),
         }
     };

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -181,7 +181,8 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
         let Self { method, items, encode, context: call_context } = &mut *self;
         let Some(stream) = items else { return Poll::Ready(None) };
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            CallContext::poll_within(call_context, futures_util::StreamExt::next(stream), context)
+            let next = async { Some(stream.next().await?.map_err(CallContext::error_for_caller)) };
+            CallContext::poll_within(call_context, next, context)
         }));
         let item = match polled {
             Ok(Poll::Pending) => return Poll::Pending,
@@ -197,7 +198,7 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
             Err(error) => {
                 // An error is the last item. `for_method` drops its statement about execution if the method only reads.
                 *items = None;
-                Poll::Ready(Some(Err(error.for_caller().for_method(Some(method)))))
+                Poll::Ready(Some(Err(error.for_method(Some(method)))))
             }
         }
     }

@@ -15,7 +15,7 @@ use http::HeaderMap;
 use traitwire_schema::MethodDescriptor;
 
 use crate::backoff::Backoff;
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::error::{Executed, RpcResult, Subject};
 use crate::layer::{Endpoint, Layer, Next, Runs};
 use crate::retry::{Retry, RetryBudget, max_attempts};
@@ -47,7 +47,12 @@ impl Future for SentCall<'_> {
     type Output = RpcResult<Bytes>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
-        self.reply.as_mut().poll(context).map_err(|error| error.for_method(self.method).about(self.subject))
+        self.reply.as_mut().poll(context).map_err(|error| {
+            if self.subject == Subject::OtherCall {
+                CallContext::note_received(&error);
+            }
+            error.for_method(self.method).about(self.subject)
+        })
     }
 }
 

@@ -96,6 +96,17 @@ async fn the_typed_error_of_another_method_is_not_taken_for_ones_own() {
 }
 
 #[tokio::test]
+async fn a_variant_that_is_passed_on_arrives_without_its_promise() {
+    let mail = served(MailMock::new().on_send_typed(|| Err(MailError::Full)));
+    let promise_of =
+        async |client: &RpcClient, method| client.try_call::<_, ()>(method, &json!({})).await.unwrap_err().executed();
+    assert_eq!(promise_of(mail.client(), "mail.send_typed").await, Executed::No);
+    let shop = shop(mail);
+    assert_eq!(promise_of(shop.client(), "shop.checkout_nested").await, Executed::Unknown);
+    assert_eq!(shop.checkout_nested().await, Err(MailError::Full));
+}
+
+#[tokio::test]
 async fn a_gateway_keeps_the_promise_if_it_says_so() {
     let mail = MailStub::connect(DOWN).with(CallOptions::new().forwarding());
     // Further options do not undo it.

@@ -109,9 +109,8 @@ impl Hop {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema, ServiceError)]
 enum TypedError {
-    /// No test returns it.
-    #[rpc(code = "aborted")]
-    Other,
+    #[rpc(code = "unavailable", not_executed)]
+    Refused,
     #[rpc(transparent)]
     #[serde(skip)]
     Call(RpcError),
@@ -214,6 +213,9 @@ impl Link for Service {
     }
 
     async fn typed(&self, request: Request) -> Result<(), TypedError> {
+        if request.hops[0].failure == Failure::HandlerRefuses {
+            return Err(TypedError::Refused);
+        }
         Ok(self.0.handle(request).await?)
     }
 
