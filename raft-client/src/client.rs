@@ -14,6 +14,8 @@ pub mod attempts;
 #[doc(hidden)]
 #[allow(missing_debug_implementations, reason = "only nodes use these, and never print them")]
 pub mod batch;
+#[doc(hidden)]
+pub mod command_id;
 mod discovery;
 mod endpoint;
 mod endpoints;

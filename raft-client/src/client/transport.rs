@@ -18,6 +18,7 @@ use traitwire::{
 
 use super::attempts::{REFUSAL_TIME, repeat_with_key, split_node_failure, within};
 use super::batch::{Attempt, BATCH_CALLS_MIN};
+use super::command_id::{CommandId, no_cluster};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
 use super::routing::{CLOSE, Route, Router, Tries};
@@ -80,6 +81,27 @@ pub struct ClusterTransport {
     /// A permit for each of [`RETRIES_MAX`].
     retries: Semaphore,
 }
+
+/// What becomes of a command if its server has no cluster, and so gives out no request ids.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WithoutCluster {
+    /// It is called by name, and never repeated once it may have taken effect.
+    Send,
+    /// It is not sent. Its caller wants to repeat it, and must first give it a [`CommandId`].
+    Refuse,
+}
+
+impl WithoutCluster {
+    /// Whether a command that would go to `endpoint` by name stays unsent.
+    fn refuses(self, endpoint: &Endpoint, sent: &Option<SentCommand>) -> bool {
+        // Commands also go by name through the nodes of earlier releases.
+        let has_cluster = sent.is_some() || endpoint.is_in_cluster();
+        self == Self::Refuse && !has_cluster
+    }
+}
+
+/// A transport that sends no command to a server without a cluster.
+struct OnlyToCluster(Arc<ClusterTransport>);
 
 /// A command with a request id, which may have been sent.
 struct SentCommand {
@@ -149,13 +171,59 @@ impl ClusterTransport {
 
     /// A client whose calls go through this transport.
     pub fn into_client(self) -> RpcClient {
-        // The transport repeats calls itself.
-        RpcClient::with_transport(Arc::new(self)).retry(Retry::only_declared()).build()
+        client_of(Arc::new(self))
+    }
+
+    /// Two clients that share this transport. The second is that of [`ClusterTransport::into_client`]. The first
+    /// differs only if the server has no cluster: it then fails each command unsent, which `is_no_cluster` recognizes.
+    /// So a caller can add a `CommandId` where that is needed, and commands for a cluster stay as they are.
+    #[doc(hidden)]
+    pub fn into_clients(self) -> (RpcClient, RpcClient) {
+        let transport = Arc::new(self);
+        (client_of(Arc::new(OnlyToCluster(transport.clone()))), client_of(transport))
     }
 
     /// The URLs of the nodes that the transport knows.
     pub fn urls(&self) -> Vec<String> {
         self.router.urls()
+    }
+
+    /// Sends a stale query or the call of a stream to any node, and every other call to the leader.
+    async fn carry(&self, mut call: Call, without_cluster: WithoutCluster) -> RpcResult<Bytes> {
+        // A call that is passed on may come from a client of another cluster.
+        call.remove_header(&CLUSTER_ID);
+        call.remove_header(&TICKET);
+        call.remove_header(&FORWARD);
+        let is_stale = call.is_read_only() && Consistency::from_headers(&call.headers)? == Consistency::Stale;
+        if is_stale || call.wants_stream() {
+            return Box::pin(self.ask_any_node(call)).await;
+        }
+        // The headers and extensions to pass on to the node, or `None` if the call has none.
+        let options = CallOptions::from_call(&call).map(Box::new);
+        // This is the call in the form of the log. A method without a descriptor is never sent in that form, so its
+        // name stays empty, and only the size matters.
+        let logged = LoggedCall::write(call.descriptor.map_or("", |method| method.name), &call.arguments)?;
+        let bytes = logged.get().len();
+        // The server removes a command id, so that does not count.
+        if bytes > COMMAND_BYTES_MAX && bytes - CommandId::bytes_in(&call.arguments) > COMMAND_BYTES_MAX {
+            // A server would refuse this body as if it were short of room just now, and the call would be repeated.
+            let message = format!("the call has {bytes} bytes; the limit is {COMMAND_BYTES_MAX}");
+            return Err(RpcError::invalid_argument(message));
+        }
+        if call.is_read_only() {
+            return self.query(&call, options.as_deref(), &logged).await;
+        }
+        let is_large = bytes >= LARGE_COMMAND_BYTES;
+        // A large command holds its share of `WINDOW_BYTES` until it returns.
+        let _room = if is_large { Some(Box::pin(self.room(bytes, call.deadline)).await?) } else { None };
+        // Most calls have no options, and so need no look at their headers.
+        let has_key = options.is_some() && call.headers.contains_key(&IDEMPOTENCY_KEY);
+        // With an idempotency key, a command can be repeated even where `submit` gives up with an unknown outcome.
+        if has_key && call.descriptor.is_some() {
+            let submit = || self.submit(&call, options.as_deref(), &logged, without_cluster);
+            return Box::pin(repeat_with_key(call.deadline, submit)).await;
+        }
+        self.submit(&call, options.as_deref(), &logged, without_cluster).await
     }
 
     /// Sends a query to the leader, and repeats it until there is an answer or the deadline has passed.
@@ -215,7 +283,13 @@ impl ClusterTransport {
 
     /// Sends a command to the leader, and repeats it with the same request id until there is an answer. It gives up
     /// at the deadline, or when another copy could take effect a second time.
-    async fn submit(&self, call: &Call, options: Option<&CallOptions>, logged: &RawValue) -> RpcResult<Bytes> {
+    async fn submit(
+        &self,
+        call: &Call,
+        options: Option<&CallOptions>,
+        logged: &RawValue,
+        without_cluster: WithoutCluster,
+    ) -> RpcResult<Bytes> {
         let mut tries = Tries::with_more_time(time_for(logged.get().len()));
         // Once an attempt has taken a request id, this holds it, and whether a copy may have taken effect.
         let mut sent: Option<SentCommand> = None;
@@ -243,6 +317,7 @@ impl ClusterTransport {
                 Route::ByName(_) if may_be_executed(&sent) => {
                     return Err(uncertain("its leader is out of reach"));
                 }
+                Route::ByName(_) if without_cluster.refuses(&endpoint, &sent) => return Err(no_cluster()),
                 Route::ByName(mut client) => {
                     // If an earlier attempt has taken a request id, this copy carries it in a header.
                     if let Some(sent) = &sent {
@@ -364,6 +439,11 @@ impl ClusterTransport {
     }
 }
 
+fn client_of(transport: Arc<dyn Transport>) -> RpcClient {
+    // The transport repeats calls itself.
+    RpcClient::with_transport(transport).retry(Retry::only_declared()).build()
+}
+
 /// Waits until a command for whose reply the session had no room may be sent again. Fails with `refusal` if that leaves
 /// too little time, because an attempt that the deadline cuts short has an unknown outcome.
 async fn wait_for_older(ticket: &OpenRequestId, refusal: RpcError, deadline: Option<Instant>) -> RpcResult<()> {
@@ -406,40 +486,19 @@ async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, Re
 
 #[traitwire::async_trait]
 impl Transport for ClusterTransport {
-    /// Sends a stale query or the call of a stream to any node, and every other call to the leader.
-    async fn send(&self, mut call: Call) -> RpcResult<Bytes> {
-        // A call that is passed on may come from a client of another cluster.
-        call.remove_header(&CLUSTER_ID);
-        call.remove_header(&TICKET);
-        call.remove_header(&FORWARD);
-        let is_stale = call.is_read_only() && Consistency::from_headers(&call.headers)? == Consistency::Stale;
-        if is_stale || call.wants_stream() {
-            return Box::pin(self.ask_any_node(call)).await;
-        }
-        // The headers and extensions to pass on to the node, or `None` if the call has none.
-        let options = CallOptions::from_call(&call).map(Box::new);
-        // This is the call in the form of the log. A method without a descriptor is never sent in that form, so its
-        // name stays empty, and only the size matters.
-        let logged = LoggedCall::write(call.descriptor.map_or("", |method| method.name), &call.arguments)?;
-        let bytes = logged.get().len();
-        if bytes > COMMAND_BYTES_MAX {
-            // A server would refuse this body as if it were short of room just now, and the call would be repeated.
-            let message = format!("the call has {bytes} bytes; the limit is {COMMAND_BYTES_MAX}");
-            return Err(RpcError::invalid_argument(message));
-        }
-        if call.is_read_only() {
-            return self.query(&call, options.as_deref(), &logged).await;
-        }
-        let is_large = bytes >= LARGE_COMMAND_BYTES;
-        // A large command holds its share of `WINDOW_BYTES` until it returns.
-        let _room = if is_large { Some(Box::pin(self.room(bytes, call.deadline)).await?) } else { None };
-        // Most calls have no options, and so need no look at their headers.
-        let has_key = options.is_some() && call.headers.contains_key(&IDEMPOTENCY_KEY);
-        // With an idempotency key, a command can be repeated even where `submit` gives up with an unknown outcome.
-        if has_key && call.descriptor.is_some() {
-            return Box::pin(repeat_with_key(call.deadline, || self.submit(&call, options.as_deref(), &logged))).await;
-        }
-        self.submit(&call, options.as_deref(), &logged).await
+    async fn send(&self, call: Call) -> RpcResult<Bytes> {
+        self.carry(call, WithoutCluster::Send).await
+    }
+
+    fn keeps_deadlines(&self) -> bool {
+        true
+    }
+}
+
+#[traitwire::async_trait]
+impl Transport for OnlyToCluster {
+    async fn send(&self, call: Call) -> RpcResult<Bytes> {
+        self.0.carry(call, WithoutCluster::Refuse).await
     }
 
     fn keeps_deadlines(&self) -> bool {

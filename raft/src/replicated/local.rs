@@ -1,6 +1,7 @@
 //! Replicated services in a single process.
 
 mod commands;
+mod seen;
 
 use std::any::Any;
 use std::fmt;
@@ -15,8 +16,10 @@ use tokio::time::{Instant, timeout};
 use traitwire::codegen::{text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
+use traitwire_raft_client::client::command_id::CommandId;
 use traitwire_raft_client::replicated::call::LoggedCall;
 
+use self::seen::{COMMAND_IDS_KEPT, SeenCommands};
 use super::Emitted;
 use super::Replicated;
 use super::follow::{Emits, LiveQueries, QueryAnswer, StreamSource, follow};
@@ -78,6 +81,14 @@ impl<R: Replicated> LocalServer<R> {
             inner: DynLocalServer::new(Box::new(TypedState::<R>(state)), Methods::for_services::<R>()),
             services: PhantomData,
         }
+    }
+
+    /// A new server that remembers only this many ids of commands. For this project's own tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeping_command_ids(self, kept: usize) -> Self {
+        self.inner.0.locked.lock().seen = SeenCommands::new(kept);
+        self
     }
 
     pub(crate) fn as_dyn(&self) -> &DynLocalServer {
@@ -217,6 +228,8 @@ struct LockedState {
     keys: IdempotencyCache,
     /// Recognizes retries without a key. It knows commands by their arguments alone, which spares a copy.
     recent: RecentCommands,
+    /// Recognizes the copies of commands that have an id.
+    seen: SeenCommands,
     /// Grows with each command.
     revision: u64,
     /// The log time of the state.
@@ -242,6 +255,7 @@ impl DynLocalServer {
             undo: Undo::default(),
             keys: IdempotencyCache::default(),
             recent: RecentCommands::default(),
+            seen: SeenCommands::new(COMMAND_IDS_KEPT),
             revision,
             time_ms: 0,
             advanced: Duration::ZERO,
@@ -429,6 +443,7 @@ impl Server for DynLocalServer {
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let methods = self.0.methods;
         let method = methods.find(name)?;
+        let id = CommandId::read(&args).map(|(id, _)| id);
         let args = methods.checked(method, args)?;
         if method.is_stream() {
             return Box::pin(follow(self.0.clone(), methods, method, &args)).await;
@@ -436,7 +451,7 @@ impl Server for DynLocalServer {
         if method.is_read_only() {
             return self.0.answer(name, text(&args)?).json;
         }
-        self.0.submit(method, text(&args)?)
+        self.0.submit(method, text(&args)?, id)
     }
 
     fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use traitwire::codegen::{check_version, text, unknown_method, usual_form, variants, variants_in};
 use traitwire::{Bytes, MethodDescriptor, RpcError, RpcResult, ServiceDescriptor};
+use traitwire_raft_client::client::command_id::CommandId;
 use traitwire_raft_client::replicated::call::LoggedCall;
 
 use super::{Replicated, event_streams_of};
@@ -49,6 +50,8 @@ impl Methods {
 
     /// Checks the arguments of a call, and returns them in the form that every release reads from a log.
     pub(super) fn checked(&self, method: &MethodDescriptor, arguments: Bytes) -> RpcResult<Bytes> {
+        // A command id is meant for a local server, and belongs neither in a log nor in the hash of a call.
+        let arguments = CommandId::remove(arguments);
         let json = text(&arguments)?;
         let Err(error) = (self.check)(method.name, json) else { return Ok(arguments) };
         // A caller may have used another accepted form, such as `null` for a method without parameters.

@@ -1,10 +1,12 @@
-//! Runs the command of a caller within the limits of a node, and once for its idempotency key.
+//! Runs the command of a caller within the limits of a node, and once for its idempotency key or its id.
 
 use serde_json::value::RawValue;
 use traitwire::{Bytes, CallContext, Idempotency, MethodDescriptor, OrInternal, RpcError, RpcResult};
+use traitwire_raft_client::client::command_id::CommandId;
 use traitwire_raft_client::replicated::call::{read_outcome, write_outcome};
 
 use super::LocalNode;
+use super::seen::Moment;
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
 use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey, limit_for};
@@ -14,8 +16,14 @@ use crate::services::replicated::key_rules::Compared;
 use crate::services::replicated::retries;
 
 impl LocalNode {
-    /// Runs the command of the current call, or replays the reply that is kept for its idempotency key.
-    pub(super) fn submit(&self, descriptor: &MethodDescriptor, arguments: &str) -> RpcResult<Bytes> {
+    /// Runs the command of the current call, or replays the reply that is kept for its idempotency key. Of all
+    /// copies with one `id`, at most one runs.
+    pub(super) fn submit(
+        &self,
+        descriptor: &MethodDescriptor,
+        arguments: &str,
+        id: Option<CommandId>,
+    ) -> RpcResult<Bytes> {
         let method = descriptor.name;
         let context = CallContext::current();
         // gRPC clients mark their own retries, which would run a method that is not idempotent a second time.
@@ -49,6 +57,13 @@ impl LocalNode {
         if self.effects.is_full() && !frees_space() {
             let message = format!("{TIMERS_MAX} timers are pending, which is the limit");
             return Err(RpcError::resource_exhausted(message).not_executed());
+        }
+        // This is the last refusal, so that only the ids of commands that run are remembered. Those include a command
+        // that the method rejects: a late copy might otherwise succeed, after the caller has learned of the failure.
+        if let Some(id) = id {
+            // Callers compare this time with their own, so `advance` must not move it.
+            let now = Moment { revision: locked.revision, time: self.began_at.elapsed() };
+            locked.seen.admit(id, now)?;
         }
         locked.recent.note(arguments, now_ms);
         let result = self.run(&mut locked, Step::Command, method, arguments);
