@@ -4,6 +4,8 @@ pub(crate) mod put;
 
 use std::borrow::Cow;
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -11,8 +13,9 @@ use traitwire::log::LogThrottle;
 use traitwire::{CallOptions, Code, Executed, KVError, RpcClient, RpcError, Version};
 pub(crate) use traitwire_raft::client::attempts::Never;
 use traitwire_raft::client::attempts::{Deadline, GivenUp, Pause, within};
+use traitwire_raft::client::command_id::{CommandId, CopyRefusal, is_no_cluster};
 
-use self::put::PutAttempts;
+use self::put::{PutAttempts, PutWithId, Stopwatch, renewed};
 use crate::services::kv::{Fence, GetReply, KvStub};
 
 /// The pause before a denied call without a deadline is made again.
@@ -117,9 +120,13 @@ fn is_certainly_denied(error: &RpcError) -> bool {
 /// The calls of a client, which are repeated until there is an answer.
 #[derive(Clone)]
 pub(crate) struct Calls {
+    /// Reaches any server.
     stub: KvStub,
-    /// Whether the transport repeats calls itself until the deadline.
-    transport_retries: bool,
+    /// Sends puts with request ids, and none to a server without a cluster. Only a `ClusterTransport` has it, and only
+    /// that repeats calls itself until the deadline.
+    cluster: Option<KvStub>,
+    /// The revision that a single server has reported last, or 0. New puts name it in their ids.
+    known_revision: Arc<AtomicU64>,
     /// The lease and the lock of all puts.
     pub(crate) lease: Option<u64>,
     pub(crate) fence: Option<Fence>,
@@ -128,14 +135,14 @@ pub(crate) struct Calls {
 impl Calls {
     /// Calls through a client that sends each call once.
     pub(crate) fn through_client(client: RpcClient) -> Self {
-        Self { stub: KvStub::new(client), transport_retries: false, lease: None, fence: None }
+        Self { stub: KvStub::new(client), cluster: None, known_revision: Arc::default(), lease: None, fence: None }
     }
 
-    /// Calls the leader of a cluster through a client with a `ClusterTransport`.
-    pub(crate) fn through_cluster(client: &RpcClient) -> Self {
-        let without_deadline = CallOptions::new().timeout(Duration::MAX);
-        let stub = KvStub::new(client.with(without_deadline));
-        Self { stub, transport_retries: true, lease: None, fence: None }
+    /// Calls the leader of a cluster through the two clients of a `ClusterTransport`.
+    pub(crate) fn through_cluster(only_to_cluster: &RpcClient, to_any_server: &RpcClient) -> Self {
+        let without_deadline = |client: &RpcClient| client.with(CallOptions::new().timeout(Duration::MAX));
+        let cluster = KvStub::new(without_deadline(only_to_cluster));
+        Self { cluster: Some(cluster), ..Self::through_client(without_deadline(to_any_server)) }
     }
 
     /// The same calls, with this lease and fence on every put. `None` keeps the current setting.
@@ -143,27 +150,32 @@ impl Calls {
         Self { lease: lease.or(self.lease), fence: fence.or_else(|| self.fence.clone()), ..self.clone() }
     }
 
-    /// The stub for a call that may take until `end`. A transport that repeats calls itself must know when to stop, so
-    /// it gets the time left as its timeout. With any other transport, the caller cancels the attempt at `end`.
-    fn stub(&self, end: Option<Instant>) -> Cow<'_, KvStub> {
+    /// Whether the transport repeats calls itself until the deadline.
+    fn transport_retries(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    /// Adapts `stub` to a call that may take until `end`. A transport that repeats calls itself must know when to stop,
+    /// so it gets the time left as its timeout. With any other transport, the caller cancels the attempt at `end`.
+    fn until<'a>(&self, stub: &'a KvStub, end: Option<Instant>) -> Cow<'a, KvStub> {
         match end {
-            Some(end) if self.transport_retries => {
+            Some(end) if self.transport_retries() => {
                 let left = end.saturating_duration_since(Instant::now());
-                Cow::Owned(self.stub.with(CallOptions::new().timeout(left)))
+                Cow::Owned(stub.with(CallOptions::new().timeout(left)))
             }
-            _ => Cow::Borrowed(&self.stub),
+            _ => Cow::Borrowed(stub),
         }
     }
 
-    /// When to cancel an attempt. A transport that repeats calls enforces the deadline itself, through [`Self::stub`].
+    /// When to cancel an attempt. A transport that repeats calls keeps the deadline itself, through [`Self::until`].
     fn timer(&self, end: Option<Instant>) -> Option<Instant> {
-        if self.transport_retries { None } else { end }
+        if self.transport_retries() { None } else { end }
     }
 
     /// The backoff between the attempts of one call.
     fn pause(&self) -> Pause {
         // The transport has used up the time if it could not wait before another attempt.
-        if self.transport_retries { Pause::after_others() } else { Pause::default() }
+        if self.transport_retries() { Pause::after_others() } else { Pause::default() }
     }
 
     /// Reads the value and the version of a key. Repeats the call until there is an answer, an error that no further
@@ -176,7 +188,7 @@ impl Calls {
         let mut pause = self.pause();
         loop {
             // `within` cancels the attempt at the timer. After an error, `before_another` waits, or ends the call.
-            match within(self.timer(deadline.at()), self.stub(deadline.at()).get(key)).await {
+            match within(self.timer(deadline.at()), self.until(&self.stub, deadline.at()).get(key)).await {
                 Ok(GetReply { value, version, err: None }) => return Ok((value, version)),
                 Ok(GetReply { err: Some(error), .. }) => return Err(Failure::Kv(error)),
                 Err(error) => pause.before_another(error, deadline).await?,
@@ -193,21 +205,53 @@ impl Calls {
         version: Version,
         deadline: D,
     ) -> Result<(), Failure<D::Missed>> {
-        let mut pause = self.pause();
         let mut attempts = PutAttempts::default();
-        loop {
-            match within(
-                self.timer(deadline.at()),
-                self.stub(deadline.at()).put(key, value, version, self.lease, self.fence.clone()),
-            )
-            .await
-            {
-                Ok(reply) => return attempts.answered(reply),
-                Err(error) => {
-                    attempts.failed(error.executed());
-                    // This waits for the next attempt, or ends the call with an error that covers all attempts so far.
-                    pause.before_another(attempts.final_error(error), deadline).await?;
+        if let Some(cluster) = &self.cluster {
+            let mut pause = self.pause();
+            loop {
+                match self.until(cluster, deadline.at()).put(key, value, version, self.lease, self.fence.clone()).await
+                {
+                    Ok(reply) => return attempts.answered(reply),
+                    Err(error) if is_no_cluster(&error) => break,
+                    Err(error) => {
+                        attempts.failed(error.executed());
+                        // This waits for the next attempt, or ends the call with an error that covers all attempts.
+                        pause.before_another(attempts.final_error(error), deadline).await?;
+                    }
                 }
+            }
+        }
+        let id = CommandId::new(self.known_revision.load(Ordering::Relaxed));
+        let put = PutWithId { id, key, value, version, lease: self.lease, fence: self.fence.as_ref() };
+        // Boxed, or every put to a cluster would keep room for it.
+        Box::pin(self.put_with_id(put, attempts, deadline)).await
+    }
+
+    /// Repeats a put that has no request id. All copies carry one command id, so a single server runs at most one.
+    async fn put_with_id<D: Deadline>(
+        &self,
+        mut put: PutWithId<'_>,
+        mut attempts: PutAttempts,
+        deadline: D,
+    ) -> Result<(), Failure<D::Missed>> {
+        let mut pause = self.pause();
+        // Runs since the first attempt that may have been executed, or else since the current one.
+        let mut under_way = Stopwatch::start();
+        loop {
+            let stub = self.until(&self.stub, deadline.at());
+            let error = match within(self.timer(deadline.at()), stub.client().invoke(KvStub::PUT, &put)).await {
+                Ok(reply) => return attempts.answered(reply),
+                Err(error) => error,
+            };
+            if let Some(refusal) = CopyRefusal::read(&error) {
+                put.id = renewed(put.id, refusal, under_way.elapsed()).ok_or(Failure::Kv(KVError::Maybe))?;
+                self.known_revision.store(put.id.after, Ordering::Relaxed);
+            } else {
+                attempts.failed(error.executed());
+                pause.before_another(attempts.final_error(error), deadline).await?;
+            }
+            if !attempts.is_maybe_executed() {
+                under_way = Stopwatch::start();
             }
         }
     }

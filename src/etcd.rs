@@ -6,7 +6,8 @@
 //! What is different:
 //!
 //! - A command has no request id. So if its answer is lost, a put can end with [`KVError::Maybe`] where a cluster of
-//!   this project still knows the result.
+//!   this project still knows the result. The put is sent again, and is applied a second time if its key has been
+//!   deleted meanwhile, and is back at the version that the put names.
 //! - Leases last for whole seconds, at least two with the usual settings of etcd.
 //! - Keys and values that are not UTF-8 text cannot be read. Lists and watches leave out such a key, and report such a
 //!   value as `None` with a version above 0.

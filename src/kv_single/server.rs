@@ -11,6 +11,9 @@ use crate::watch::{ReadState, Watching};
 
 /// Serves a store that is only in memory, and lost when the process ends.
 ///
+/// It remembers the ids of at least the latest 200,000 puts of this crate's clients, in at most 9 MB, and applies no
+/// second copy of a put. It also refuses a copy that is too old to tell.
+///
 /// ```
 /// use traitwire::RpcClient;
 /// use traitwire_kv::kv_single::server::SingleKvServer;

@@ -105,6 +105,7 @@ impl Proxy {
             printed_seed: Some(seed),
             random: fastrand::Rng::with_seed(seed),
             script: VecDeque::new(),
+            put_script: VecDeque::new(),
             blocked: BTreeSet::new(),
             is_cut: false,
             counts: Counts::default(),
@@ -166,6 +167,11 @@ impl Proxy {
     /// the configuration decides again.
     pub(crate) fn script(&self, fates: impl IntoIterator<Item = Fate>) {
         self.network.state().script.extend(fates);
+    }
+
+    /// Like [`Proxy::script`], for the exchanges that carry a single `put`. A cluster client makes other calls too.
+    pub(crate) fn script_puts(&self, fates: impl IntoIterator<Item = Fate>) {
+        self.network.state().put_script.extend(fates);
     }
 
     /// How many fates of the script are left.
@@ -250,6 +256,8 @@ struct State {
     random: fastrand::Rng,
     /// The fates of the next exchanges, which override those that are drawn.
     script: VecDeque<Fate>,
+    /// The same for the exchanges that carry a single `put`.
+    put_script: VecDeque<Fate>,
     /// The ids of the clients whose exchanges are lost.
     blocked: BTreeSet<u64>,
     is_cut: bool,
@@ -370,6 +378,15 @@ impl Message {
         }
     }
 
+    /// Whether it carries one `put`, by its path or as a batch of one call.
+    fn is_put(&self) -> bool {
+        if self.path != "/" {
+            return self.path == "/put";
+        }
+        let batch = serde_json::from_slice::<[serde_json::Value; 1]>(&self.body);
+        batch.is_ok_and(|[call]| call["method"] == "put")
+    }
+
     /// How many calls it carries.
     fn calls(&self) -> u64 {
         // Only JSON-RPC, which is served at `/`, has batches. A batch is an array.
@@ -409,6 +426,11 @@ impl State {
         // A scripted exchange draws too, so that a script does not change the later exchanges.
         let mut plan = self.config.draw(&mut self.random);
         if let Some(fate) = self.script.pop_front() {
+            plan.fate = fate;
+        }
+        if message.is_put()
+            && let Some(fate) = self.put_script.pop_front()
+        {
             plan.fate = fate;
         }
         plan

@@ -2,8 +2,10 @@
 
 mod basics;
 mod faults;
+mod forgetting;
 mod lock;
 mod lock_scripted;
+mod once;
 mod race;
 
 use std::sync::Arc;

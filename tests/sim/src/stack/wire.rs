@@ -11,6 +11,7 @@ use traitwire::{
     BodyChunks, Bytes, Call, CoalesceLimits, HttpTransport, InProcessTransport, Retry, RpcClient, RpcError, RpcResult,
     Transport,
 };
+use traitwire_raft::client::command_id::CommandId;
 use traitwire_raft::services::raft::NodeId;
 
 use super::log::RunLog;
@@ -322,7 +323,9 @@ impl Wire {
 
 #[traitwire::async_trait]
 impl Transport for Wire {
-    async fn send(&self, call: Call) -> RpcResult<Bytes> {
+    async fn send(&self, mut call: Call) -> RpcResult<Bytes> {
+        // Nodes discard a command id. It does not follow the seed, so its length must not change the time of a message.
+        call.arguments = CommandId::remove(call.arguments);
         let method = call.method.clone();
         self.send_message(call, &method).await
     }
