@@ -15,7 +15,7 @@ pub use schemars;
 pub use serde;
 pub use traitwire_schema::{
     Code, Compat, ErrorDescriptor, GrpcOptions, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf,
-    ServiceDescriptor, ServiceExtensions, StreamDescriptor, assert_distinct_names, join_services, schema_of,
+    ServiceDescriptor, ServiceExtensions, StreamDescriptor, assert_distinct_names, join_services, key_kind, schema_of,
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};

@@ -26,7 +26,6 @@ mod frozen;
 mod gaps;
 mod header;
 pub(crate) mod key_encoding;
-mod key_kind;
 pub(crate) mod key_parsers;
 mod key_range;
 mod layers;

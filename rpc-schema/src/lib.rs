@@ -59,6 +59,8 @@ mod extensions;
 #[cfg(feature = "__generator")]
 #[doc(hidden)]
 pub mod generator;
+#[doc(hidden)]
+pub mod key_kind;
 mod nearest;
 #[doc(hidden)]
 pub mod node_services;

@@ -50,6 +50,8 @@ pub(crate) struct Schema {
     pub(crate) is_open_enum: bool,
     /// The version of its replicated service that a variant needs (`x-since`).
     pub(crate) since: Option<u32>,
+    /// How the keys of a table in a state are stored (`x-table-key`).
+    pub(crate) key_kind: Option<String>,
     pub(crate) protobuf: Protobuf,
 
     /// Whether this is the schema `false`, which allows nothing.

@@ -22,8 +22,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use serde_json::Value;
+
 use crate::diff::{Report, Style};
-use crate::{BlessError, Catalogue, Contract, ContractLock};
+use crate::{BlessError, Catalogue, Contract, ContractLock, key_kind};
 
 /// The command that fixes what an assertion reports.
 const COMMAND: &str = "cargo run -- schema";
@@ -91,7 +93,7 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
     let mut lock = read_lock(lock.as_ref());
     let catalogue = catalogue(services);
     let own = Contract::new(&catalogue);
-    let has_changed = lock.contract != own;
+    let has_changed = !is_recorded(&own, &lock.contract);
     // This only changes the lock in memory. Without allowances, it fails if any change is breaking.
     if let Err(refusal) = lock.bless(own, "", &[]) {
         let report = match &refusal {
@@ -106,6 +108,29 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
     let stale = catalogue.stale_numbers().unwrap_or_else(|error| panic!("{error}"));
     let stale: Vec<_> = stale.into_iter().map(|(path, _)| path).collect();
     assert!(stale.is_empty(), "these files of numbers are out of date:{}\nrun `{bless}`", list(&stale));
+}
+
+/// Whether `locked` records the contract `own`. The lock of an earlier release has no kinds of table keys. It still
+/// counts, so that a test does not fail only because Traitwire was upgraded.
+fn is_recorded(own: &Contract, locked: &Contract) -> bool {
+    let mut without_kinds = own.clone();
+    without_kinds.types.values_mut().for_each(remove_key_kinds);
+    if without_kinds.types != own.types {
+        // The fingerprint covers the kinds.
+        without_kinds.fingerprint.clone_from(&locked.fingerprint);
+    }
+    locked == own || *locked == without_kinds
+}
+
+fn remove_key_kinds(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.retain(|name, _| name != key_kind::KEYWORD);
+            members.values_mut().for_each(remove_key_kinds);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_key_kinds),
+        _ => {}
+    }
 }
 
 #[track_caller]

@@ -6,9 +6,10 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use traitwire::codegen::key_kind;
+
 use super::frozen::FrozenRows;
 use super::header::{TableId, TableInfo, TablesHeader};
-use super::key_kind;
 use super::raw::{HeldTable, RawTable};
 use super::row_type::{InspectedType, RowType, RowTypes};
 use super::store::RowStore;

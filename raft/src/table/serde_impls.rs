@@ -7,6 +7,7 @@ use std::fmt;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{self, Serialize, SerializeMap, SerializeSeq, SerializeStruct, Serializer};
+use traitwire::codegen::key_kind;
 
 use super::codec::{Value, decode_key, decode_value, encode_key, row_type};
 use super::key::Key;
@@ -175,9 +176,10 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, 
     }
 }
 
-/// The methods of `JsonSchema` for a type that has the same schema as `$other`.
+/// The methods of `JsonSchema` for a table with keys of the type `$key`, which has the same schema as `$other`. In a
+/// contract, it also has the kind of its keys, since no schema shows how they are stored.
 macro_rules! schema_of {
-    ($other:ty) => {
+    ($other:ty, $key:ty) => {
         fn inline_schema() -> bool {
             <$other>::inline_schema()
         }
@@ -191,15 +193,17 @@ macro_rules! schema_of {
         }
 
         fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-            <$other>::json_schema(generator)
+            let mut schema = <$other>::json_schema(generator);
+            key_kind::record(&mut schema, generator, <$key>::key_kind);
+            schema
         }
     };
 }
 
-impl<K: JsonSchema, V: JsonSchema> JsonSchema for Table<K, V> {
-    schema_of!(BTreeMap<K, V>);
+impl<K: Key + JsonSchema, V: JsonSchema> JsonSchema for Table<K, V> {
+    schema_of!(BTreeMap<K, V>, K);
 }
 
 impl<K: Key + JsonSchema> JsonSchema for TableSet<K> {
-    schema_of!(BTreeSet<K>);
+    schema_of!(BTreeSet<K>, K);
 }

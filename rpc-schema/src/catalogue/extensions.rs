@@ -12,7 +12,7 @@ use super::fingerprint::ordered;
 use super::tools;
 use crate::references::{JsonDefinitions, with_references};
 use crate::schema::DEFINITIONS;
-use crate::{Catalogue, MethodDescriptor, SchemaOf, ServiceDescriptor};
+use crate::{Catalogue, MethodDescriptor, SchemaOf, ServiceDescriptor, key_kind};
 
 /// What a contract records of the extensions of one service. It has no documentation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -87,6 +87,8 @@ impl StateSchema {
     fn new(schema: SchemaOf, contract: Contract) -> Self {
         let mut settings = SchemaSettings::draft2020_12();
         settings.contract = contract;
+        // This makes tables add the kinds of their keys.
+        settings.meta_schema = Some(key_kind::STORED_STATE.into());
         let mut generator = settings.into_generator();
         let decoded_reference = |name: &str| format!("{DEFINITIONS}{}", decoded(name));
         // Unescapes the names in references. `ordered` then removes the documentation and sorts the keywords.

@@ -20,6 +20,7 @@ impl Schema {
         self.aliases.extend(other.aliases);
         self.is_open_enum |= other.is_open_enum;
         self.since = self.since.max(other.since);
+        self.key_kind = self.key_kind.take().or(other.key_kind);
         self.protobuf.denies_unknown |= other.protobuf.denies_unknown;
         self.is_false |= other.is_false;
         for alternatives in other.alternatives {

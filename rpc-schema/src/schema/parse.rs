@@ -8,6 +8,7 @@ use super::{
     Alternatives, ArrayValidation, Count, DEFINITIONS, Definitions, LENGTH_UNIT, NumberValidation, ObjectValidation,
     Protobuf, ROOT, Schema, StringValidation, Type,
 };
+use crate::key_kind;
 
 /// How deep schemas may be nested. Text that is parsed as JSON cannot be deeper than that.
 const DEPTH_MAX: usize = 128;
@@ -52,6 +53,7 @@ impl Schema {
             aliases: keywords.texts("x-aliases"),
             is_open_enum: keywords.flag("x-open-enum"),
             since: keywords.get("x-since").and_then(|version| u32::try_from(version.as_u64()?).ok()),
+            key_kind: keywords.text(key_kind::KEYWORD),
             protobuf: Protobuf {
                 number: keywords.get("x-field").cloned(),
                 scalar: keywords.text("x-field-type"),

@@ -31,6 +31,8 @@ pub(crate) struct Shape {
     pub(crate) since: BTreeMap<String, u32>,
     /// Whether values that the enum does not list are read too.
     pub(crate) open: bool,
+    /// The kinds of the keys, for those of its maps and lists that are tables.
+    pub(crate) key_kinds: BTreeSet<String>,
     /// Keywords that are not supported.
     pub(crate) unsupported: BTreeMap<String, Value>,
 }
@@ -120,6 +122,7 @@ impl Shape {
     fn add(&mut self, mut flat: Schema, definitions: &Definitions, depth: usize, budget: &mut usize) {
         self.unsupported.extend(std::mem::take(&mut flat.unsupported));
         self.open |= flat.is_open_enum;
+        self.key_kinds.extend(flat.key_kind.take());
         if flat.is_false {
             return;
         }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::{Breaks, Effect, Rule};
+use crate::key_kind;
 use crate::references::{JsonDefinitions, reachable};
 use crate::schema::bounds::Moved;
 use crate::schema::shape::Shape;
@@ -52,6 +53,8 @@ pub(super) enum Detail {
     NumberForm,
     /// A string has another format.
     TextFormat,
+    /// The keys of a table are stored in another way.
+    TableKey,
     /// A new variant is marked as needing this version of its service.
     Since(u32),
 }
@@ -238,6 +241,7 @@ impl<'a> MessageDiff<'a> {
             (false, true) => return self.report_type_change(path, Rule::TypeWidened, WIDENED, old, new),
             (false, false) => {}
         }
+        self.compare_table_keys(path, old, new);
         // True if both are enums with named variants. Their differences have then been reported.
         let is_enum = self.compare_if_enums(path, old, new);
         let old_kinds = old.kinds();
@@ -264,6 +268,20 @@ impl<'a> MessageDiff<'a> {
         }
         for kind in old_kinds.intersection(&new_kinds) {
             self.compare_values_of_kind(path, *kind, old, new);
+        }
+    }
+
+    /// Reports a table whose stored keys a node would refuse. Nothing is known about a side without kinds: it is not a
+    /// table, or an earlier release has recorded it.
+    fn compare_table_keys(&mut self, path: &str, old: &Shape, new: &Shape) {
+        let Some(own) = new.key_kinds.first() else { return };
+        // There are several kinds only if tables are the variants of an untagged enum.
+        for stored in &old.key_kinds {
+            if !new.key_kinds.iter().any(|own| key_kind::fits(stored, own)) {
+                let what = "the keys of the table have another type, or their fields or variants another order";
+                let change = Change::new(Rule::StructureChanged, Breaks::BOTH, path, what);
+                self.report(change.with_detail(Detail::TableKey).was(stored).became(own));
+            }
         }
     }
 

@@ -81,6 +81,10 @@ impl Upgrade<'_> {
         let breaks = change.effect.breaks();
         let error = |harm: &str, remedy: &str| ClusterImpact::error(format!("{harm}: {remedy}"));
         Some(match change.rule {
+            Rule::StructureChanged if change.detail == Detail::TableKey => error(
+                "a node refuses the stored table",
+                "keep the key as it was and add variants last, or move the rows to a new table",
+            ),
             Rule::FieldRenamed => error(
                 "snapshots hold the name, and both binaries must read them",
                 "keep it with `#[serde(rename = \"..\")]`",

@@ -8,6 +8,7 @@ mod contract;
 mod effects;
 mod forms;
 mod inspect;
+mod key_order;
 mod keys;
 mod layers;
 mod overdue;

@@ -1,4 +1,5 @@
-//! Decides whether a binary may read the keys of a stored table.
+//! Decides whether a binary may read the keys of a stored table. A node asks that of its snapshot, and `schema check`
+//! of the kinds that a contract records.
 //!
 //! A *kind* names the encoding of a key. It is a word such as `text`, or one of these:
 //!
@@ -8,6 +9,14 @@
 //! | `(text, integer)`, `(tenant: text, id: integer)` | a tuple, a struct |
 //! | `[0 Open: (), 1 Closed: (date)]` | an enum, with its discriminants |
 
+use schemars::{Schema, SchemaGenerator};
+
+/// The keyword with the kind of a table's keys, in the schema of a state. Earlier releases ignore it.
+pub(crate) const KEYWORD: &str = "x-table-key";
+
+/// The `meta_schema` of a generator that describes a state for a contract. It appears in no schema.
+pub(crate) const STORED_STATE: &str = "urn:traitwire:stored-state";
+
 /// A field or a variant.
 struct Part<'a> {
     /// The number of a field, or the discriminant of a variant.
@@ -16,9 +25,17 @@ struct Part<'a> {
     kind: &'a str,
 }
 
+/// Adds the kind of its keys to the schema of a table, if `generator` describes a state for a contract. Anywhere else,
+/// as in a message, a table is a plain map or set.
+pub fn record(table: &mut Schema, generator: &SchemaGenerator, kind: fn() -> String) {
+    if generator.settings().meta_schema.as_deref() == Some(STORED_STATE) {
+        table.insert(KEYWORD.to_owned(), kind().into());
+    }
+}
+
 /// Whether keys of two kinds mean the same. Stored keys hold no names, so a part may be renamed, but a name must not
 /// move to another position. An enum may have other variants: a key with one that it lacks is an unreadable row.
-pub(super) fn fits(stored: &str, own: &str) -> bool {
+pub fn fits(stored: &str, own: &str) -> bool {
     for wrapper in ["reversed ", "optional "] {
         if let (Some(stored), Some(own)) = (stored.strip_prefix(wrapper), own.strip_prefix(wrapper)) {
             return fits(stored, own);
