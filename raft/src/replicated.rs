@@ -127,6 +127,8 @@ pub use self::replica::Replica;
 pub use self::timer::Due;
 pub use self::timer::Timer;
 #[doc(hidden)]
+pub use crate::rows::key_kinds::{DeclaredState, WithoutDefault};
+#[doc(hidden)]
 pub use crate::rsm::machine::savepoint::atomically;
 pub use traitwire_raft_client::replicated::{CONSISTENCY, ConnectStub, Consistency, Emitted};
 

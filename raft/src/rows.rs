@@ -26,6 +26,7 @@ mod frozen;
 mod gaps;
 mod header;
 pub(crate) mod key_encoding;
+pub(crate) mod key_kinds;
 pub(crate) mod key_parsers;
 mod key_range;
 mod layers;

@@ -25,12 +25,14 @@ struct Part<'a> {
     kind: &'a str,
 }
 
-/// Adds the kind of its keys to the schema of a table, if `generator` describes a state for a contract. Anywhere else,
-/// as in a message, a table is a plain map or set.
-pub fn record(table: &mut Schema, generator: &SchemaGenerator, kind: fn() -> String) {
-    if generator.settings().meta_schema.as_deref() == Some(STORED_STATE) {
-        table.insert(KEYWORD.to_owned(), kind().into());
-    }
+/// Whether `generator` describes a state for a contract. Anywhere else, as in a message, a table is a plain map or set.
+pub fn is_wanted(generator: &SchemaGenerator) -> bool {
+    generator.settings().meta_schema.as_deref() == Some(STORED_STATE)
+}
+
+/// Adds the kind of its keys to the schema of a table.
+pub fn record(table: &mut Schema, kind: String) {
+    table.insert(KEYWORD.to_owned(), kind.into());
 }
 
 /// Whether keys of two kinds mean the same. Stored keys hold no names, so a part may be renamed, but a name must not

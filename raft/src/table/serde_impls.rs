@@ -7,7 +7,6 @@ use std::fmt;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{self, Serialize, SerializeMap, SerializeSeq, SerializeStruct, Serializer};
-use traitwire::codegen::key_kind;
 
 use super::codec::{Value, decode_key, decode_value, encode_key, row_type};
 use super::key::Key;
@@ -15,7 +14,7 @@ use super::map::Table;
 use super::set::TableSet;
 use crate::reflect::TABLE_MARKER;
 use crate::rows::serde_context::{self, KEYS_FIELD, PLACEHOLDER_FIELD, Representation};
-use crate::rows::{Direction, InspectedType, KeyRange, RowType, key_parsers};
+use crate::rows::{Direction, InspectedType, KeyRange, RowType, key_kinds, key_parsers};
 
 const NESTED: &str =
     "it contains a table. Use one table whose key is a tuple of both keys, and `prefix` to read a part";
@@ -28,6 +27,7 @@ fn serialize<K: Key + Serialize, V: Value, S: Serializer>(
     serializer: S,
     write_rows: impl FnOnce(S) -> Result<S::Ok, S::Error>,
 ) -> Result<S::Ok, S::Error> {
+    key_kinds::note::<K>(K::key_kind);
     // A format that does not describe itself could not tell a reference from rows.
     if !serializer.is_human_readable() {
         return write_rows(serializer);
@@ -179,7 +179,7 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, 
 /// The methods of `JsonSchema` for a table with keys of the type `$key`, which has the same schema as `$other`. In a
 /// contract, it also has the kind of its keys, since no schema shows how they are stored.
 macro_rules! schema_of {
-    ($other:ty, $key:ty) => {
+    ($other:ty, $key:ty $(, $prepare:expr)?) => {
         fn inline_schema() -> bool {
             <$other>::inline_schema()
         }
@@ -193,17 +193,18 @@ macro_rules! schema_of {
         }
 
         fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+            $($prepare;)?
             let mut schema = <$other>::json_schema(generator);
-            key_kind::record(&mut schema, generator, <$key>::key_kind);
+            key_kinds::record::<$key>(&mut schema);
             schema
         }
     };
 }
 
-impl<K: Key + JsonSchema, V: JsonSchema> JsonSchema for Table<K, V> {
+impl<K: JsonSchema, V: JsonSchema> JsonSchema for Table<K, V> {
     schema_of!(BTreeMap<K, V>, K);
 }
 
 impl<K: Key + JsonSchema> JsonSchema for TableSet<K> {
-    schema_of!(BTreeSet<K>, K);
+    schema_of!(BTreeSet<K>, K, key_kinds::note::<K>(K::key_kind));
 }

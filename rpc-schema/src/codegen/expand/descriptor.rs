@@ -72,7 +72,15 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let methods = &service.names.methods;
     let node_cfg = extensions.node_cfg();
     let state = state.as_ref().map(|state| {
-        quote! { #node_cfg let extensions = extensions.with_state(#runtime::codegen::state_schema::<#state>); }
+        quote! {
+            #node_cfg
+            let extensions = extensions.with_state(|generator| {
+                #[allow(unused_imports)]
+                use ::traitwire_raft::replicated::WithoutDefault as _;
+                let describe = #runtime::codegen::state_schema::<#state>;
+                ::traitwire_raft::replicated::DeclaredState::<#state>::schema(generator, describe)
+            });
+        }
     });
     let streams = service.methods.iter().filter(|method| method.input_item().is_some());
     let streams: Vec<_> = streams.map(|method| &method.wire_name.text).collect();

@@ -27,7 +27,7 @@ macro_rules! release {
             #[derive(Serialize, Deserialize, JsonSchema)]
             pub(super) struct Archive(TableSet<(u64, Stage)>);
 
-            #[derive(Serialize, Deserialize, JsonSchema)]
+            #[derive(Default, Serialize, Deserialize, JsonSchema)]
             pub(super) struct Hall {
                 seats: Table<Place, bool>,
                 counts: Table<Stage, u64>,
@@ -50,6 +50,11 @@ release!(renumbered, Place { row: u32, seat: u32 }, Stage { Open = 1, Closed = 2
 release!(pinned, Place { row: u32, seat: u32 }, Stage { Closed = 1, Open = 0 });
 release!(inserted, Place { row: u32, seat: u32 }, Stage { Open, Held, Closed });
 release!(appended, Place { row: u64, seat: u32 }, Stage { Open, Closed, Held });
+
+/// Release 0.1.5 gives a generic type a schema although it does not say that its keys implement `Key`.
+#[derive(JsonSchema)]
+#[allow(dead_code, reason = "it only has to compile")]
+struct Index<K>(Table<K, u64>);
 
 fn catalogue(service: &'static ServiceDescriptor) -> Catalogue {
     Catalogue::new(&[service]).unwrap()
