@@ -6,6 +6,7 @@ pub(crate) mod decoder;
 mod in_place;
 mod input;
 mod respond;
+mod result_alias;
 mod status;
 mod streams;
 
@@ -35,6 +36,7 @@ pub use input::{
 pub use respond::encode_message;
 #[cfg(feature = "testing")]
 pub(crate) use respond::is_unencodable;
+pub use result_alias::{PlainReply, Reply};
 pub use status::{HasCodes, HasStatus, HasText, NoCodes, NoStatus, NoText, Probe, Shown, Status};
 pub use streams::{
     Position, Streams, answer_with_items, answer_with_stream, answer_with_stream_typed, ask_for_stream,

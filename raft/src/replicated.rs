@@ -129,7 +129,7 @@ pub use self::timer::Timer;
 #[doc(hidden)]
 pub use crate::rows::key_kinds::{DeclaredState, WithoutDefault};
 #[doc(hidden)]
-pub use crate::rsm::machine::savepoint::atomically;
+pub use crate::rsm::machine::savepoint::{CannotFail, Returning, atomically};
 pub use traitwire_raft_client::replicated::{CONSISTENCY, ConnectStub, Consistency, Emitted};
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the
@@ -173,6 +173,13 @@ pub trait Replicated: Send + 'static {
     /// Whether a method with `#[rpc(timer)]` has this name. [`Replicated::run`] knows those, and nothing else does.
     #[doc(hidden)]
     fn is_timer(method: &str) -> bool {
+        let _ = method;
+        false
+    }
+
+    /// Whether the method with this name returns an alias of `Result`, and lacks `#[rpc(err_is_reply)]`.
+    #[doc(hidden)]
+    fn returns_alias_of_result(method: &str) -> bool {
         let _ = method;
         false
     }

@@ -134,6 +134,10 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         A::frees_space(method) || B::frees_space(method)
     }
 
+    fn returns_alias_of_result(method: &str) -> bool {
+        A::returns_alias_of_result(method) || B::returns_alias_of_result(method)
+    }
+
     fn upgrade_service(Both(one, other): &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {
         A::upgrade_service(one, cx, service, to);
         B::upgrade_service(other, cx, service, to);

@@ -389,6 +389,15 @@ impl Target for Copies<'_> {
                     .to_owned(),
             );
         }
+        for method in self.services().iter().flat_map(|service| service.methods) {
+            if (self.methods.returns_alias_of_result)(method.name) {
+                notes.push(format!(
+                    "`{}` returns an alias of `Result`, so its `Err` counts as a success, here and for callers: write \
+                     `Result<T, E>` if it has no log and no callers yet, and otherwise add a new method",
+                    method.name
+                ));
+            }
+        }
         notes
     }
 

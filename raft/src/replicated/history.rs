@@ -5,6 +5,7 @@
 //!
 //! Format 2 names the parts of the snapshot, and adds the timers that were pending in it, as commands with a time.
 //! Format 3 says which commands are timers, so that a node's rules for those apply.
+//! Format 4 names the version of `rsm` by whose rules the commands have run.
 
 mod running;
 
@@ -28,10 +29,13 @@ use crate::rsm::{DynMachine, MACHINERY, MachineType, Parts};
 use crate::services::raft::SnapshotBytes;
 use crate::storage::format;
 
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 
-/// The rules for files of the formats 1 and 2: no timer holds the time back, or has to wait for its turn.
-const RULES_BEFORE_FORMAT_3: Rules = Rules { rsm: RsmVersion(3), ..Rules::NEWEST };
+/// The version for files of the formats 1 and 2: no timer holds the time back, or has to wait for its turn.
+const RSM_BEFORE_FORMAT_3: RsmVersion = RsmVersion(3);
+
+/// The version of the only release that has written format 3.
+const RSM_OF_FORMAT_3: RsmVersion = RsmVersion(6);
 
 /// With this variable, a history that is missing is recorded.
 const RECORD: &str = "TRAITWIRE_TEST_RECORD";
@@ -55,6 +59,9 @@ enum HistoryLine {
     Header {
         /// The format of the digests in this file.
         digests: u32,
+        /// The version of `rsm`, since format 4.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        rsm: Option<u32>,
         versions: Versions,
         /// The state that the upgrade to these versions makes of the snapshot in each earlier file.
         upgraded: BTreeMap<String, Sums>,
@@ -161,7 +168,9 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
     let upgraded = check_files(directory, &files, tested)?;
 
     let atomic = atomic_services(tested, &newest);
-    let mut lines = vec![HistoryLine::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded, atomic }];
+    let rsm = Some(RsmVersion::NEWEST.0);
+    let mut lines =
+        vec![HistoryLine::Header { digests: DIGEST_FORMAT, rsm, versions: newest.clone(), upgraded, atomic }];
     // This runs the test's calls on today's code. It writes no file.
     lines.extend(record(tested, newest.clone(), calls)?);
     if files.iter().any(|file| file.versions == newest && has_same_commands(file, &lines, tested, mode)) {
@@ -172,6 +181,7 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
     let file = HistoryFile {
         name: String::new(),
         format: FORMAT,
+        rsm: RsmVersion::NEWEST,
         versions: newest,
         has_current_digests: true,
         upgraded: BTreeMap::new(),
@@ -258,12 +268,15 @@ fn check_atomic(file: &HistoryFile, tested: &TestedServices<'_>) -> Result<(), S
 }
 
 /// Whether a file has the commands that were just recorded in `lines`, so that no new file is needed.
-/// Only the calls are compared, not their replies.
+/// The calls are compared, not their replies. Recording also adds a file if a newer `rsm` stores something else.
 fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], tested: &TestedServices<'_>, mode: Mode) -> bool {
-    if file.format == FORMAT || mode == Mode::Record {
+    if mode == Mode::Record && file.rsm != RsmVersion::NEWEST && !states(&file.lines).eq(states(lines)) {
+        return false;
+    }
+    if file.format >= 3 || mode == Mode::Record {
         return commands(&file.lines).eq(commands(lines));
     }
-    // In an older format, timers ran in another order, or not at all after the last call. Such a file stays valid, but
+    // Before format 3, timers ran in another order, or not at all after the last call. Such a file stays valid, but
     // recording adds one that has today's timers.
     let has_caller =
         |call: &&String| first_member(call).is_some_and(|(name, _)| tested.access.methods.find(name).is_ok());
@@ -274,6 +287,14 @@ fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], tested: &TestedS
 fn commands(lines: &[HistoryLine]) -> impl Iterator<Item = &String> {
     lines.iter().filter_map(|line| match line {
         HistoryLine::Command { call, .. } => Some(call),
+        HistoryLine::Header { .. } | HistoryLine::Snapshot { .. } => None,
+    })
+}
+
+/// The digest of the state after each command among these lines.
+fn states(lines: &[HistoryLine]) -> impl Iterator<Item = &Sums> {
+    lines.iter().filter_map(|line| match line {
+        HistoryLine::Command { state_digest, .. } => Some(state_digest),
         HistoryLine::Header { .. } | HistoryLine::Snapshot { .. } => None,
     })
 }
@@ -295,6 +316,8 @@ fn free_path(directory: &Path, supported: &SupportedVersions, versions: &Version
 struct HistoryFile {
     name: String,
     format: u32,
+    /// The version by whose rules its commands run.
+    rsm: RsmVersion,
     versions: Versions,
     /// Whether its digests have today's format. Otherwise its commands only have to run.
     has_current_digests: bool,
@@ -349,17 +372,33 @@ fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
     let FormatLine { format } = format::read(format_line.as_bytes(), FORMAT).map_err(|error| error.to_string())?;
     let lines: Result<Vec<HistoryLine>, _> = lines.map(|line| format::read(line.as_bytes(), FORMAT)).collect();
     let lines = lines.map_err(|error| error.to_string())?;
-    let [HistoryLine::Header { digests, versions, upgraded, .. }, .., HistoryLine::Snapshot { .. }] = &lines[..] else {
+    let [HistoryLine::Header { digests, rsm, versions, upgraded, .. }, .., HistoryLine::Snapshot { .. }] = &lines[..]
+    else {
         return Err("is not a whole history: take it from version control again".to_owned());
     };
     Ok(HistoryFile {
         name: name.to_owned(),
         format,
+        rsm: rsm_of(format, *rsm)?,
         versions: versions.clone(),
         has_current_digests: *digests == DIGEST_FORMAT,
         upgraded: upgraded.clone(),
         lines,
     })
+}
+
+/// The version of `rsm` of a file with this format, whose header has named `recorded`.
+fn rsm_of(format: u32, recorded: Option<u32>) -> Result<RsmVersion, String> {
+    let newest = RsmVersion::NEWEST.0;
+    match (format, recorded) {
+        (..3, _) => Ok(RSM_BEFORE_FORMAT_3),
+        (3, _) => Ok(RSM_OF_FORMAT_3),
+        (_, Some(version)) if version <= newest => Ok(RsmVersion(version)),
+        (_, Some(version)) => {
+            Err(format!("has version {version} of `rsm`, and this release knows {newest}: upgrade Traitwire"))
+        }
+        (_, None) => Err("does not name its version of `rsm`: take it from version control again".to_owned()),
+    }
 }
 
 /// Runs the commands of a file, and compares each reply and state with the recorded one. Returns a runner with the
@@ -369,7 +408,7 @@ fn replay(
     initial_state: &dyn Fn() -> Box<dyn DynMachine>,
     advice: &str,
 ) -> Result<HistoryRunner, String> {
-    let rules = if file.format < 3 { RULES_BEFORE_FORMAT_3 } else { Rules::NEWEST };
+    let rules = Rules { rsm: file.rsm, ..Rules::NEWEST };
     let mut runner = HistoryRunner::new(initial_state(), file.versions.clone(), rules);
     // The snapshot shows which services the file knows. If it cannot be read, its own line reports that below.
     if let Ok((_, positions)) = restore(file, initial_state) {

@@ -167,6 +167,7 @@ impl Runner {
         self.set_command_time(rsm, cx);
         cx.set_refuses_unreadable_timers(rsm.refuses_unreadable_writes());
         cx.set_keeps_none_in_timers(rsm.keeps_none_in_timers());
+        cx.set_undoes_err_replies(rsm.undoes_err_replies());
         if let Step::Timer(timer) = step {
             cx.set_running_timer(timer.key());
             if rsm.queues_backdated_timers_last() {

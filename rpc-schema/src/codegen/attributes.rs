@@ -73,6 +73,7 @@ const METHOD_OPTIONS: &[&str] = &[
     "live",
     "grpc",
     "tool",
+    "err_is_reply",
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.

@@ -10,6 +10,7 @@ mod effects;
 mod methods;
 mod mock;
 mod replicated;
+mod result_alias;
 mod server;
 mod stub;
 

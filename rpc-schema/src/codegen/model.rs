@@ -73,6 +73,8 @@ pub(crate) struct Extensions {
     pub(crate) upgrade: Option<Upgrade>,
     /// The wire names of the commands that stay allowed when space is short.
     pub(crate) freeing: Vec<String>,
+    /// The wire names of the methods with the option `err_is_reply`.
+    pub(crate) err_replies: Vec<String>,
     /// The tools by their [`Method::index`], each with whether it is opt-in.
     pub(crate) tools: Vec<(usize, bool)>,
     /// Which arguments a server refuses although they fit their types.

@@ -194,6 +194,9 @@ fn parse_members(
         if flags.frees_space {
             extensions.freeing.push(wire_name.clone());
         }
+        if flags.err_is_reply {
+            extensions.err_replies.push(wire_name.clone());
+        }
         if flags.is_timer {
             extensions.timers.push(wire_name.clone());
         }

@@ -45,6 +45,8 @@ pub struct ApplyContext {
     refuses_unreadable_timers: bool,
     /// Whether a timer stores an argument that is `None` although its parameter has another default.
     keeps_none_in_timers: bool,
+    /// Whether an atomic command is undone if its reply is an `Err`.
+    undoes_err_replies: bool,
     has_read_time: Cell<bool>,
     /// The state of the random number generator.
     random: Cell<u64>,
@@ -118,6 +120,7 @@ impl ApplyContext {
             timer_turn: None,
             refuses_unreadable_timers: true,
             keeps_none_in_timers: true,
+            undoes_err_replies: true,
             has_read_time: Cell::new(false),
             random: Cell::new(seed),
             version: Cell::new(1),
@@ -383,6 +386,14 @@ impl ApplyContext {
 
     pub(in crate::rsm) fn set_keeps_none_in_timers(&mut self, keeps: bool) {
         self.keeps_none_in_timers = keeps;
+    }
+
+    pub(super) fn undoes_err_replies(&self) -> bool {
+        self.undoes_err_replies
+    }
+
+    pub(in crate::rsm) fn set_undoes_err_replies(&mut self, undoes: bool) {
+        self.undoes_err_replies = undoes;
     }
 
     /// Records that the timer with this key is removed.

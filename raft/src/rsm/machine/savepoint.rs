@@ -7,6 +7,8 @@
 //! | the digests of rows and of replies | their sums |
 //! | timers and events | nothing: they are only carried out after the command |
 
+use std::marker::PhantomData;
+
 use super::context::ApplyContext;
 use super::snapshot::Snapshot;
 use super::written;
@@ -42,3 +44,31 @@ pub fn atomically<S: Snapshot, T, E>(
     }
     result
 }
+
+/// For generated code: a command that returns an `R`, which is not spelt as a `Result` but may be an alias of one.
+///
+/// `Returning::<R>::atomically` is the inherent function if `R` is a `Result`, and that of [`CannotFail`] otherwise.
+#[derive(Debug)]
+pub struct Returning<R>(PhantomData<R>);
+
+impl<T, E> Returning<Result<T, E>> {
+    /// [`atomically`], except in the part of a log that releases have written which did not see through an alias.
+    pub fn atomically<S: Snapshot>(
+        state: &mut S,
+        cx: &ApplyContext,
+        since: u32,
+        command: impl FnOnce(&mut S) -> Result<T, E>,
+    ) -> Result<T, E> {
+        if cx.undoes_err_replies() { atomically(state, cx, since, command) } else { command(state) }
+    }
+}
+
+/// For generated code: a command that needs no savepoint.
+pub trait CannotFail<R> {
+    /// Runs the command.
+    fn atomically<S>(state: &mut S, _cx: &ApplyContext, _since: u32, command: impl FnOnce(&mut S) -> R) -> R {
+        command(state)
+    }
+}
+
+impl<R> CannotFail<R> for Returning<R> {}

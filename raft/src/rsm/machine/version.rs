@@ -72,7 +72,7 @@ pub(crate) struct RsmVersion(pub(crate) u32);
 
 impl RsmVersion {
     /// The version of a new cluster.
-    pub(crate) const NEWEST: Self = Self(6);
+    pub(crate) const NEWEST: Self = Self(7);
 }
 
 /// The rules of version 2.
@@ -260,5 +260,13 @@ impl RsmVersion {
     /// Every leader compares the states as soon as a member asks for that.
     pub(crate) fn compares_states_on_request(self) -> bool {
         self.0 >= 6
+    }
+}
+
+/// The rules of version 7.
+impl RsmVersion {
+    /// An `atomic` service also undoes a command that returns `Err` through an alias of `Result`.
+    pub(crate) fn undoes_err_replies(self) -> bool {
+        self.0 >= 7
     }
 }

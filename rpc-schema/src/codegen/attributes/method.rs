@@ -27,6 +27,7 @@ pub(crate) struct MethodAttributes {
     pub(crate) frees_space: Option<Ident>,
     pub(crate) timer: Option<Ident>,
     pub(crate) live: Option<Ident>,
+    pub(crate) err_is_reply: Option<Ident>,
     pub(crate) grpc: Option<LitStr>,
     /// The option `tool`, and whether it is `"opt-in"`.
     pub(crate) tool: Option<(Ident, bool)>,
@@ -144,6 +145,7 @@ impl MethodAttributes {
             "frees_space" => self.frees_space = setting.flag(diagnostics),
             "timer" => self.timer = setting.flag(diagnostics),
             "live" => self.live = setting.flag(diagnostics),
+            "err_is_reply" => self.err_is_reply = setting.flag(diagnostics),
             "grpc" => self.grpc = setting.text(diagnostics).and_then(|name| grpc::method(name, diagnostics)),
             // `tool` gives `false`, and `tool = "opt-in"` gives `true`.
             "tool" => self.tool = setting.flag_or("opt-in", diagnostics).map(|is_opt_in| (setting.name, is_opt_in)),

@@ -81,6 +81,7 @@ impl VersionAttributes {
             timers: Vec::new(),
             upgrade: None,
             freeing: Vec::new(),
+            err_replies: Vec::new(),
             tools: Vec::new(),
             argument_checks: ArgumentChecks::default(),
             grpc: Grpc::default(),

@@ -6,7 +6,7 @@ use quote::quote;
 use syn::Ident;
 
 use super::methods::{is_borrowed, message, parameters, turbofish, whole_message};
-use super::{arguments, descriptor, effects, methods};
+use super::{arguments, descriptor, effects, methods, result_alias};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::model::{Extensions, Method, Names, Parameter, Service, Upgrade};
 use crate::codegen::names::unused;
@@ -27,7 +27,8 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let nodes = only_for_nodes(extensions, quote! { #calls #nodes });
     let context = only_for_nodes(extensions, quote! { #context });
     let documented = documented_contract(service, extensions);
-    quote! { #contract #documented #arguments #methods #descriptor #nodes #stub #context }
+    let warnings = result_alias::warnings(service, extensions);
+    quote! { #contract #documented #arguments #methods #descriptor #nodes #stub #context #warnings }
 }
 
 /// Puts items behind the `node_feature`, if there is one. Each gets its own `#[cfg]`, so that the compiler names the
@@ -95,7 +96,12 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, extensions, method, &enter));
     // Further functions of the trait `Replicated`. Each is generated only if some method needs it.
-    let optional = [frees_space(&extensions.freeing), effects::is_timer(service, extensions), parameter(service)];
+    let optional = [
+        frees_space(&extensions.freeing),
+        effects::is_timer(service, extensions),
+        parameter(service),
+        result_alias::for_check(service, extensions),
+    ];
     let received = received(service, extensions);
     let state = state_type(service);
     let result = quote! { ::core::result::Result };
@@ -312,11 +318,8 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     let state = state_type(service);
     let call = quote! { <#state as #contract>::#ident(state, #context #(#values),*) };
     let call = effects::with_context(extensions, &method.item.sig, call);
-    // Only a command that can fail needs a savepoint.
     let call = match extensions.atomic_since {
-        Some(since) if !is_query(method) && !method.is_infallible => {
-            quote! { ::traitwire_raft::replicated::atomically(state, cx, #since, |state: &mut #state| #call) }
-        }
+        Some(since) if !is_query(method) => atomically(service, method, since, call),
         Some(_) | None => call,
     };
     // A method that returns its reply alone gets an `Ok`, so that the runtime always sees a result.
@@ -356,6 +359,19 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     quote! {
         #(#cfgs)*
         #(#names)|* => #run,
+    }
+}
+
+/// Wraps the call of a command in a savepoint, if it can fail. `since` is the first atomic version of its service.
+fn atomically(service: &Service, method: &Method, since: u32, call: TokenStream) -> TokenStream {
+    let state = state_type(service);
+    let arguments = quote! { state, cx, #since, |state: &mut #state| #call };
+    if !method.is_infallible {
+        quote! { ::traitwire_raft::replicated::atomically(#arguments) }
+    } else if result_alias::is_possible(method) {
+        result_alias::atomically(service, method, &arguments)
+    } else {
+        call
     }
 }
 

@@ -22,6 +22,7 @@ pub(super) struct Flags {
     pub(super) frees_space: bool,
     pub(super) is_timer: bool,
     pub(super) is_live: bool,
+    pub(super) err_is_reply: bool,
     pub(super) grpc: Option<LitStr>,
     /// If it is a tool, whether it is opt-in.
     pub(super) tool: Option<bool>,
@@ -123,6 +124,13 @@ fn flags(
     is_valid: bool,
     diagnostics: &mut Diagnostics,
 ) -> Flags {
+    if let Some(option) = &attributes.err_is_reply
+        && !method.is_infallible
+    {
+        let message =
+            "`err_is_reply` is for a method of a replicated service that returns an alias of `Result`: remove it";
+        diagnostics.report(option, message);
+    }
     let mut tool = None;
     if is_valid && let Some((option, is_opt_in)) = attributes.tool {
         check_tool(method, &option, diagnostics);
@@ -132,6 +140,7 @@ fn flags(
         frees_space: attributes.frees_space.is_some(),
         is_timer: attributes.timer.is_some() && style == Style::Replicated,
         is_live: attributes.live.is_some() && is_valid,
+        err_is_reply: attributes.err_is_reply.is_some(),
         tool,
         grpc: attributes.grpc,
     }

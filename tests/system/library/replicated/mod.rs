@@ -17,6 +17,7 @@ mod queries;
 mod queue;
 mod releases;
 mod restart;
+mod result_alias;
 mod runners;
 mod safety;
 mod same_command;

@@ -191,7 +191,7 @@ async fn an_unreadable_row_from_before_is_reported_kept_and_repaired() {
     let (node, client) = open::<BookCalls<InTable>>(&config(folder.path()).hold_version());
     soon(BookStub::new(client.clone()).write(2, tags(0))).await.unwrap();
     node.node().rsm().hold_version(false);
-    reaches(&node, "rsm 6, table:book.rows 2, book 1").await;
+    reaches(&node, "rsm 7, table:book.rows 2, book 1").await;
     let report = "cannot decode 1 of the rows; in `table:book.rows`, the stored row (2)";
     reports(&node, report).await;
     soon(BookStub::new(client.clone()).write(3, tags(1))).await.unwrap();
@@ -281,7 +281,7 @@ async fn an_empty_table_is_dropped_only_on_purpose() {
     let config = NodeConfig::new("notes", 1, directory.path());
     let held = config.clone().hold_version();
     let (node, _) = open::<BookCalls<InTable>>(&config);
-    reaches(&node, "rsm 6, table:book.rows 2, book 1").await;
+    reaches(&node, "rsm 7, table:book.rows 2, book 1").await;
     node.stop().await;
     let said = BookReplica::open(&held, Removed {}).unwrap_err().to_string();
     assert!(said.contains("`book.rows`, which may have data"), "{said}");

@@ -99,7 +99,7 @@ async fn a_map_becomes_a_table_and_can_return_until_the_hold_ends() {
     stop_with(open::<InMemory>(&config).0, (3, 11)).await;
 
     let (node, _) = open::<OnDisk>(&config);
-    reaches(&node, "rsm 6, table:notes.pages 2, notes 1").await;
+    reaches(&node, "rsm 7, table:notes.pages 2, notes 1").await;
     until(PATIENCE, "files", async || node.node().rsm().space().tables.filter(|it| it.file_bytes > 0)).await;
     stop_with(node, (3, 11)).await;
     let said = Replica::<InMemory>::open(&config, Book::default()).unwrap_err().to_string();

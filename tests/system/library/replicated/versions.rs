@@ -83,7 +83,7 @@ async fn an_old_backup_is_upgraded_once_and_refused_without_its_rules() {
     restore::<Machine<Third>>(&config.data, &mut reader(), &new).unwrap();
     for _ in 0..2 {
         let (node, client) = open::<Third>(&config);
-        reaches(&node, "rsm 6, seats 3").await;
+        reaches(&node, "rsm 7, seats 3").await;
         // A second upgrade would replace the guests by those of the old field, which is empty.
         assert_eq!(soon(first::SeatsStub::new(client).booked("ada")).await, Ok(8));
         node.stop().await;
@@ -178,9 +178,9 @@ async fn each_service_of_a_cluster_has_its_own_version_and_a_node_can_hold_them(
     soon(seats.book("ada".to_owned(), 8)).await.unwrap();
     // A leader that may raise a version does so before its first comparison.
     until(PATIENCE, "a comparison", async || node.node().status().state_check.filter(|it| it.index > applied)).await;
-    assert_eq!(versions(&node), "rsm 6, seats 1, shelf 4");
+    assert_eq!(versions(&node), "rsm 7, seats 1, shelf 4");
     node.node().rsm().hold_version(false);
-    reaches(&node, "rsm 6, seats 2, shelf 4").await;
+    reaches(&node, "rsm 7, seats 2, shelf 4").await;
     assert!(seats.book("ada".to_owned(), 8).await.is_err());
     assert_eq!((seats.booked("ada").await, shelf.keep(json!(1), 1.0).await), (Ok(16), Ok(4)));
     node.stop().await;

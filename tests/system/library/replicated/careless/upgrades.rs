@@ -166,7 +166,7 @@ async fn a_lone_node_tries_a_failed_upgrade_once_for_each_request() {
     node.stop().await;
 
     let (node, _) = open::<Corrected>(&config);
-    reaches(&node, "rsm 6, table:stock.pieces 2, stock 2").await;
+    reaches(&node, "rsm 7, table:stock.pieces 2, stock 2").await;
     node.stop().await;
     assert!(refusal::<First>(&config).contains("the data has"));
 }
