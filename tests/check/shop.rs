@@ -177,8 +177,8 @@ fn an_upgrade_method_runs_on_the_states_of_the_old_release() {
 fn against_history<R: Replicated<State: Default>>(recorded_as: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let lines = [
-        r#"{"format":3}"#.to_owned(),
-        format!(r#"{{"header":{{"digests":2,"versions":{{}},"upgraded":{{}},"atomic":[{recorded_as}]}}}}"#),
+        r#"{"format":4}"#.to_owned(),
+        format!(r#"{{"header":{{"digests":2,"rsm":7,"versions":{{}},"upgraded":{{}},"atomic":[{recorded_as}]}}}}"#),
         r#"{"command":{"call":"{\"shop.cancel\":{\"order_id\":1}}","reply":"","reply_digest":{},"state_digest":{}}}"#
             .to_owned(),
         r#"{"snapshot":{"bytes":"","digest":{}}}"#.to_owned(),

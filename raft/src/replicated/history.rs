@@ -252,6 +252,10 @@ fn check_atomic(file: &HistoryFile, tested: &TestedServices<'_>) -> Result<(), S
         if recorded.contains(name) {
             return Err(format!("version {version} of `{name}` was `atomic`: keep that option"));
         }
+        // Before format 4, a service at version 1 got its mark only if it had further options.
+        if file.format < 4 && version == 1 {
+            continue;
+        }
         // A service that was added later has no calls in the file.
         let is_of_service = |method: &str| {
             let services = (tested.access.methods.services)();

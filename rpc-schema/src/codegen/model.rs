@@ -123,7 +123,8 @@ impl Extensions {
         let has_protocols =
             self.grpc.name.is_some() || service.methods.iter().any(|method| method.input_item().is_some());
         let has_state = self.state.is_some() || !self.timers.is_empty() || self.keep_keys_seconds.is_some();
-        self.version > 1 || has_state || has_protocols || !self.tools.is_empty()
+        let has_rules = self.version > 1 || self.atomic_since.is_some();
+        has_rules || has_state || has_protocols || !self.tools.is_empty()
     }
 
     /// If the method is a tool, whether it is opt-in. Methods with different `#[cfg]`s can share a name.

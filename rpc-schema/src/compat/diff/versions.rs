@@ -109,6 +109,12 @@ impl<'a> Upgrade<'a> {
         let path = format!("{}.atomic", self.old_service.name);
         let change =
             Change::new(Rule::CallChanged, Effect::Warns, &path, "failed commands are undone in other versions");
+        // Release 0.1.5 has recorded `atomic` only for a service with further options. So an old contract without any
+        // does not tell whether the option is new.
+        if self.old == RecordedExtensions::default() {
+            let text = format!("if `atomic` is new, a replay would store something else: {remedy}");
+            return Some((change, ClusterImpact { severity: Severity::Warning, text }));
+        }
         Some((change, ClusterImpact::error(format!("a replay would store something else: {remedy}"))))
     }
 

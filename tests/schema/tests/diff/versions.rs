@@ -32,7 +32,7 @@ fn atomic_begins_only_with_a_new_version() {
         (release(1, 1, Some(1)), release(1, 2, Some(1)), None),
         (release(1, 1, None), release(1, 2, Some(2)), None),
         (release(1, 2, Some(2)), release(2, 2, Some(1)), None),
-        (release(1, 1, None), release(1, 1, Some(1)), Some("write `version = 2, atomic_since = 2`")),
+        (release(1, 2, None), release(1, 2, Some(1)), Some("write `version = 3, atomic_since = 3`")),
         (release(1, 2, None), release(1, 3, Some(2)), Some("write `version = 3, atomic_since = 3`")),
         (release(1, 2, Some(2)), release(1, 3, Some(3)), Some("keep `atomic_since = 2`")),
         (release(1, 1, Some(1)), release(1, 2, None), Some("keep `atomic_since = 1`")),
@@ -45,6 +45,14 @@ fn atomic_begins_only_with_a_new_version() {
             }
         }
     }
+}
+
+/// A contract of 0.1.5 lacks the mark of a service that has no option but `atomic`.
+#[test]
+fn atomic_is_a_warning_if_the_old_contract_cannot_tell() {
+    let report = report(FIRST, Program { atomic_since: Some(1), ..FIRST });
+    assert!(report.starts_with("warning R05 Seats.atomic"), "{report}");
+    assert!(report.contains("if `atomic` is new") && report.contains("`version = 2, atomic_since = 2`"), "{report}");
 }
 
 #[test]

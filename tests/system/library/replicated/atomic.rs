@@ -98,3 +98,14 @@ async fn a_failed_command_changes_no_field_row_timer_or_event() {
     }
     assert_eq!(has_changed, [true; 4], "the same commands change each part when they succeed");
 }
+
+#[traitwire::service(prefix = "plain", replicated, atomic)]
+trait Plain {
+    fn change(&mut self) -> RpcResult<()>;
+}
+
+/// Contracts and histories take the mark from there, to notice when the option comes or goes.
+#[test]
+fn a_service_with_no_other_option_is_described_as_atomic() {
+    assert_eq!(PLAIN_SERVICE.extensions().atomic_since(), Some(1));
+}
