@@ -5,6 +5,7 @@ mod bounds;
 pub(crate) mod decoder;
 mod in_place;
 mod input;
+pub(crate) mod mock;
 mod respond;
 mod result_alias;
 mod status;
@@ -33,6 +34,7 @@ pub use input::{
     answer_from_items, answer_with_stream_from_items, ask_for_stream_with_items, ask_with_items, into_own_error,
     own_error,
 };
+pub use mock::SharedMock;
 pub use respond::encode_message;
 #[cfg(feature = "testing")]
 pub(crate) use respond::is_unencodable;

@@ -169,6 +169,8 @@ pub use call::{CLIENT_ID, Call, CallContext, PEER, TIMEOUT_MS, TRACEPARENT};
 #[cfg(feature = "testing")]
 #[doc(inline)]
 pub use check::{Check, CheckSummary, Invariants, check_server};
+#[doc(inline)]
+pub use codegen::mock::clone_mock;
 #[allow(deprecated)]
 pub use deprecated::InProcess;
 pub use error::{Code, Executed, OrInternal, RpcError, RpcResult, ServiceError};

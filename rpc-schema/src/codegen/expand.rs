@@ -13,6 +13,7 @@ mod replicated;
 mod result_alias;
 mod server;
 mod stub;
+mod supertraits;
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};

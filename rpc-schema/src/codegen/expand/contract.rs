@@ -108,8 +108,13 @@ pub(super) fn output(method: &Method) -> TokenStream {
 }
 
 /// An implementation of the trait for the type `ident`, in which `body` makes the body of each method. Methods with
-/// compile errors get `unreachable!()`, which is never executed.
-pub(super) fn implementation(service: &Service, ident: &Ident, body: impl Fn(&Method) -> TokenStream) -> TokenStream {
+/// compile errors get `unreachable!()`, which is never executed. `predicates` make up its `where` clause.
+pub(super) fn implementation(
+    service: &Service,
+    ident: &Ident,
+    predicates: &[TokenStream],
+    body: impl Fn(&Method) -> TokenStream,
+) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
     let methods = service.methods.iter().map(|method| {
         let cfgs = &method.cfgs;
@@ -128,12 +133,13 @@ pub(super) fn implementation(service: &Service, ident: &Ident, body: impl Fn(&Me
     });
     // The signatures of methods with errors are still `async`, as they were written.
     let async_trait = (!service.broken.is_empty()).then(|| quote! { #[#runtime::async_trait] });
+    let clause = (!predicates.is_empty()).then(|| quote! { where #(#predicates,)* });
     let quiet = super::quiet();
     quote! {
         #quiet
         #[automatically_derived]
         #async_trait
-        impl #contract for #ident {
+        impl #contract for #ident #clause {
             #(#methods)*
             #(#broken)*
         }

@@ -4,13 +4,15 @@ use proc_macro2::{Span, TokenStream};
 use quote::quote;
 use syn::Ident;
 
-use super::contract;
 use super::methods::turbofish;
+use super::{contract, supertraits};
 use crate::codegen::model::{Method, Service};
 use crate::codegen::names::mock_setter;
 
 /// The mock. It exists if the runtime has the feature `testing`. Otherwise there is a stand-in whose `new` has a bound
 /// that never holds, so that a call of it fails to compile with a hint at the feature.
+///
+/// Neither derives `Debug` or `Clone`, which would conflict with an implementation by the user.
 pub(super) fn mock(service: &Service) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let name = &service.names.service;
@@ -20,19 +22,25 @@ pub(super) fn mock(service: &Service) -> TokenStream {
     );
     let fields = service.methods.iter().map(field);
     let setters = service.methods.iter().map(|method| setter(service, method));
-    let implementation = contract::implementation(service, mock, |method| body(service, method));
+    let implementation = supertraits::for_mock(service, |predicates| {
+        contract::implementation(service, mock, predicates, |method| body(service, method))
+    });
+    let shared = shared(service);
+    let any_case = allow_any_case(service);
     let quiet = super::quiet();
     quote! {
         #runtime::codegen::if_testing! {
             #[doc = #docs]
             #quiet
             #[allow(missing_debug_implementations)]
+            #any_case
             #[derive(::core::default::Default)]
             #visibility struct #mock {
                 #(#fields,)*
             }
 
             #quiet
+            #any_case
             impl #mock {
                 /// A mock without answers.
                 #visibility fn new() -> Self {
@@ -42,6 +50,7 @@ pub(super) fn mock(service: &Service) -> TokenStream {
                 #(#setters)*
             }
 
+            #shared
             #implementation
         }
 
@@ -61,8 +70,45 @@ pub(super) fn mock(service: &Service) -> TokenStream {
                     Self
                 }
             }
+
+            #[automatically_derived]
+            impl #runtime::codegen::SharedMock for #mock {
+                fn __share(_: &Self) -> Self {
+                    Self
+                }
+            }
         }
     }
+}
+
+/// The implementation behind the runtime's `clone_mock`.
+fn shared(service: &Service) -> TokenStream {
+    let runtime = &service.runtime;
+    let mock = &service.names.mock;
+    let original = Ident::new("_original", Span::mixed_site());
+    let fields = service.methods.iter().map(|method| {
+        let cfgs = &method.cfgs;
+        let ident = method.ident();
+        quote! { #(#cfgs)* #ident: ::core::clone::Clone::clone(&#original.#ident) }
+    });
+    quote! {
+        #[automatically_derived]
+        impl #runtime::codegen::SharedMock for #mock {
+            fn __share(#original: &Self) -> Self {
+                Self { #(#fields,)* }
+            }
+        }
+    }
+}
+
+/// Allows the names that a method such as `getUser` gives its field and its setter, which would otherwise fail a crate
+/// that denies warnings. Other services get no such attribute, because their crates may forbid the lint.
+fn allow_any_case(service: &Service) -> Option<TokenStream> {
+    let is_unusual = |method: &Method| {
+        let setter = mock_setter(method.ident()).to_string();
+        setter.contains(char::is_uppercase) || setter.trim_end_matches('_').contains("__")
+    };
+    service.methods.iter().any(is_unusual).then(|| quote! { #[allow(non_snake_case)] })
 }
 
 /// The field of the mock that holds the closure for `method`, once one is set.
@@ -73,7 +119,7 @@ fn field(method: &Method) -> TokenStream {
     quote! {
         #(#cfgs)*
         #ident: ::core::option::Option<
-            ::std::boxed::Box<dyn #closure + ::core::marker::Send + ::core::marker::Sync>
+            ::std::sync::Arc<dyn #closure + ::core::marker::Send + ::core::marker::Sync>
         >
     }
 }
@@ -94,7 +140,7 @@ fn setter(service: &Service, method: &Method) -> TokenStream {
             mut self,
             answer: impl #closure + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.#ident = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.#ident = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
         }
     }

@@ -15,7 +15,7 @@ pub(super) fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     let docs = format!(" The client of [`{name}`]: it calls the methods on a server.");
     // The struct and its common methods. Only the stub of a replicated service passes further ones.
     let declaration = declaration(service, extensions, &docs, &TokenStream::new(), &TokenStream::new());
-    let implementation = contract::implementation(service, stub, |method| body(service, method));
+    let implementation = contract::implementation(service, stub, &[], |method| body(service, method));
     let quiet = super::quiet();
     quote! {
         #declaration

@@ -12,6 +12,7 @@ mod mock;
 mod parameters;
 mod raw;
 mod renamed;
+mod supertraits;
 mod typed;
 mod visibility;
 
