@@ -34,7 +34,7 @@ pub use input::{
     answer_from_items, answer_with_stream_from_items, ask_for_stream_with_items, ask_with_items, into_own_error,
     own_error,
 };
-pub use mock::SharedMock;
+pub use mock::{Either, SharedMock};
 pub use respond::encode_message;
 #[cfg(feature = "testing")]
 pub(crate) use respond::is_unencodable;
@@ -88,6 +88,9 @@ pub trait FeatureTesting {}
 /// mock is made.
 #[derive(Debug)]
 pub struct Mocks<'a>(std::marker::PhantomData<&'a ()>);
+
+/// A condition for implementations that exist only to shape an error. No type implements it.
+pub trait Never {}
 
 /// Emits its content if this crate has the feature `client`.
 #[cfg(feature = "client")]

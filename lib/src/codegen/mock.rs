@@ -1,4 +1,4 @@
-//! Copies of generated mocks.
+//! What generated mocks need: copies, and a choice between two types.
 
 /// A generated mock, or its stand-in without the feature `testing`.
 #[diagnostic::on_unimplemented(message = "`{Self}` is not the mock of a service")]
@@ -34,4 +34,21 @@ pub trait SharedMock {
 /// ```
 pub fn clone_mock<M: SharedMock>(mock: &M) -> M {
     M::__share(mock)
+}
+
+/// `Yes` if `CONDITION` holds, and otherwise `No`.
+pub type Either<const CONDITION: bool, Yes, No> = <(Yes, No) as Choice<CONDITION>>::Chosen;
+
+/// Chooses one type of a pair.
+pub trait Choice<const IS_FIRST: bool> {
+    /// The chosen type.
+    type Chosen;
+}
+
+impl<First, Second> Choice<true> for (First, Second) {
+    type Chosen = First;
+}
+
+impl<First, Second> Choice<false> for (First, Second) {
+    type Chosen = Second;
 }

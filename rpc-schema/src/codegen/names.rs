@@ -74,7 +74,8 @@ pub(super) fn unused(wish: &str, code: &impl ToTokens) -> Ident {
     format_ident!("{name}")
 }
 
-fn mentions(code: TokenStream, name: &str) -> bool {
+/// Whether `code` has the identifier `name`.
+pub(super) fn mentions(code: TokenStream, name: &str) -> bool {
     code.into_iter().any(|token| match token {
         TokenTree::Ident(ident) => ident.unraw() == name,
         TokenTree::Group(group) => mentions(group.stream(), name),

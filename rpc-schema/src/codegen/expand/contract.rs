@@ -13,19 +13,21 @@ use crate::codegen::names::{is_named, unused};
 
 /// The trait as it is written, without `#[rpc]`.
 pub(super) fn contract(service: &Service) -> TokenStream {
-    let Service { attributes, visibility, ident, supertraits, broken, runtime, .. } = service;
-    let methods = service.methods.iter().map(|method| trait_method(service, method));
+    let Service { attributes, visibility, ident, broken, runtime, .. } = service;
+    let methods: Vec<_> = service.methods.iter().map(|method| trait_method(service, method)).collect();
     // Methods with errors can have any signature, which `async_trait` handles. It ignores the others, because they are
     // no longer `async`.
     let async_trait = (!broken.is_empty()).then(|| quote! { #[#runtime::async_trait] });
-    quote! {
-        #(#attributes)*
-        #async_trait
-        #visibility trait #ident: #supertraits {
-            #(#methods)*
-            #(#broken)*
+    super::supertraits::for_trait(service, |supertraits| {
+        quote! {
+            #(#attributes)*
+            #async_trait
+            #visibility trait #ident: #supertraits {
+                #(#methods)*
+                #(#broken)*
+            }
         }
-    }
+    })
 }
 
 /// A method as the trait declares it: it returns a boxed future, and keeps any default body.

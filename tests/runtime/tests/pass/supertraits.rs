@@ -77,3 +77,54 @@ async fn a_supertrait_can_depend_on_the_service() {
     let stub = OrdersStub::new(client(OrdersServer::from_arc(mock))).into_shared();
     assert_eq!(stub.open().await, Ok(2));
 }
+
+pub(crate) trait Named {
+    fn name(&self) -> &'static str;
+}
+
+/// A supertrait that is implemented by hand, beside one that the mock lacks.
+#[traitwire::service]
+pub(crate) trait Stock: Named + Debug + Send + Sync {
+    async fn count(&self) -> RpcResult<u64>;
+}
+
+impl Named for StockStub {
+    fn name(&self) -> &'static str {
+        "stub"
+    }
+}
+
+impl Named for StockMock {
+    fn name(&self) -> &'static str {
+        "mock"
+    }
+}
+
+#[tokio::test]
+async fn a_supertrait_can_be_implemented_by_hand() {
+    let server = UsersServer::new(UsersMock::new().on_count(|| Ok(7)));
+    let stock: Arc<dyn Stock> = Arc::new(StockStub::new(client(server)));
+    assert_eq!((stock.name(), stock.count().await), ("stub", Ok(7)));
+}
+
+/// A service that no other crate can implement.
+#[allow(private_bounds)]
+#[traitwire::service]
+pub(crate) trait Closed: Sealed + Send + Sync {
+    async fn count(&self) -> RpcResult<u64>;
+}
+
+trait Sealed {}
+
+impl<T: ?Sized> Sealed for T {}
+
+#[allow(dead_code)]
+trait Handles<T: Events> {}
+
+impl<T: Events> Handles<T> for T {}
+
+/// A supertrait that requires the service of its argument.
+#[traitwire::service]
+trait Events: Handles<Self> + Sized + Send + Sync {
+    async fn count(&self) -> RpcResult<u64>;
+}
