@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Code;
+use crate::{Code, doc_comment};
 
 /// A function that returns the schema of a type, such as [`schema_of::<T>`](schema_of).
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
@@ -153,6 +153,12 @@ pub enum Compat {
 }
 
 impl ServiceDescriptor {
+    /// The doc comment as callers read it, without rustdoc's own syntax.
+    #[doc(hidden)]
+    pub fn description(&self) -> String {
+        doc_comment::description(self.docs)
+    }
+
     /// The method with the wire name or alias `name`.
     pub fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
         self.methods.iter().copied().find(|method| method.answers_to(name))
@@ -160,6 +166,12 @@ impl ServiceDescriptor {
 }
 
 impl MethodDescriptor {
+    /// The doc comment as callers read it, without rustdoc's own syntax.
+    #[doc(hidden)]
+    pub fn description(&self) -> String {
+        doc_comment::description(self.docs)
+    }
+
     /// Whether `name` is this method's wire name or one of its aliases.
     pub fn answers_to(&self, name: &str) -> bool {
         self.name == name || self.aliases.contains(&name)

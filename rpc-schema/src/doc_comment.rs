@@ -1,4 +1,9 @@
-//! The beginning of a doc comment, for lists and titles. Where the author has wrapped the lines makes no difference.
+//! Doc comments as callers read them: the whole [`description`], and its beginning for lists and titles. Where the
+//! author has wrapped the lines makes no difference.
+
+mod rustdoc;
+
+pub use rustdoc::description;
 
 /// Words whose full stop ends no sentence. Those of single letters, such as "e.g.", need no entry.
 const ABBREVIATIONS: [&str; 13] =

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use crate::doc_comment::description;
 use crate::schema::DEFINITIONS;
 
 /// Schemas as JSON, by name. References to them read `#/$defs/Name`.
@@ -87,6 +88,16 @@ pub(crate) fn with_references(mut schema: Value, rewrite: &dyn Fn(&str) -> Strin
         *part = with_references(part.take(), rewrite);
     }
     schema
+}
+
+/// Removes rustdoc's own syntax from the titles and descriptions in `schema`, which schemars copies from doc comments.
+pub(crate) fn rewrite_docs(schema: &mut Value) {
+    for keyword in ["title", "description"] {
+        if let Some(Value::String(docs)) = schema.get_mut(keyword) {
+            *docs = description(docs);
+        }
+    }
+    subschemas_mut(schema).into_iter().for_each(rewrite_docs);
 }
 
 /// The names of the definitions that `schemas` need, directly or through others.

@@ -110,7 +110,7 @@ fn similar_name<'a>(catalogue: &'a Catalogue, name: &str) -> Option<&'a str> {
 fn show_service(catalogue: &Catalogue, service: &ServiceDescriptor) -> String {
     let mut text = heading(service);
     if !service.docs.is_empty() {
-        text += &format!("\n{}\n", service.docs);
+        text += &format!("\n{}\n", service.description());
     }
     if let Some(state) = catalogue.show_state(service) {
         text += &format!("\n{state}");
@@ -141,7 +141,8 @@ fn heading(service: &ServiceDescriptor) -> String {
 fn method_lines(service: &ServiceDescriptor) -> String {
     let mut text = String::new();
     for method in service.methods {
-        text += &format!("  {:<24} {:<10} {}\n", method.name, method.idempotency.as_str(), summary(method.docs));
+        text +=
+            &format!("  {:<24} {:<10} {}\n", method.name, method.idempotency.as_str(), summary(&method.description()));
     }
     text
 }

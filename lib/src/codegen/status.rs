@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::marker::PhantomData;
 
 use traitwire_schema::Code;
+use traitwire_schema::doc_comment::description;
 
 use crate::error::{RpcError, ServiceError};
 
@@ -106,6 +107,6 @@ pub trait NoText {
 
 impl<E> NoText for &Shown<'_, E> {
     fn text(&self, docs: &str) -> String {
-        docs.to_owned()
+        description(docs)
     }
 }

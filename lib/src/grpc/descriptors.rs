@@ -37,7 +37,8 @@ pub(crate) fn file(package: &Package) -> FileDescriptorProto {
     let mut comments = Comments::default();
     // A table describes one service.
     for table in &package.tables {
-        let method_docs = table.methods.iter().map(|method| method.descriptor.docs);
+        let method_docs: Vec<_> = table.methods.iter().map(|method| method.descriptor.description()).collect();
+        let method_docs = method_docs.iter().map(String::as_str);
         comments.add_with_members(FILE_SERVICES, file.service.len(), &table.docs(), method_docs);
         file.service.push(service(table));
     }

@@ -87,7 +87,7 @@ impl<R: Replicated> Replica<R> {
     /// `first` returns the state with which a new cluster begins.
     pub fn program(first: impl Fn() -> R::State + 'static) -> Program<R> {
         let services = R::services();
-        let about = services.first().map(|service| first_paragraph(service.docs)).unwrap_or_default();
+        let about = services.first().map(|service| first_paragraph(&service.description())).unwrap_or_default();
         // The names of these types reveal the crates of the application, whose lines belong in the log.
         let types = [std::any::type_name::<R>(), std::any::type_name_of_val(&first)];
         let crates = types.into_iter().flat_map(super::logging::crates_in).collect();

@@ -13,7 +13,7 @@ use schemars::generate::{Contract, SchemaSettings};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value};
 
-use crate::references::with_references;
+use crate::references::{rewrite_docs, with_references};
 use crate::schema::DEFINITIONS;
 use crate::{MethodDescriptor, SchemaOf, ServiceDescriptor};
 
@@ -137,7 +137,9 @@ impl Derived {
     /// index of that entry. The entries of this message begin at `first`, and both contracts share them.
     fn add(&mut self, index: usize, root: &Root, contract: usize, first: usize) -> Value {
         // `run` calls schemars, and `real_names` undoes the numbers that it adds to duplicate names.
-        let (schema, definitions) = run(root, &CONTRACTS[contract], &[]);
+        let (mut schema, mut definitions) = run(root, &CONTRACTS[contract], &[]);
+        rewrite_docs(&mut schema);
+        definitions.values_mut().for_each(rewrite_docs);
         let real_names = real_names(root, &CONTRACTS[contract], &definitions);
         // The index of each occurrence, by the name that the generator of this message has given the type.
         let mut occurrences: BTreeMap<String, usize> = BTreeMap::new();

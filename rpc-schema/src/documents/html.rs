@@ -175,7 +175,7 @@ impl Catalogue {
              <div class=\"prose\">{docs}</div>\n{methods}{state}</section>\n",
             state = StateTypes::new(service).map(|state| state_article(&name, &state)).unwrap_or_default(),
             badges = badges(&service_badges),
-            docs = prose(service.docs) + &http_note(service).map(|note| prose(&note)).unwrap_or_default(),
+            docs = prose(&service.description()) + &http_note(service).map(|note| prose(&note)).unwrap_or_default(),
         )
     }
 

@@ -24,7 +24,7 @@ impl Catalogue {
         json!({
             "name": service.name,
             "prefix": service.prefix,
-            "docs": service.docs,
+            "docs": service.description(),
             "compat": service.compat.as_str(),
             "internal": service.is_internal,
             "fingerprint": format!("{:016x}", service.fingerprint),
@@ -40,7 +40,7 @@ impl Catalogue {
         let mut described = json!({
             "name": method.name,
             "aliases": method.aliases,
-            "docs": method.docs,
+            "docs": method.description(),
             "deprecated": method.deprecated,
             "idempotency": method.idempotency.as_str(),
             "timeout_ms": method.timeout_ms,

@@ -30,7 +30,7 @@ impl Catalogue {
             for method in service.methods {
                 let link = format!("[`{0}`](#{1})", method.name, method_anchor(method.name));
                 let name = self.service_name(service);
-                page.line(&format!("| {link} | {name} | {} |", cell(&summary(method.docs))));
+                page.line(&format!("| {link} | {name} | {} |", cell(&summary(&method.description()))));
             }
         }
         for service in self.services() {
@@ -58,8 +58,8 @@ impl Catalogue {
         if service.is_internal {
             page.line("\nInternal: only other parts of the same system call this service.");
         }
-        if !service.docs.is_empty() {
-            page.line(&format!("\n{}", prose(service.docs)));
+        if !service.description().is_empty() {
+            page.line(&format!("\n{}", prose(&service.description())));
         }
         if let Some(note) = keys::http_note(service) {
             page.line(&format!("\n{note}"));
@@ -75,8 +75,8 @@ impl Catalogue {
             page.line(&format!("\n<a id=\"{}\"></a>\n\n### `{}`", method_anchor(method.name), method.name));
             // The first badge is the name of the service, which is the heading above.
             page.line(&format!("\n{}.", badge_list(service, method)[1..].join(" · ")));
-            if !method.docs.is_empty() {
-                page.line(&format!("\n{}", prose(method.docs)));
+            if !method.description().is_empty() {
+                page.line(&format!("\n{}", prose(&method.description())));
             }
             self.markdown_message(self.arguments_title(method), &messages.arguments, page);
             self.markdown_message(reply_title(method), &messages.reply, page);

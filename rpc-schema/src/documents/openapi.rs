@@ -131,7 +131,7 @@ impl Catalogue {
         if keep_seconds.is_some() {
             responses["200"]["headers"] = keys::reply_headers();
         }
-        let docs = (!method.docs.is_empty()).then_some(method.docs);
+        let docs = Some(method.description()).filter(|docs| !docs.is_empty());
         without_nulls(json!({
             "operationId": method.name,
             "tags": [self.service_name(service)],
@@ -276,7 +276,7 @@ impl Catalogue {
 fn tag(name: &str, service: &ServiceDescriptor) -> Value {
     without_nulls(json!({
         "name": name,
-        "description": (!service.docs.is_empty()).then_some(service.docs),
+        "description": Some(service.description()).filter(|docs| !docs.is_empty()),
         "x-compat": service.compat.as_str(),
         "x-internal": service.is_internal.then_some(true),
         "x-reserved": (!service.reserved.is_empty()).then_some(service.reserved),

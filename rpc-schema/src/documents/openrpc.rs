@@ -62,12 +62,12 @@ impl Catalogue {
     fn openrpc_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor) -> Value {
         let messages = self.messages(method);
         let parameters = self.openrpc_parameters(&messages.arguments);
-        let docs = (!method.docs.is_empty()).then_some(method.docs);
+        let docs = Some(method.description()).filter(|docs| !docs.is_empty());
         let errors = ERRORS.map(|(name, ..)| json!({ "$ref": format!("#/components/errors/{name}") }));
         without_nulls(json!({
             "name": method.name,
             "tags": [{ "name": self.service_name(service) }],
-            "summary": docs.map(summary),
+            "summary": docs.as_deref().map(summary),
             "description": docs,
             "paramStructure": parameters.structure,
             "params": parameters.list,

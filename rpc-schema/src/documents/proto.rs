@@ -61,9 +61,9 @@ impl Catalogue {
         let services = self.services().iter().map(|service| {
             let internal = if service.is_internal { INTERNAL_DOCS } else { "" };
             let idempotency_note = super::keys::proto_note(service).unwrap_or_default();
-            ((service.name, service.prefix), [service.docs.to_owned(), internal.to_owned(), idempotency_note])
+            ((service.name, service.prefix), [service.description(), internal.to_owned(), idempotency_note])
         });
-        let methods = self.methods().map(|(_, method)| (method.name, method.docs));
+        let methods = self.methods().map(|(_, method)| (method.name, method.description()));
         files(&contract, self.field_numbers(), &Docs { services: services.collect(), methods: methods.collect() })
     }
 
@@ -91,7 +91,7 @@ struct Docs<'a> {
     /// The paragraphs of each service's comment, by its name and its prefix.
     services: BTreeMap<(&'a str, &'a str), [String; 3]>,
     /// By the names on the wire.
-    methods: BTreeMap<&'a str, &'a str>,
+    methods: BTreeMap<&'a str, String>,
 }
 
 /// A service with all its messages.
@@ -206,7 +206,7 @@ impl<'a> Package<'a> {
             if at > 0 {
                 text.line("");
             }
-            method.text(docs.methods.get(method.contract.name.as_str()).copied().unwrap_or_default(), text);
+            method.text(docs.methods.get(method.contract.name.as_str()).map_or("", String::as_str), text);
         }
         text.line("}");
     }

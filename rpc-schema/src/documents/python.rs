@@ -126,7 +126,7 @@ impl Service {
     }
 
     fn declaration(&self, mode: Mode) -> String {
-        let mut docs = self.descriptor.docs.to_owned();
+        let mut docs = self.descriptor.description();
         if self.descriptor.is_internal {
             docs += "\n\nInternal: only other parts of the same system call this service.";
         }

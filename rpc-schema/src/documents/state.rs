@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::outline::Outline;
 use crate::ServiceDescriptor;
+use crate::references::rewrite_docs;
 use crate::schema::{Definitions, ROOT, Schema};
 
 /// The schema of a state, and of its types. They stay apart from those of the messages, so that adding `state` to a
@@ -23,6 +24,7 @@ impl StateTypes {
         if let Some(keywords) = document.as_object_mut() {
             keywords.insert("$defs".to_owned(), json!(generator.take_definitions(false)));
         }
+        rewrite_docs(&mut document);
         Some(Self(Schema::parse_document(&document)))
     }
 

@@ -23,9 +23,9 @@ impl Catalogue {
         let mut text = Text::default();
         text.line(&self.signature(method));
         text.indented(&badge_list(service, method).join(" | "));
-        if !method.docs.is_empty() {
+        if !method.description().is_empty() {
             text.blank();
-            for line in method.docs.lines() {
+            for line in method.description().lines() {
                 text.line(line);
             }
         }

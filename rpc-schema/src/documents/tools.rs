@@ -21,7 +21,7 @@ pub struct Tool {
     pub name: String,
     pub method: &'static MethodDescriptor,
     /// The doc comment of its service.
-    pub service_docs: &'static str,
+    pub service_docs: String,
     /// Whether the method's message is the argument [`Tool::VALUE`].
     pub wraps_arguments: bool,
     /// Whether the method's reply is the field `result`.
@@ -91,7 +91,7 @@ impl Catalogue {
         let deprecated = method.deprecated.map(|reason| format!("\n\nDeprecated: {reason}")).unwrap_or_default();
         let definition = json!({
             "name": name,
-            "description": format!("{}{deprecated}", method.docs),
+            "description": format!("{}{deprecated}", method.description()),
             "inputSchema": input,
             "outputSchema": output,
             "annotations": {
@@ -102,7 +102,7 @@ impl Catalogue {
         Tool {
             name: name.clone(),
             method,
-            service_docs: service.docs,
+            service_docs: service.description(),
             wraps_arguments,
             wraps_reply,
             takes_key,

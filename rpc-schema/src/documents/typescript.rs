@@ -88,7 +88,7 @@ impl Catalogue {
         let mut declarations = String::new();
         let mut assignments = String::new();
         for ((service, class), field) in services.iter().zip(self.service_fields()) {
-            let docs: Vec<String> = service.docs.lines().map(str::to_owned).collect();
+            let docs: Vec<String> = service.description().lines().map(str::to_owned).collect();
             declarations.push_str(&format!("{}  readonly {field}: {class};\n", comment_lines(&docs, "  ")));
             assignments.push_str(&format!("    this.{field} = new {class}(transport);\n"));
         }
@@ -103,7 +103,7 @@ impl Catalogue {
 
     /// The class of a service. `types` has the TypeScript name of each type document.
     fn typescript_service(&self, service: &ServiceDescriptor, class: &str, types: &BTreeMap<&str, String>) -> String {
-        let mut docs: Vec<String> = service.docs.lines().map(str::to_owned).collect();
+        let mut docs: Vec<String> = service.description().lines().map(str::to_owned).collect();
         if service.is_internal {
             docs.push("Internal: only other parts of the same system call this service.".to_owned());
         }
@@ -128,7 +128,7 @@ impl Catalogue {
         let messages = self.messages(method);
         let arguments = &types[messages.arguments.document.as_str()];
         let reply = &types[messages.reply.document.as_str()];
-        let mut docs: Vec<String> = method.docs.lines().map(str::to_owned).collect();
+        let mut docs: Vec<String> = method.description().lines().map(str::to_owned).collect();
         if !docs.is_empty() {
             docs.push(String::new());
         }

@@ -6,6 +6,7 @@ mod common;
 mod arguments;
 mod catalogue;
 mod check;
+mod descriptions;
 mod diff;
 mod documents;
 mod examples;

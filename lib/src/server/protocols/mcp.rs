@@ -145,7 +145,7 @@ fn to_tool(call: Call, tool: &Tool) -> Call {
 /// The result of any request but `tools/call`, for a caller that may see `tools`. `is_stateless` says whether it speaks
 /// the revision without the `initialize` handshake.
 fn describe(state: &ServerState, request: &Request<'_>, tools: &[&Tool], is_stateless: bool) -> Result<Value, Failure> {
-    let mut services: Vec<_> = tools.iter().map(|tool| tool.service_docs).filter(|docs| !docs.is_empty()).collect();
+    let mut services: Vec<_> = tools.iter().map(|tool| &*tool.service_docs).filter(|docs| !docs.is_empty()).collect();
     // The tools of one service are adjacent, so this leaves the docs of each service once.
     services.dedup();
     let instructions = services.join("\n\n");

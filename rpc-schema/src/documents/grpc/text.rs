@@ -42,7 +42,7 @@ impl Package {
             let request = message(method.request, method.takes_stream);
             let declared = format!("{}({request})", method.names[0]);
             let declared = format!("{declared} returns ({})", message(method.response, descriptor.is_stream()));
-            let docs = [descriptor.docs, &error.unwrap_or_default()];
+            let docs = [&*descriptor.description(), &error.unwrap_or_default()];
             text.method(&declared, &docs, descriptor.idempotency, descriptor.deprecated);
         }
         text.line("}");
@@ -114,7 +114,7 @@ impl Table {
     /// The comment of the service.
     pub fn docs(&self) -> String {
         let note = keys::proto_note(self.service).unwrap_or_default();
-        format!("{}\n\n{note}", self.service.docs.trim()).trim().to_owned()
+        format!("{}\n\n{note}", self.service.description().trim()).trim().to_owned()
     }
 }
 

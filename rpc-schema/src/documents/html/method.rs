@@ -31,7 +31,7 @@ impl Catalogue {
             .deprecated
             .map(|reason| format!("<p class=\"warning\"><strong>Deprecated:</strong> {}</p>", inline(reason)));
         // The filter finds what a folded method shows, which is its first paragraph.
-        let search = format!("{} {} {}", method.name, method.aliases.join(" "), first_paragraph(method.docs));
+        let search = format!("{} {} {}", method.name, method.aliases.join(" "), first_paragraph(&method.description()));
         // People should not call internal methods: a vote for a new term, for example, deposes a leader.
         let how_to_call = if service.is_internal { String::new() } else { self.how_to_call(method, samples) };
         format!(
@@ -46,7 +46,7 @@ impl Catalogue {
             data = self.data_for_script(service, method),
             badges = badges(&self.method_badges(service, method)),
             deprecated = deprecated.unwrap_or_default(),
-            docs = prose(method.docs),
+            docs = prose(&method.description()),
             grpc = table.and_then(|table| grpc_name(table, method)).unwrap_or_default(),
             arguments = self.html_message("arguments", self.arguments_title(method), &messages.arguments),
             reply = self.html_message("reply", reply_title(method), &messages.reply),

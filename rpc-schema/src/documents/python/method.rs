@@ -215,7 +215,7 @@ impl Method {
     }
 
     fn docs(&self) -> String {
-        let mut docs = self.descriptor.docs.to_owned();
+        let mut docs = self.descriptor.description();
         if let Some(reason) = self.descriptor.deprecated {
             docs += &format!("\n\nDeprecated: {reason}");
         }

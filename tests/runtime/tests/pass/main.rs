@@ -6,6 +6,7 @@
 mod conditional;
 mod defaults;
 mod descriptor;
+mod errors;
 mod generic;
 mod hygiene;
 mod mock;
