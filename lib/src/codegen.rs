@@ -21,7 +21,9 @@ pub use traitwire_schema::{
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};
-pub use crate::json::decode::{UnknownFields, check_version, only_field, usual_form, variants, variants_in};
+pub use crate::json::decode::{
+    UnknownFields, blames_usual_form, check_version, only_field, usual_form, variants, variants_in,
+};
 pub use crate::json::text;
 pub use crate::json::verbatim::Verbatim;
 pub use crate::layer::wrapped::WrappedLayers;

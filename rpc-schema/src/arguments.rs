@@ -77,6 +77,26 @@ impl ArgumentRules {
         variants::in_value(&self.0[ROOT], &self.0, arguments)
     }
 
+    /// Whether `{"name": ..}` can only be meant as a parameter around the arguments: they can be something other than
+    /// an object, and no object among them has such a field.
+    #[doc(hidden)]
+    pub fn is_wrapped_by(&self, name: &str) -> bool {
+        // The schema, and those that it is made of. Each is added once, so a cycle of references ends.
+        let mut forms = self.0[ROOT].parts(&self.0);
+        let mut next = 0;
+        while let Some(form) = forms.get(next).copied() {
+            let alternatives = form.alternatives.iter().flat_map(|alternatives| &alternatives.schemas);
+            for part in alternatives.flat_map(|alternative| alternative.parts(&self.0)) {
+                if !forms.iter().any(|known| std::ptr::eq(*known, part)) {
+                    forms.push(part);
+                }
+            }
+            next += 1;
+        }
+        let can_be_plain = forms.iter().any(|form| form.types.iter().any(|ty| *ty != Type::Object));
+        can_be_plain && !forms.iter().any(|form| form.object.is_open() || form.object.property(name).is_some())
+    }
+
     /// Whether the field `list` is a list of objects with the field `name`.
     pub fn items_have(&self, list: &str, name: &str) -> bool {
         let items = self.field(&self.0[ROOT], list).and_then(|list| list.array.items.as_deref());

@@ -149,14 +149,9 @@ pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
         Ok(arguments) => return Ok(arguments),
         Err(error) => error,
     };
-    // Some callers write arguments in another form, such as `null` for `{}`. If the usual form fails too, the caller
-    // gets the error about what it has sent.
-    if let Some(usual) = decode::usual_form(method, M::PARAMETER, json)
-        && let Ok(arguments) = read(usual)
-    {
-        return Ok(arguments);
-    }
-    Err(error)
+    // Some callers write arguments in another form, such as `null` for `{}`.
+    let Some(usual) = decode::usual_form(method, M::PARAMETER, json) else { return Err(error) };
+    read(usual).map_err(|second| if decode::blames_usual_form(method, M::PARAMETER) { second } else { error })
 }
 
 /// Refuses arguments that the options `unknown_fields` and `validate` forbid. The search for unknown fields decodes

@@ -70,6 +70,15 @@ pub fn usual_form<'a>(method: &MethodDescriptor, parameter: Option<&str>, json: 
     if name == parameter && !value.starts_with('{') { Some(value) } else { None }
 }
 
+/// Whether the caller gets the error about the [`usual_form`], if that is refused too.
+///
+/// For `get(id: UserId)` and `{"id":"nope"}`, the mistake is in the id, and not that it has a name. But if the message
+/// is a struct, the caller has meant the object as that struct, and gets the error about what it has sent.
+#[cold]
+pub fn blames_usual_form(method: &'static MethodDescriptor, parameter: Option<&str>) -> bool {
+    parameter.is_some_and(|name| rules(method).schema.is_wrapped_by(name))
+}
+
 /// The name and the text of an object's only field.
 ///
 /// # Errors

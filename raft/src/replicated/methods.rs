@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use traitwire::codegen::{check_version, text, unknown_method, usual_form, variants, variants_in};
+use traitwire::codegen::{blames_usual_form, check_version, text, unknown_method, usual_form, variants, variants_in};
 use traitwire::{Bytes, MethodDescriptor, RpcError, RpcResult, ServiceDescriptor};
 use traitwire_raft_client::client::command_id::CommandId;
 use traitwire_raft_client::replicated::call::LoggedCall;
@@ -51,15 +51,18 @@ impl Methods {
     }
 
     /// Checks the arguments of a call, and returns them in the form that every release reads from a log.
-    pub(super) fn checked(&self, method: &MethodDescriptor, arguments: Bytes) -> RpcResult<Bytes> {
+    pub(super) fn checked(&self, method: &'static MethodDescriptor, arguments: Bytes) -> RpcResult<Bytes> {
         // A command id is meant for a local server, and belongs neither in a log nor in the hash of a call.
         let arguments = CommandId::remove(arguments);
         let json = text(&arguments)?;
         let Err(error) = (self.check)(method.name, json) else { return Ok(arguments) };
         // A caller may have used another accepted form, such as `null` for a method without parameters.
-        match usual_form(method, (self.parameter)(method.name), json) {
-            Some(usual) if (self.check)(method.name, usual).is_ok() => Ok(Bytes::copy_from_slice(usual.as_bytes())),
-            Some(_) | None => Err(error),
+        let parameter = (self.parameter)(method.name);
+        let Some(usual) = usual_form(method, parameter, json) else { return Err(error) };
+        match (self.check)(method.name, usual) {
+            Ok(()) => Ok(Bytes::copy_from_slice(usual.as_bytes())),
+            Err(second) if blames_usual_form(method, parameter) => Err(second),
+            Err(_) => Err(error),
         }
     }
 

@@ -76,3 +76,50 @@ fn the_descriptor_knows_them_and_so_does_the_schema() {
     assert_eq!(schema.get("required"), Some(&json!(["width", "height"])));
     assert_eq!(schema.get("description"), Some(&json!("The arguments of `shapes.area`.")));
 }
+
+#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct Host(std::net::Ipv4Addr);
+
+#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+pub(crate) enum Colour {
+    Red,
+    Grey { percent: u8 },
+}
+
+#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Lookup {
+    All,
+    Id(u64),
+}
+
+#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct Query {
+    id: u64,
+}
+
+#[traitwire::service]
+pub(crate) trait Hosts: Send + Sync {
+    async fn ping(&self, host: Host) -> RpcResult<()>;
+    async fn paint(&self, colour: Colour) -> RpcResult<()>;
+    async fn find(&self, id: Lookup) -> RpcResult<()>;
+    async fn query(&self, id: Query) -> RpcResult<()>;
+    async fn search(&self, args: Query) -> RpcResult<()>;
+}
+
+#[tokio::test]
+async fn a_bad_value_under_the_name_of_its_parameter_gets_the_error_about_the_value() {
+    let server = HostsServer::new(HostsMock::new());
+    for (method, arguments, expected) in [
+        ("ping", r#"{"host":"nope"}"#, "invalid IPv4 address syntax"),
+        ("ping", r#"{"hots":"nope"}"#, "invalid type: map"),
+        ("paint", r#"{"colour":"nope"}"#, "unknown variant `nope`"),
+        // These objects are the messages themselves.
+        ("find", r#"{"id":"nope"}"#, "`id` does not fit"),
+        ("query", r#"{"id":"nope"}"#, "`id` does not fit"),
+        ("search", r#"{"args":7}"#, "missing field `id`"),
+    ] {
+        let error = dispatch(&server, method, arguments).await;
+        assert!(error.contains(expected), "{method} {arguments}: {error}");
+    }
+}

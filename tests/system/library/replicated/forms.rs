@@ -107,6 +107,8 @@ async fn assert_all_forms_work(url: &str) {
     for body in ["null", "{}", r#"{"bye":7}"#, r#"{"by":7,"x":1}"#, r#"{"by":{"by":7}}"#, r#"{"by":7}7"#] {
         assert_eq!(post("add", body).await.0, 400, "{body}");
     }
+    let (_, bad_amount) = post("add", r#"{"by":"nope"}"#).await;
+    assert!(bad_amount.contains("invalid type: string"), "{bad_amount}");
     assert_eq!(post("reset", "7").await.0, 400);
     let (_, untyped) = post("refuse", "true").await;
     assert!(untyped.contains(&format!(r#""most":{}"#, u128::MAX - 1)), "{untyped}");
