@@ -21,6 +21,7 @@ pub use traitwire_schema::{
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};
+pub use crate::error::internal::log_and_hide;
 pub use crate::json::decode::{
     UnknownFields, blames_usual_form, check_version, only_field, usual_form, variants, variants_in,
 };
@@ -41,7 +42,10 @@ pub use respond::encode_message;
 #[cfg(feature = "testing")]
 pub(crate) use respond::is_unencodable;
 pub use result_alias::{PlainReply, Reply};
-pub use status::{HasCodes, HasStatus, HasText, NoCodes, NoStatus, NoText, Probe, Shown, Status};
+pub use status::{
+    HasCodes, HasStatus, HasText, LogsCauses, LogsDebug, LogsDisplay, LogsDocs, NoCodes, NoStatus, NoText, Probe,
+    Shown, Status,
+};
 pub use streams::{
     Position, Streams, answer_with_items, answer_with_stream, answer_with_stream_typed, ask_for_stream,
     ask_for_stream_typed, last_position, position_of, set_position,

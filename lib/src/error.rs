@@ -2,7 +2,7 @@
 
 pub(crate) mod embedded;
 pub(crate) mod handshake;
-mod internal;
+pub(crate) mod internal;
 mod origin;
 mod service_error;
 mod wire;

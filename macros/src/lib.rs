@@ -22,7 +22,8 @@ pub fn service(attribute: TokenStream, item: TokenStream) -> TokenStream {
 }
 
 #[cfg_attr(not(doctest), doc = include_str!("service_error.md"))]
-#[proc_macro_derive(ServiceError, attributes(rpc))]
+// `hidden` needs `#[serde(skip)]`, also on a type that derives nothing of serde.
+#[proc_macro_derive(ServiceError, attributes(rpc, serde))]
 pub fn service_error(item: TokenStream) -> TokenStream {
     traitwire_schema::codegen::derive_service_error(item.into()).into()
 }

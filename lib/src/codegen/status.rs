@@ -6,13 +6,15 @@
 //! `&&Probe`. So `(&Probe::<E>::new()).status()` is [`HasStatus::status`] if `E` converts into an [`RpcError`], and
 //! [`NoStatus::status`] otherwise.
 
-use std::fmt::Display;
+use std::error::Error;
+use std::fmt::{Debug, Display};
 use std::marker::PhantomData;
 
 use traitwire_schema::Code;
 use traitwire_schema::doc_comment::description;
 
 use crate::error::{RpcError, ServiceError};
+use crate::log::with_causes;
 
 /// Converts a typed error into an [`RpcError`]; `None` if its type has no such conversion.
 pub type Status<E> = fn(E) -> Option<RpcError>;
@@ -107,6 +109,54 @@ pub trait NoText {
 
 impl<E> NoText for &Shown<'_, E> {
     fn text(&self, docs: &str) -> String {
+        description(docs)
+    }
+}
+
+/// What the log says about a hidden variant of a type that implements `Error`.
+pub trait LogsCauses {
+    /// Its text and those of its causes.
+    fn logged_text(&self, docs: &str) -> String;
+}
+
+impl<E: Error> LogsCauses for &&&Shown<'_, E> {
+    fn logged_text(&self, _docs: &str) -> String {
+        with_causes(self.0)
+    }
+}
+
+/// The same for other types that implement `Display`.
+pub trait LogsDisplay {
+    /// Its text.
+    fn logged_text(&self, docs: &str) -> String;
+}
+
+impl<E: Display> LogsDisplay for &&Shown<'_, E> {
+    fn logged_text(&self, _docs: &str) -> String {
+        self.0.to_string()
+    }
+}
+
+/// The same for other types that implement `Debug`.
+pub trait LogsDebug {
+    /// The variant with its data.
+    fn logged_text(&self, docs: &str) -> String;
+}
+
+impl<E: Debug> LogsDebug for &Shown<'_, E> {
+    fn logged_text(&self, _docs: &str) -> String {
+        format!("{:?}", self.0)
+    }
+}
+
+/// The same for all other types.
+pub trait LogsDocs {
+    /// The doc comment, or the name in words.
+    fn logged_text(&self, docs: &str) -> String;
+}
+
+impl<E> LogsDocs for Shown<'_, E> {
+    fn logged_text(&self, docs: &str) -> String {
         description(docs)
     }
 }

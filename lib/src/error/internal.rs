@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use super::{RpcError, RpcResult};
+use super::{Code, RpcError, RpcResult};
 use crate::log::{LogThrottle, brief, with_causes};
 
 /// How often such errors are logged. Callers may be able to cause any number of them.
@@ -55,10 +55,17 @@ impl From<io::Error> for RpcError {
 /// Logs an error, and returns one for the caller that lacks its text.
 #[cold]
 fn hide(error: &(dyn Error + 'static)) -> RpcError {
+    let hidden = log_and_hide(Code::Internal, || with_causes(error));
+    if error.downcast_ref().is_some_and(tokio::task::JoinError::is_panic) { hidden.for_panic() } else { hidden }
+}
+
+/// Logs `text`, and returns an error with `code` whose message says nothing about it.
+#[cold]
+pub fn log_and_hide(code: Code, text: impl FnOnce() -> String) -> RpcError {
+    // A static in a generic function exists once, so all hidden errors share this limit.
     static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
     if let Some(suppressed) = THROTTLE.permit() {
-        tracing::error!(suppressed, "a call failed: {}", brief(with_causes(error)));
+        tracing::error!(suppressed, "a call failed: {}", brief(text()));
     }
-    let hidden = RpcError::internal("an internal error; see the server's log");
-    if error.downcast_ref().is_some_and(tokio::task::JoinError::is_panic) { hidden.for_panic() } else { hidden }
+    RpcError::new(code, "an internal error; see the server's log")
 }

@@ -6,7 +6,8 @@ use super::{Code, RpcError};
 /// the request may have taken effect.
 ///
 /// The code also determines the HTTP status and retry behaviour. Implement the trait with the derive of the same name.
-/// The message is the error's `Display` text or, if it has none, the doc comment of the variant:
+/// The message is the error's `Display` text or, if it has none, the doc comment of the variant. A variant with the
+/// option `hidden` sends neither, and logs its text instead.
 ///
 /// ```
 /// use schemars::JsonSchema;

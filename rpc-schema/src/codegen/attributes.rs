@@ -77,7 +77,7 @@ const METHOD_OPTIONS: &[&str] = &[
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.
-const ERROR_OPTIONS: &[&str] = &["code", "not_executed", "transparent", "crate"];
+const ERROR_OPTIONS: &[&str] = &["code", "not_executed", "hidden", "transparent", "crate"];
 /// The options of `#[rpc(..)]` on a parameter.
 const PARAMETER_OPTIONS: &[&str] = &["name", "default", "check", "field"];
 

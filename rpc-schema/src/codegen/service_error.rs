@@ -1,6 +1,6 @@
 //! The derive of `ServiceError`: what callers see of an error that has a type of its own.
 
-use proc_macro2::{Ident, TokenStream};
+use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::quote;
 use syn::{Attribute, Data, DeriveInput, Field, Fields, LitStr, Path, parse_quote};
 
@@ -34,8 +34,8 @@ struct Case<'a> {
 
 /// What callers see of a case.
 enum Shown<'a> {
-    /// This code, and whether the request was certainly not executed.
-    Code { code: Code, not_executed: bool },
+    /// This code, and whether the request was certainly not executed. If it is hidden, its text goes to the log.
+    Code { code: Code, not_executed: bool, is_hidden: bool },
     /// The `RpcError` in the only field.
     Inner(&'a Field),
 }
@@ -56,6 +56,12 @@ fn cases<'a>(item: &'a DeriveInput, diagnostics: &mut Diagnostics) -> Vec<Case<'
             }
         }
         Data::Struct(data) => {
+            if let Some(hidden) = ErrorAttributes::parse(&item.attrs, &mut Diagnostics::default()).hidden {
+                let message =
+                    "a struct is always sent: make it a variant of an enum, or call `.or_internal()` on the result";
+                diagnostics.report(hidden, message);
+                return cases;
+            }
             let shown = shown(&item.ident, &item.attrs, &data.fields, diagnostics);
             let text = text(&item.ident, &item.attrs);
             if let Some(shown) = shown {
@@ -83,6 +89,18 @@ fn shown<'a>(
 ) -> Option<Shown<'a>> {
     let before = diagnostics.count();
     let options = ErrorAttributes::parse(attributes, diagnostics);
+    if let Some(hidden) = &options.hidden {
+        if options.transparent.is_some() {
+            diagnostics.report(hidden, "`transparent` shows the error inside: replace it with `code = \"internal\"`");
+            return None;
+        }
+        if !is_skipped(attributes) {
+            let message = format_args!(
+                "serde would send the data of `{ident}`, and the schema would list it: add `#[serde(skip)]`"
+            );
+            diagnostics.report(hidden, message);
+        }
+    }
     match (options.transparent, options.code) {
         (Some(transparent), None) => match fields.iter().collect::<Vec<_>>()[..] {
             [field] => return Some(Shown::Inner(field)),
@@ -93,7 +111,11 @@ fn shown<'a>(
         }
         (None, Some(code)) => {
             let code = parse_code(&code, diagnostics)?;
-            return Some(Shown::Code { code, not_executed: options.not_executed.is_some() });
+            return Some(Shown::Code {
+                code,
+                not_executed: options.not_executed.is_some(),
+                is_hidden: options.hidden.is_some(),
+            });
         }
         (None, None) if diagnostics.count() == before => {
             let message = format_args!(
@@ -106,6 +128,13 @@ fn shown<'a>(
         (None, None) => {}
     }
     None
+}
+
+/// Whether `#[serde(skip)]` is among `attributes`, alone or beside other options.
+fn is_skipped(attributes: &[Attribute]) -> bool {
+    let of_serde = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
+    let lists = of_serde.filter_map(|attribute| attribute.meta.require_list().ok());
+    lists.flat_map(|list| list.tokens.clone()).any(|token| matches!(token, TokenTree::Ident(word) if word == "skip"))
 }
 
 fn parse_code(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<Code> {
@@ -167,9 +196,14 @@ fn runtime(attributes: &[Attribute]) -> Path {
 fn arm(runtime: &Path, case: &Case<'_>) -> TokenStream {
     let Case { path, text, .. } = case;
     match &case.shown {
-        Shown::Code { code, not_executed } => {
+        Shown::Code { code, not_executed, is_hidden } => {
             let code = variant(code);
             let promise = not_executed.then(|| quote! { .not_executed() });
+            if *is_hidden {
+                let logged = logged_text(runtime, text);
+                let error = quote! { #runtime::codegen::log_and_hide(#runtime::Code::#code, || #logged) };
+                return quote! { #path { .. } => #error #promise, };
+            }
             // At compile time, this chooses the error's `Display` if it has one, and otherwise `text`.
             let text = quote! { (&#runtime::codegen::Shown(self)).text(#text) };
             quote! { #path { .. } => #runtime::RpcError::new(#runtime::Code::#code, #text) #promise, }
@@ -177,6 +211,18 @@ fn arm(runtime: &Path, case: &Case<'_>) -> TokenStream {
         Shown::Inner(field) => {
             let member = member(field);
             quote! { #path { #member: error } => ::core::clone::Clone::clone(error), }
+        }
+    }
+}
+
+/// The expression for what the log says about a hidden case. At compile time, it chooses the first that the error has:
+/// its text with its causes, its `Display`, its `Debug`, or `text`.
+fn logged_text(runtime: &Path, text: &TokenStream) -> TokenStream {
+    quote! {
+        {
+            #[allow(unused_imports)]
+            use #runtime::codegen::{LogsCauses as _, LogsDebug as _, LogsDisplay as _, LogsDocs as _};
+            (&&&&#runtime::codegen::Shown(self)).logged_text(#text)
         }
     }
 }
@@ -231,6 +277,11 @@ mod tests {
             ("enum E { #[rpc(transparent)] A(RpcError, u8) }", "exactly one field"),
             ("enum E { #[rpc(transparent, code = \"internal\")] A(RpcError) }", "remove `code`"),
             ("enum E { #[rpc(cod = \"internal\")] A }", "did you mean `code`?"),
+            ("enum E { #[rpc(code = \"internal\", hidden)] A(u8) }", "add `#[serde(skip)]`"),
+            ("enum E { #[rpc(code = \"internal\", hidden)] #[serde(skip_serializing)] A }", "add `#[serde(skip)]`"),
+            ("enum E { #[rpc(hidden)] #[serde(skip)] A }", "callers need a code for `A`"),
+            ("enum E { #[rpc(transparent, hidden)] #[serde(skip)] A(RpcError) }", "shows the error inside"),
+            ("#[rpc(code = \"internal\", hidden)] struct E;", "a struct is always sent"),
             ("union E { a: u8 }", "an enum or a struct"),
         ] {
             let found = diagnostics(item);

@@ -13,6 +13,7 @@ use crate::codegen::diagnostics::Diagnostics;
 pub(crate) struct ErrorAttributes {
     pub(crate) code: Option<LitStr>,
     pub(crate) not_executed: Option<Ident>,
+    pub(crate) hidden: Option<Ident>,
     pub(crate) transparent: Option<Ident>,
     pub(crate) runtime: Option<Path>,
 }
@@ -31,6 +32,7 @@ impl ErrorAttributes {
                 match setting.name.to_string().as_str() {
                     "code" => options.code = setting.text(diagnostics),
                     "not_executed" => options.not_executed = setting.flag(diagnostics),
+                    "hidden" => options.hidden = setting.flag(diagnostics),
                     "transparent" => options.transparent = setting.flag(diagnostics),
                     "crate" => options.runtime = setting.text(diagnostics).and_then(|text| path(&text, diagnostics)),
                     _ => unknown(&setting.name, "rpc", ERROR_OPTIONS, diagnostics),
