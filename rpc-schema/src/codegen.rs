@@ -6,6 +6,7 @@
 //! generated code as possible, so that one mistake causes one error.
 
 mod attributes;
+mod case;
 mod cfg;
 mod diagnostics;
 mod expand;

@@ -137,7 +137,7 @@ fn screaming_snake(name: &str) -> String {
 }
 
 /// `append_entries` -> `AppendEntries`.
-fn pascal(name: &str) -> String {
+pub(super) fn pascal(name: &str) -> String {
     let mut pascal = String::new();
     for word in name.split('_') {
         let mut letters = word.chars();

@@ -121,10 +121,14 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     let owner = Owner { name: &item.ident, prefix: &attributes.prefix, style, context: context.as_ref() };
     // This also runs for a trait of an invalid shape: it removes the `#[rpc]` attributes, which the compiler would
     // report as unknown.
-    let Members { methods, mut broken, live, mut upgrade } =
+    let Members { mut methods, mut broken, live, mut upgrade } =
         parse_members(&mut item.items, owner, &mut extensions, diagnostics);
     if !has_valid_shape {
         return Parsed::TraitOnly(Box::new(item), attributes.runtime);
+    }
+    // The stream of events is added later, so its parameter has the same name in every service.
+    if let Some(case) = attributes.rename_all {
+        methods.iter_mut().for_each(|method| case.rename_parameters(method, diagnostics));
     }
     let first_free_index = item.items.len();
     // Reports a service that has only timers or an upgrade method.

@@ -299,3 +299,27 @@ fn mistakes_in_the_options_for_keys_and_files() {
     "#]]
     .assert_eq(&found.concat());
 }
+
+#[test]
+fn rename_all_reaches_timers_and_live_queries_but_not_events() {
+    let attribute = r#"replicated, events = u8, rename_all = "PascalCase""#;
+    let item = "trait Jobs {
+        #[rpc(timer)] fn expire(&mut self, job_id: u64);
+        #[rpc(live)] fn count(&self, queue_name: &str) -> u64;
+    }";
+    let service = codegen::parse(attribute.parse().unwrap(), item.parse().unwrap()).unwrap();
+    let names: Vec<_> = service.methods.iter().map(|method| method.parameters.list[0].wire_name()).collect();
+    assert_eq!(names, ["JobId", "QueueName", "QueueName", "after"]);
+}
+
+#[test]
+fn mistakes_with_rename_all() {
+    let item = "trait Kv: Send + Sync { async fn get(&self, line_2: u8, line2: u8) -> RpcResult<()>; }";
+    let found =
+        ["rename_all", r#"rename_all = "camel""#, r#"rename_all = "camelCase""#].map(|it| diagnostics(it, item));
+    expect![[r#"
+        `rename_all` must be written `rename_all = "camelCase"`
+        `rename_all` must be one of "camelCase", "PascalCase", "snake_case", "SCREAMING_SNAKE_CASE", "kebab-case", "SCREAMING-KEBAB-CASE", "lowercase", "UPPERCASE", not "camel"
+        `line_2` has the wire name `line2` too: choose another with `#[rpc(name = "..")]`
+    "#]].assert_eq(&found.concat());
+}

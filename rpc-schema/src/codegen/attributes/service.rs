@@ -8,6 +8,7 @@ use syn::{LitStr, Path, parse_quote};
 use super::versions::VersionAttributes;
 use super::{SERVICE_OPTIONS, grpc, settings, unknown};
 use crate::Compat;
+use crate::codegen::case::Case;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{ArgumentChecks, Grpc, WireName};
 use crate::codegen::names::wire_name_error;
@@ -24,6 +25,7 @@ pub(crate) struct ServiceAttributes {
     pub(crate) argument_checks: ArgumentChecks,
     pub(crate) grpc: Grpc,
     pub(crate) derives: Vec<Path>,
+    pub(crate) rename_all: Option<Case>,
 }
 
 impl ServiceAttributes {
@@ -40,6 +42,7 @@ impl ServiceAttributes {
             argument_checks: ArgumentChecks::default(),
             grpc: Grpc::default(),
             derives: Vec::new(),
+            rename_all: None,
         };
         let mut seen = BTreeSet::new();
         for setting in settings(tokens, &mut seen, diagnostics) {
@@ -70,6 +73,9 @@ impl ServiceAttributes {
                 }
                 "validate" => attributes.argument_checks.validates = setting.flag(diagnostics).is_some(),
                 "derive" => attributes.derives = setting.paths(diagnostics),
+                "rename_all" => {
+                    attributes.rename_all = setting.text(diagnostics).and_then(|text| Case::parse(&text, diagnostics))
+                }
                 "grpc" => {
                     attributes.grpc.name = setting.text(diagnostics).and_then(|text| grpc::package(text, diagnostics));
                 }
@@ -101,7 +107,8 @@ impl ServiceAttributes {
         let sets_replication = self.is_replicated || self.versions.any().is_some();
         let sets_policy =
             self.compat != Compat::Backward || self.is_internal || self.argument_checks != ArgumentChecks::default();
-        sets_names || sets_replication || sets_policy || !self.derives.is_empty()
+        let shapes_arguments = !self.derives.is_empty() || self.rename_all.is_some();
+        sets_names || sets_replication || sets_policy || shapes_arguments
     }
 }
 

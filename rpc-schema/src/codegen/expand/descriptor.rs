@@ -228,9 +228,9 @@ fn stream(service: &Service, method: &Method) -> TokenStream {
 fn resume(service: &Service, method: &Method, fields: &ResumeFields) -> TokenStream {
     let runtime = &service.runtime;
     let argument = match method.parameters.list.iter().find(|parameter| parameter.ident == fields.argument) {
-        Some(parameter) => parameter.wire_name(),
+        Some(parameter) if method.parameters.arguments.is_some() => parameter.wire_name(),
         // The only parameter is the whole message, and the option names a field of it.
-        None => fields.argument.unraw().to_string(),
+        Some(_) | None => fields.argument.unraw().to_string(),
     };
     let item = fields.item.unraw().to_string();
     quote! { #runtime::codegen::Resume { argument: #argument, item: #item } }

@@ -3,6 +3,7 @@
 #![deny(warnings, missing_docs, unreachable_pub, unused_qualifications, missing_debug_implementations)]
 #![allow(clippy::unwrap_used)]
 
+mod cases;
 mod conditional;
 mod defaults;
 mod descriptor;
