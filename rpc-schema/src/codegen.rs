@@ -18,6 +18,7 @@ mod names;
 mod parse;
 mod paths;
 mod print;
+mod rustdoc;
 mod service_error;
 mod validate;
 
@@ -35,7 +36,10 @@ pub use service_error::derive_service_error;
 /// standard error.
 pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
     let mut diagnostics = Diagnostics::default();
-    let parsed = parse::parse(attribute, item, &mut diagnostics);
+    let mut parsed = parse::parse(attribute, item, &mut diagnostics);
+    if let Parsed::Service(service, extensions) = &mut parsed {
+        rustdoc::annotate(service, extensions);
+    }
     let items = match &parsed {
         Parsed::Service(service, extensions) => expand::service(service, extensions),
         // A trait whose errors allow no model, and an `impl` of a service, only get `#[async_trait]`.

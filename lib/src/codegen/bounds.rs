@@ -64,7 +64,9 @@ impl<E: From<RpcError>> FromFailedCall for E {
     message = "`{Self}` has no JSON Schema, so it cannot be a message",
     label = "add `#[derive(schemars::JsonSchema)]` to `{Self}`",
     note = "a message derives `serde::Serialize`, `serde::Deserialize` and `schemars::JsonSchema`",
-    note = "for types of other crates, schemars has features, such as `uuid1`, `chrono04`, `url2` and `bytes1`"
+    note = "for types of other crates, schemars has features, such as `uuid1`, `chrono04`, `url2` and `bytes1`",
+    note = "otherwise wrap the type, and name one with the same JSON: \
+        `struct Wrapper(#[schemars(with = \"String\")] Foreign)`, with `#[serde(with = \"..\")]` if it lacks serde too"
 )]
 pub trait Described {
     /// The schema of the type.

@@ -41,6 +41,11 @@ impl Diagnostics {
         self.errors.len()
     }
 
+    /// Drops the errors that were reported after the first `count`, so that a better one can replace them.
+    pub(super) fn truncate(&mut self, count: usize) {
+        self.errors.truncate(count);
+    }
+
     /// One `compile_error!` for each error.
     pub(super) fn into_compile_errors(self) -> TokenStream {
         self.errors.iter().map(syn::Error::to_compile_error).collect()

@@ -82,6 +82,8 @@ pub(crate) struct Extensions {
     pub(crate) grpc: Grpc,
     /// Further traits that the generated structs of arguments derive.
     pub(crate) derives: Vec<Path>,
+    /// The options and the signature of each method as they are written, by its [`Method::index`].
+    pub(crate) written: Vec<(usize, TraitItemFn)>,
 }
 
 /// The options for gRPC.

@@ -20,6 +20,7 @@ use super::cfg::cfgs;
 use super::diagnostics::Diagnostics;
 use super::model::{Extensions, Method, Names, Service};
 use super::names::{self, is_named};
+use super::rustdoc::written_form;
 use super::validate::validate;
 pub(super) use effects::takes_typed_context;
 
@@ -190,10 +191,13 @@ fn parse_members(
         if is_upgrade {
             continue;
         }
-        let Some((method, flags)) = method::parse(index, item, owner, diagnostics) else {
+        // Parsing removes the options, so this comes first.
+        let written = written_form(item);
+        let Some((method, flags)) = method::parse_member(index, item, owner, diagnostics) else {
             members.broken.push(item.clone());
             continue;
         };
+        extensions.written.push((index, written));
         let wire_name = &method.wire_name.text;
         if flags.frees_space {
             extensions.freeing.push(wire_name.clone());
@@ -281,14 +285,16 @@ fn check_shape(item: &ItemTrait, diagnostics: &mut Diagnostics) -> bool {
         diagnostics.report(clause, "a service cannot have a `where` clause: write supertraits after the colon");
     }
     for member in &item.items {
-        let (tokens, members): (&dyn ToTokens, _) = match member {
+        let (tokens, members, remedy): (&dyn ToTokens, _, _) = match member {
             TraitItem::Fn(_) => continue,
-            TraitItem::Type(member) => (&member.ident, "associated types"),
-            TraitItem::Const(member) => (&member.ident, "associated constants"),
-            TraitItem::Macro(member) => (&member.mac.path, "macro calls"),
-            other => (other, "members other than methods"),
+            TraitItem::Type(member) => (&member.ident, "associated types", "name a concrete type in the methods"),
+            TraitItem::Const(member) => {
+                (&member.ident, "associated constants", "declare it beside the trait, or in an extension trait")
+            }
+            TraitItem::Macro(member) => (&member.mac.path, "macro calls", "let the macro write the whole trait"),
+            other => (other, "members other than methods", "move this out of the trait"),
         };
-        diagnostics.report(tokens, format_args!("a service cannot have {members}: every member is a method"));
+        diagnostics.report(tokens, format_args!("a service cannot have {members}: {remedy}"));
     }
     if item.items.is_empty() {
         diagnostics.report(&item.ident, format_args!("the service `{}` has no methods", item.ident));

@@ -30,6 +30,13 @@ impl ParameterAttributes {
                     options.schema.push(attribute.clone());
                     continue;
                 }
+                _ if attribute.path().is_ident("serde") => {
+                    let message = "a parameter cannot have `#[serde(..)]`: for a name or a default, write \
+                                   `#[rpc(name = \"..\", default)]`; for `with`, take a wrapper type, as in \
+                                   `struct Wrapper(#[serde(with = \"..\")] #[schemars(with = \"String\")] Inner)`";
+                    diagnostics.report(attribute, message);
+                    continue;
+                }
                 _ => {
                     let message = "a parameter can only have a doc comment, `#[rpc(name = \"..\", default)]` and \
                                    `#[schemars(..)]`: for other attributes, use a message type and put them on its \

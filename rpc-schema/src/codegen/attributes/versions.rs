@@ -86,6 +86,7 @@ impl VersionAttributes {
             argument_checks: ArgumentChecks::default(),
             grpc: Grpc::default(),
             derives: Vec::new(),
+            written: Vec::new(),
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use syn::ext::IdentExt;
 use syn::{
-    Attribute, FnArg, Ident, ImplItemFn, LitStr, PatType, Receiver, ReceiverKind, Safety, Signature, TraitItemFn, Type,
-    parse_quote,
+    Attribute, FnArg, Ident, ImplItemFn, LitStr, PatType, Receiver, ReceiverKind, ReturnType, Safety, Signature,
+    TraitItemFn, Type, parse_quote,
 };
 
 use super::output::{is_stream, output, plain_output, without_tonic};
 use super::parameters::{is_message, parameters};
-use super::types::{Role, check_owned, owned, stream_item};
+use super::types::{Role, check_owned, last_segment, owned, stream_item};
 use super::{Owner, Style, docs, effects, is_computed_doc};
 use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
@@ -26,6 +26,43 @@ pub(super) struct Flags {
     pub(super) grpc: Option<LitStr>,
     /// If it is a tool, whether it is opt-in.
     pub(super) tool: Option<bool>,
+}
+
+/// Like [`parse`], for a method that the user has written. One that has errors and looks like a helper gets a single
+/// error instead, since turning it into an RPC is rarely what its author wants.
+pub(super) fn parse_member(
+    index: usize,
+    item: &mut TraitItemFn,
+    owner: Owner<'_>,
+    diagnostics: &mut Diagnostics,
+) -> Option<(Method, Flags)> {
+    let before = diagnostics.count();
+    let is_helper = owner.style == Style::Async && looks_like_helper(item);
+    let parsed = parse(index, item, owner, diagnostics);
+    if is_helper && parsed.is_none() {
+        diagnostics.truncate(before);
+        let name = &item.sig.ident;
+        let service = owner.name;
+        let message = format_args!(
+            "every method of a service is an RPC, as in `async fn {name}(&self, ..) -> RpcResult<T>`: move a helper \
+             into an extension trait, `trait {service}Ext: {service}` with \
+             `impl<T: {service} + ?Sized> {service}Ext for T {{}}`"
+        );
+        diagnostics.report(name, message);
+    }
+    parsed
+}
+
+/// Whether a method has a body, no options, and a signature that is far from that of an RPC.
+fn looks_like_helper(item: &TraitItemFn) -> bool {
+    let signature = &item.sig;
+    let returns_result = match &signature.output {
+        ReturnType::Type(_, ty) => last_segment(ty).is_some_and(|name| name.ident.to_string().ends_with("Result")),
+        ReturnType::Default => false,
+    };
+    let is_call = signature.asyncness.is_some() && signature.receiver().is_some() && returns_result;
+    let is_generic = !signature.generics.params.is_empty();
+    item.default.is_some() && !item.attrs.iter().any(is_rpc) && (!is_call || is_generic)
 }
 
 /// Parses a method and removes what does not belong on the emitted trait. `None` if the signature is invalid. Invalid
