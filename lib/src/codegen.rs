@@ -6,6 +6,7 @@ pub(crate) mod decoder;
 mod in_place;
 mod input;
 pub(crate) mod mock;
+pub mod not_http;
 mod respond;
 mod result_alias;
 mod status;
@@ -29,8 +30,8 @@ pub use crate::json::text;
 pub use crate::json::verbatim::Verbatim;
 pub use crate::layer::wrapped::WrappedLayers;
 pub use bounds::{
-    BoxFuture, Described, DescribedState, FromFailedCall, Method, answer, answer_typed, arguments_schema, ask,
-    ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,
+    BoxFuture, Described, DescribedParameter, DescribedState, FromFailedCall, Method, answer, answer_typed,
+    arguments_schema, ask, ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,
 };
 pub use in_place::{InPlace, Text, Unwritten, check, check_logged, query, query_typed, received, run, run_typed};
 pub use input::{
@@ -171,4 +172,5 @@ pub use crate::__if_grpc as if_grpc;
 pub use crate::__if_testing as if_testing;
 pub use crate::__needs_grpc as needs_grpc;
 pub use crate::__needs_raft as needs_raft;
+pub use crate::__not_an_http_service as not_an_http_service;
 pub use crate::__unless_testing as unless_testing;

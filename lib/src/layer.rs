@@ -40,6 +40,11 @@ use crate::error::{RpcError, RpcResult};
 ///
 /// [`HttpServer::layer`](crate::HttpServer::layer) and [`RpcClientBuilder::layer`](crate::RpcClientBuilder::layer) add
 /// layers. The one that is added first is the outermost.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `traitwire::Layer`, which handles calls and not HTTP requests",
+    note = "a tower layer goes around the router: `HttpServer::into_service().router().layer(..)`; see \"Inside an \
+        axum application\" in the guide"
+)]
 #[async_trait]
 pub trait Layer: Send + Sync {
     /// Handles one call.

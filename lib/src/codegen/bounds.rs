@@ -66,7 +66,9 @@ impl<E: From<RpcError>> FromFailedCall for E {
     note = "a message derives `serde::Serialize`, `serde::Deserialize` and `schemars::JsonSchema`",
     note = "for types of other crates, schemars has features, such as `uuid1`, `chrono04`, `url2` and `bytes1`",
     note = "otherwise wrap the type, and name one with the same JSON: \
-        `struct Wrapper(#[schemars(with = \"String\")] Foreign)`, with `#[serde(with = \"..\")]` if it lacks serde too"
+        `struct Wrapper(#[schemars(with = \"String\")] Foreign)`, with `#[serde(with = \"..\")]` if it lacks serde too",
+    note = "what the server knows, such as axum's `Extension<T>`, is not a parameter: the method reads it with \
+        `traitwire::CallContext::extension::<T>()`"
 )]
 pub trait Described {
     /// The schema of the type.
@@ -78,6 +80,20 @@ impl<T: JsonSchema> Described for T {
         schema_of::<T>(generator)
     }
 }
+
+/// Like [`Described`], for a parameter that is a field of a generated struct. The compiler would blame `JsonSchema`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no JSON Schema, so it cannot be a parameter",
+    label = "add `#[derive(schemars::JsonSchema)]` to `{Self}`",
+    note = "for types of other crates, schemars has features, such as `uuid1`, `chrono04`, `url2` and `bytes1`",
+    note = "otherwise name a type with the same JSON on the parameter: `#[schemars(with = \"String\")]`",
+    note = "what the server knows, such as axum's `Extension<T>`, is not a parameter: the method reads it with \
+        `traitwire::CallContext::extension::<T>()`"
+)]
+pub trait DescribedParameter: JsonSchema {}
+
+#[diagnostic::do_not_recommend]
+impl<T: JsonSchema + ?Sized> DescribedParameter for T {}
 
 /// Like [`Described`], for the type that the option `state` of a service names.
 #[diagnostic::on_unimplemented(

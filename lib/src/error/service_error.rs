@@ -55,6 +55,12 @@ use super::{Code, RpcError};
 ///
 /// Such an error converts into an [`RpcError`], so `?` also works in methods that return an
 /// [`RpcResult`](crate::RpcResult).
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not an error for callers",
+    // After a `?`, the compiler replaces the message and the notes with its own, and shows only the label.
+    label = "to log this error and answer `internal`, import `traitwire::OrInternal` and write `.or_internal()?`",
+    note = "to send an error type of your own to callers, derive `traitwire::ServiceError` for it"
+)]
 pub trait ServiceError {
     /// The codes that [`ServiceError::to_rpc_error`] chooses itself. Documents list their HTTP statuses.
     const CODES: &'static [Code];

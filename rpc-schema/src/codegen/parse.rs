@@ -65,13 +65,29 @@ pub(super) fn parse(attribute: TokenStream, item: TokenStream, diagnostics: &mut
     match syn::parse2(item.clone()) {
         Ok(Item::Trait(item)) => parse_trait(attribute, item, diagnostics),
         Ok(Item::Impl(item)) if item.trait_.is_some() => parse_implementation(attribute, item, diagnostics),
-        Ok(_) => {
-            let message = "`#[service]` belongs on a trait, or on an `impl` of that trait for a type";
+        Ok(other) => {
+            let message = if is_from_automock(&other) {
+                "`#[automock]` has copied `#[service]` to its mock: remove it and use the mock that `#[service]` \
+                 generates, such as `UsersMock` with the feature `testing`, or move it below `#[service]`"
+            } else {
+                "`#[service]` belongs on a trait, or on an `impl` of that trait for a type"
+            };
             diagnostics.report_at(Span::call_site(), message);
             Parsed::NotATrait(item)
         }
         Err(error) => Parsed::Malformed(item, error),
     }
+}
+
+/// Whether mockall has generated this item, and given it the attributes of a trait. Its names begin alike.
+fn is_from_automock(item: &Item) -> bool {
+    let name = match item {
+        Item::Struct(item) => item.ident.to_string(),
+        Item::Mod(item) => item.ident.to_string(),
+        Item::Impl(item) => item.self_ty.to_token_stream().to_string(),
+        _ => return false,
+    };
+    name.starts_with("Mock") || name.starts_with("__mock_")
 }
 
 /// Checks `#[service]` on an `impl`, where it only stands for `async_trait`. Reports options of a trait, an explicit

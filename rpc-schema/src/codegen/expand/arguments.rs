@@ -58,6 +58,7 @@ fn one(service: &Service, method: &Method, arguments: &Ident, derives: &[Path]) 
     // The derives take the paths of their crates as strings.
     let serde = path_text(&quote! { #runtime::codegen::serde });
     let schemars = path_text(&quote! { #runtime::codegen::schemars });
+    let bound = schema_bound(service, method, &parameters);
     let quiet = super::quiet();
     quote! {
         #(#cfgs)*
@@ -73,11 +74,25 @@ fn one(service: &Service, method: &Method, arguments: &Ident, derives: &[Path]) 
             #(#derives,)*
         )]
         #[serde(crate = #serde)]
-        #[schemars(crate = #schemars, rename = #name)]
+        #[schemars(crate = #schemars, rename = #name #bound)]
         #visibility struct #arguments<#(#parameters = #types),*> {
             #(#fields,)*
         }
     }
+}
+
+/// The option `bound` for schemars, with a comma before it. It requires of each type parameter what schemars would, but
+/// through a trait whose error names the remedies. An attribute such as `#[schemars(with = "..")]` may lift the
+/// requirement, so a method with any keeps the bounds of schemars.
+fn schema_bound(service: &Service, method: &Method, parameters: &[Ident]) -> Option<TokenStream> {
+    if parameters.is_empty() || generic_fields(method).any(|field| !field.schema.is_empty()) {
+        return None;
+    }
+    let runtime = &service.runtime;
+    let described = path_text(&quote! { #runtime::codegen::DescribedParameter });
+    let predicates: Vec<_> = parameters.iter().map(|parameter| format!("{parameter}: {described}")).collect();
+    let bound = predicates.join(", ");
+    Some(quote! { , bound = #bound })
 }
 
 /// The parameters whose fields have a type parameter. A field with a default has its own type, which the default must

@@ -14,7 +14,9 @@ pub(super) fn server(service: &Service) -> TokenStream {
     let adapter = adapter(service);
     let respond = respond(service);
     let implementation = implementation(service);
-    quote! { #adapter #respond #implementation }
+    let Service { runtime, names, .. } = service;
+    let server = &names.server;
+    quote! { #adapter #respond #implementation #runtime::codegen::not_an_http_service! { #server } }
 }
 
 /// The struct that wraps an implementation, such as `KvServer`, with its constructors and `Clone`.

@@ -58,9 +58,12 @@ pub(super) fn declaration(
             }
         }
     });
+    // The name that tonic and others give to a stub. In other crates, the compiler suggests the stub for it.
+    let alias = format!("{}Client", service.names.service);
     let quiet = super::quiet();
     quote! {
         #[doc = #docs]
+        #[doc(alias = #alias)]
         #quiet
         #[derive(::core::clone::Clone, ::core::fmt::Debug)]
         #visibility struct #stub {

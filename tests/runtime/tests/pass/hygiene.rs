@@ -186,3 +186,18 @@ services_named! {
     call Future
     options Error
 }
+
+/// A user's own implementation of tower's `Service` does not conflict with the one that words an error.
+impl<T, R> traitwire::codegen::not_http::Service<R> for PaymentServer<T> {
+    type Response = ();
+    type Error = ();
+    type Future = std::future::Ready<Result<(), ()>>;
+
+    fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), ()>> {
+        std::task::Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: R) -> Self::Future {
+        std::future::ready(Ok(()))
+    }
+}

@@ -123,3 +123,16 @@ async fn a_bad_value_under_the_name_of_its_parameter_gets_the_error_about_the_va
         assert!(error.contains(expected), "{method} {arguments}: {error}");
     }
 }
+
+#[test]
+fn a_parameter_without_a_schema_can_borrow_one() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Foreign(String);
+
+    #[traitwire::service]
+    trait Borrowing: Send + Sync {
+        async fn set(&self, #[schemars(with = "String")] value: Foreign, times: u8) -> RpcResult<()>;
+    }
+    let catalogue = traitwire::schema::Catalogue::new(&[&BORROWING_SERVICE]).unwrap();
+    assert_eq!(catalogue.types()["BorrowingSetArgs"]["properties"]["value"], json!({ "type": "string" }));
+}
