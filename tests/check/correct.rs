@@ -17,6 +17,7 @@ mod examples {
     mod greeter;
     mod layers;
     mod progress;
+    mod storefront;
 }
 
 #[path = "../../examples/seats"]

@@ -98,6 +98,18 @@ async fn http() {
     assert_eq!(values.next().unwrap().unwrap(), shown, "the page shows the error as it arrives");
 }
 
+/// The example has the tests.
+#[test]
+fn the_page_on_axum_quotes_its_example() {
+    let example = read("examples/storefront.rs");
+    let page = read("docs/axum.md");
+    let quoted = blocks(&page, "rust,ignore");
+    assert!(!quoted.is_empty());
+    for block in quoted {
+        assert!(example.contains(block), "the example lacks:\n{block}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn change_a_service() {
     let (page, port, folder) = (read("docs/change-a-service.md"), free_ports(3), tempfile::tempdir().unwrap());
