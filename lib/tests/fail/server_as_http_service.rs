@@ -9,9 +9,7 @@ trait Kv: Send + Sync {
 
 struct TowerLayer;
 
-fn nest(_: impl traitwire::codegen::not_http::Service<()>) {}
-
 fn main() {
-    nest(KvServer::new(KvMock::new()));
+    let _ = axum::Router::<()>::new().nest_service("/rpc", KvServer::new(KvMock::new()));
     let _ = HttpServer::new(KvServer::new(KvMock::new())).layer(TowerLayer);
 }

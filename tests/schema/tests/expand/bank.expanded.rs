@@ -3,6 +3,10 @@
 trait Bank: Send + Sync {
     /// Moves money.
     #[deprecated = "use `transfer`"]
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `bank.send_money`.\n\n```\n#[rpc(idempotent, retry = 3, deprecated = \"use `transfer`\")]\nasync fn send_money(\n    &self,\n    from: Account,\n    to: Account,\n    cents: u64,\n) -> Result<Receipt, BankError>;\n```"
+    )]
     fn send_money<'life0, 'async_trait>(
         &'life0 self,
         from: Account,
@@ -12,6 +16,10 @@ trait Bank: Send + Sync {
     where
         'life0: 'async_trait,
         Self: 'async_trait;
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `bank.accounts`.\n\n```\nasync fn accounts(&self) -> RpcResult<Page<Account>>;\n```"
+    )]
     fn accounts<'life0, 'async_trait>(
         &'life0 self,
     ) -> ::traitwire::codegen::BoxFuture<'async_trait, RpcResult<Page<Account>>>
@@ -63,7 +71,11 @@ use ::core::convert::Into as _;
     ::traitwire::codegen::schemars::JsonSchema,
 )]
 #[serde(crate = "::traitwire::codegen::serde")]
-#[schemars(crate = "::traitwire::codegen::schemars", rename = "BankSendMoneyArgs")]
+#[schemars(
+    crate = "::traitwire::codegen::schemars",
+    rename = "BankSendMoneyArgs",
+    bound = "T0: ::traitwire::codegen::DescribedParameter, T1: ::traitwire::codegen::DescribedParameter, T2: ::traitwire::codegen::DescribedParameter"
+)]
 struct BankSendMoneyArgs<T0 = Account, T1 = Account, T2 = u64> {
     from: T0,
     to: T1,
@@ -250,7 +262,12 @@ impl<T: Bank + ?::core::marker::Sized + 'static> ::traitwire::Server for BankSer
     }
 }
 
+::traitwire::codegen::not_an_http_service! {
+    BankServer
+}
+
 /// The client of [`Bank`]: it calls the methods on a server.
+#[doc(alias = "BankClient")]
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[derive(::core::clone::Clone, ::core::fmt::Debug)]
 struct BankStub {
@@ -389,7 +406,7 @@ impl Bank for BankStub {
     #[derive(::core::default::Default)]
     struct BankMock {
         send_money: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     Account,
                     Account,
@@ -398,7 +415,7 @@ impl Bank for BankStub {
             >,
         >,
         accounts: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                 ) -> RpcResult<Page<Account>> + ::core::marker::Send + ::core::marker::Sync,
             >,
@@ -424,7 +441,7 @@ impl Bank for BankStub {
                     BankError,
                 > + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.send_money = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.send_money = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
         }
         /// Answers `bank.accounts` with the result of `answer`.
@@ -436,8 +453,18 @@ impl Bank for BankStub {
                     Page<Account>,
                 > + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.accounts = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.accounts = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
+        }
+    }
+
+    #[automatically_derived]
+    impl ::traitwire::codegen::SharedMock for BankMock {
+        fn __share(_original: &Self) -> Self {
+            Self {
+                send_money: ::core::clone::Clone::clone(&_original.send_money),
+                accounts: ::core::clone::Clone::clone(&_original.accounts),
+            }
         }
     }
 
@@ -501,5 +528,7 @@ impl Bank for BankStub {
     #[allow(missing_debug_implementations)] struct BankMock; #[allow(dead_code,
     deprecated, unused_qualifications, clippy::all)] impl BankMock { #[doc(hidden)] fn
     new() -> Self where for < 'a > ::traitwire::codegen::Mocks < 'a > :
-    ::traitwire::codegen::FeatureTesting, { Self } }
+    ::traitwire::codegen::FeatureTesting, { Self } } #[automatically_derived] impl
+    ::traitwire::codegen::SharedMock for BankMock { fn __share(_ : & Self) -> Self { Self
+    } }
 }

@@ -2,6 +2,10 @@
 
 #[::traitwire::async_trait]
 trait Kv: Send + Sync {
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `put`.\n\n```\nasync fn put(&self, args: PutArgs) -> RpcResult<PutReply>;\n```"
+    )]
     fn put<'life0, 'async_trait>(
         &'life0 self,
         args: PutArgs,
@@ -154,7 +158,12 @@ impl<T: Kv + ?::core::marker::Sized + 'static> ::traitwire::Server for KvServer<
     }
 }
 
+::traitwire::codegen::not_an_http_service! {
+    KvServer
+}
+
 /// The client of [`Kv`]: it calls the methods on a server.
+#[doc(alias = "KvClient")]
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[derive(::core::clone::Clone, ::core::fmt::Debug)]
 struct KvStub {
@@ -230,7 +239,7 @@ impl Kv for KvStub {
     #[derive(::core::default::Default)]
     struct KvMock {
         put: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     PutArgs,
                 ) -> RpcResult<PutReply> + ::core::marker::Send + ::core::marker::Sync,
@@ -252,8 +261,17 @@ impl Kv for KvStub {
                 PutArgs,
             ) -> RpcResult<PutReply> + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.put = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.put = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
+        }
+    }
+
+    #[automatically_derived]
+    impl ::traitwire::codegen::SharedMock for KvMock {
+        fn __share(_original: &Self) -> Self {
+            Self {
+                put: ::core::clone::Clone::clone(&_original.put),
+            }
         }
     }
 
@@ -295,7 +313,9 @@ impl Kv for KvStub {
     #[allow(missing_debug_implementations)] struct KvMock; #[allow(dead_code, deprecated,
     unused_qualifications, clippy::all)] impl KvMock { #[doc(hidden)] fn new() -> Self
     where for < 'a > ::traitwire::codegen::Mocks < 'a > :
-    ::traitwire::codegen::FeatureTesting, { Self } }
+    ::traitwire::codegen::FeatureTesting, { Self } } #[automatically_derived] impl
+    ::traitwire::codegen::SharedMock for KvMock { fn __share(_ : & Self) -> Self { Self }
+    }
 }
 
 ::core::compile_error! {

@@ -3,6 +3,10 @@
 /// News.
 pub trait Feed: Send + Sync {
     /// Follows the news.
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `follow`.\n\n```\n#[rpc(read_only, resume(after = id), heartbeat = \"5s\")]\nasync fn follow(&self, after: Option<u64>) -> RpcResult<RpcStream<News>>;\n```"
+    )]
     fn follow<'life0, 'async_trait>(
         &'life0 self,
         after: Option<u64>,
@@ -10,6 +14,10 @@ pub trait Feed: Send + Sync {
     where
         'life0: 'async_trait,
         Self: 'async_trait;
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `drain`.\n\n```\nasync fn drain(&self, topic: Topic) -> Result<RpcStream<u8>, FeedError>;\n```"
+    )]
     fn drain<'life0, 'async_trait>(
         &'life0 self,
         topic: Topic,
@@ -61,7 +69,11 @@ use ::core::convert::Into as _;
     ::traitwire::codegen::schemars::JsonSchema,
 )]
 #[serde(crate = "::traitwire::codegen::serde")]
-#[schemars(crate = "::traitwire::codegen::schemars", rename = "FeedFollowArgs")]
+#[schemars(
+    crate = "::traitwire::codegen::schemars",
+    rename = "FeedFollowArgs",
+    bound = "T0: ::traitwire::codegen::DescribedParameter"
+)]
 pub struct FeedFollowArgs<T0 = Option<u64>> {
     pub after: T0,
 }
@@ -260,7 +272,12 @@ impl<T: Feed + ?::core::marker::Sized + 'static> ::traitwire::Server for FeedSer
     }
 }
 
+::traitwire::codegen::not_an_http_service! {
+    FeedServer
+}
+
 /// The client of [`Feed`]: it calls the methods on a server.
+#[doc(alias = "FeedClient")]
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[derive(::core::clone::Clone, ::core::fmt::Debug)]
 pub struct FeedStub {
@@ -399,14 +416,14 @@ impl Feed for FeedStub {
     #[derive(::core::default::Default)]
     pub struct FeedMock {
         follow: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     Option<u64>,
                 ) -> RpcResult<RpcStream<News>> + ::core::marker::Send + ::core::marker::Sync,
             >,
         >,
         drain: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     Topic,
                 ) -> Result<
@@ -433,7 +450,7 @@ impl Feed for FeedStub {
                     RpcStream<News>,
                 > + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.follow = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.follow = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
         }
         /// Answers `drain` with the result of `answer`.
@@ -447,8 +464,18 @@ impl Feed for FeedStub {
                     FeedError,
                 > + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.drain = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.drain = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
+        }
+    }
+
+    #[automatically_derived]
+    impl ::traitwire::codegen::SharedMock for FeedMock {
+        fn __share(_original: &Self) -> Self {
+            Self {
+                follow: ::core::clone::Clone::clone(&_original.follow),
+                drain: ::core::clone::Clone::clone(&_original.drain),
+            }
         }
     }
 
@@ -511,5 +538,7 @@ impl Feed for FeedStub {
     #[allow(missing_debug_implementations)] pub struct FeedMock; #[allow(dead_code,
     deprecated, unused_qualifications, clippy::all)] impl FeedMock { #[doc(hidden)] pub
     fn new() -> Self where for < 'a > ::traitwire::codegen::Mocks < 'a > :
-    ::traitwire::codegen::FeatureTesting, { Self } }
+    ::traitwire::codegen::FeatureTesting, { Self } } #[automatically_derived] impl
+    ::traitwire::codegen::SharedMock for FeedMock { fn __share(_ : & Self) -> Self { Self
+    } }
 }

@@ -3,6 +3,10 @@
 /// A versioned key-value store.
 pub trait Kv: Send + Sync {
     /// Reads a key.
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `get`.\n\n```\n#[rpc(read_only, timeout = \"2s\", hedge = \"20ms\")]\nasync fn get(&self, args: GetArgs) -> RpcResult<GetReply>;\n```"
+    )]
     fn get<'life0, 'async_trait>(
         &'life0 self,
         args: GetArgs,
@@ -11,6 +15,10 @@ pub trait Kv: Send + Sync {
         'life0: 'async_trait,
         Self: 'async_trait;
     /// Writes a key.
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `put`.\n\n```\nasync fn put(&self, args: PutArgs) -> RpcResult<PutReply>;\n```"
+    )]
     fn put<'life0, 'async_trait>(
         &'life0 self,
         args: PutArgs,
@@ -212,7 +220,12 @@ impl<T: Kv + ?::core::marker::Sized + 'static> ::traitwire::Server for KvServer<
     }
 }
 
+::traitwire::codegen::not_an_http_service! {
+    KvServer
+}
+
 /// The client of [`Kv`]: it calls the methods on a server.
+#[doc(alias = "KvClient")]
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[derive(::core::clone::Clone, ::core::fmt::Debug)]
 pub struct KvStub {
@@ -311,14 +324,14 @@ impl Kv for KvStub {
     #[derive(::core::default::Default)]
     pub struct KvMock {
         get: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     GetArgs,
                 ) -> RpcResult<GetReply> + ::core::marker::Send + ::core::marker::Sync,
             >,
         >,
         put: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     PutArgs,
                 ) -> RpcResult<PutReply> + ::core::marker::Send + ::core::marker::Sync,
@@ -340,7 +353,7 @@ impl Kv for KvStub {
                 GetArgs,
             ) -> RpcResult<GetReply> + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.get = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.get = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
         }
         /// Answers `put` with the result of `answer`.
@@ -351,8 +364,18 @@ impl Kv for KvStub {
                 PutArgs,
             ) -> RpcResult<PutReply> + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.put = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.put = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
+        }
+    }
+
+    #[automatically_derived]
+    impl ::traitwire::codegen::SharedMock for KvMock {
+        fn __share(_original: &Self) -> Self {
+            Self {
+                get: ::core::clone::Clone::clone(&_original.get),
+                put: ::core::clone::Clone::clone(&_original.put),
+            }
         }
     }
 
@@ -411,5 +434,7 @@ impl Kv for KvStub {
     #[allow(missing_debug_implementations)] pub struct KvMock; #[allow(dead_code,
     deprecated, unused_qualifications, clippy::all)] impl KvMock { #[doc(hidden)] pub fn
     new() -> Self where for < 'a > ::traitwire::codegen::Mocks < 'a > :
-    ::traitwire::codegen::FeatureTesting, { Self } }
+    ::traitwire::codegen::FeatureTesting, { Self } } #[automatically_derived] impl
+    ::traitwire::codegen::SharedMock for KvMock { fn __share(_ : & Self) -> Self { Self }
+    }
 }

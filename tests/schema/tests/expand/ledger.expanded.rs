@@ -4,6 +4,10 @@
 
 pub trait Ledger {
     /// Adds money.
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `ledger.deposit`.\n\n```\nfn deposit(\n    &mut self,\n    cx: &ApplyContext,\n    #[rpc(check = check_name)]\n    account: &str,\n    cents: u64,\n) -> Result<u64, LedgerError>;\n```"
+    )]
     fn deposit(
         &mut self,
         cx: &ApplyContext,
@@ -11,6 +15,10 @@ pub trait Ledger {
         cents: u64,
     ) -> Result<u64, LedgerError>;
     /// Counts the accounts.
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `ledger.accounts`.\n\n```\nfn accounts(&self) -> u64;\n```"
+    )]
     fn accounts(&self) -> u64;
 }
 
@@ -28,7 +36,11 @@ use ::core::convert::Into as _;
     ::traitwire::codegen::schemars::JsonSchema,
 )]
 #[serde(crate = "::traitwire::codegen::serde")]
-#[schemars(crate = "::traitwire::codegen::schemars", rename = "LedgerDepositArgs")]
+#[schemars(
+    crate = "::traitwire::codegen::schemars",
+    rename = "LedgerDepositArgs",
+    bound = "T0: ::traitwire::codegen::DescribedParameter, T1: ::traitwire::codegen::DescribedParameter"
+)]
 pub struct LedgerDepositArgs<T0 = String, T1 = u64> {
     pub account: T0,
     pub cents: T1,
@@ -260,6 +272,7 @@ pub type LedgerReplica<S> = ::traitwire_raft::replicated::Replica<LedgerCalls<S>
 pub type LedgerServer<S> = ::traitwire_raft::replicated::LocalServer<LedgerCalls<S>>;
 
 /// The client of [`Ledger`]. Its methods are those of the trait, made as calls.
+#[doc(alias = "LedgerClient")]
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[derive(::core::clone::Clone, ::core::fmt::Debug)]
 pub struct LedgerStub {
@@ -352,6 +365,10 @@ impl LedgerStub {
         Self::new(self.client.with(options))
     }
     /// Adds money.
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `ledger.deposit`.\n\n```\nfn deposit(\n    &mut self,\n    cx: &ApplyContext,\n    #[rpc(check = check_name)]\n    account: &str,\n    cents: u64,\n) -> Result<u64, LedgerError>;\n```"
+    )]
     pub async fn deposit(
         &self,
         account: &str,
@@ -371,6 +388,10 @@ impl LedgerStub {
             .await
     }
     /// Counts the accounts.
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `ledger.accounts`.\n\n```\nfn accounts(&self) -> u64;\n```"
+    )]
     pub async fn accounts(&self) -> ::core::result::Result<u64, ::traitwire::RpcError> {
         ::traitwire::codegen::ask::<
             __LedgerMethods,

@@ -1,7 +1,39 @@
 //! What becomes of `raw.rs`.
 
+#[doc(hidden)]
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` lacks a supertrait of the service `Files`: `Base`",
+    label = "a supertrait is missing",
+    note = "the stub `FilesStub` implements `Files` too, and so does the mock `FilesMock`",
+    note = "one service cannot extend another: remove the supertrait, and mount both services on the server",
+    note = "what only the server has belongs on its implementation: `impl<T: ..> Files for Backend<T>`",
+    note = "to keep the supertrait, implement it for `FilesStub` and `FilesMock`"
+)]
+pub(crate) trait __FilesSupertraits<U = FilesStub>: Base {}
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[diagnostic::do_not_recommend]
+impl<T: ?::core::marker::Sized> __FilesSupertraits for T
+where
+    Self: Base,
+{}
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[diagnostic::do_not_recommend]
+impl<T: ?::core::marker::Sized, U: crate::wire::codegen::Never> __FilesSupertraits<U>
+for T
+where
+    Self: Base,
+{}
+
+#[cfg(doc)]
 pub(crate) trait Files: Base {
     #[cfg(unix)]
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `chmod`.\n\n```\n#[rpc(name = \"chmod\", aliases(\"mode\", \"fs.mode\"), detach = false)]\nasync fn r#mod(&self, r#type: Vec<u8>) -> RpcResult<()>;\n```"
+    )]
     fn r#mod<'life0, 'async_trait>(
         &'life0 self,
         r#type: Vec<u8>,
@@ -9,6 +41,57 @@ pub(crate) trait Files: Base {
     where
         'life0: 'async_trait,
         Self: 'async_trait;
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `size`.\n\n```\n#[rpc(read_only)]\nasync fn size(&self, mut path: String) -> RpcResult<u64>;\n```"
+    )]
+    #[allow(
+        clippy::diverging_sub_expression,
+        clippy::let_unit_value,
+        clippy::needless_return
+    )]
+    fn size<'life0, 'async_trait>(
+        &'life0 self,
+        path: String,
+    ) -> crate::wire::codegen::BoxFuture<'async_trait, RpcResult<u64>>
+    where
+        'life0: 'async_trait,
+        Self: ::core::marker::Sync + 'async_trait,
+    {
+        ::std::boxed::Box::pin(async move {
+            if let ::core::option::Option::Some(reply) = ::core::option::Option::None::<
+                RpcResult<u64>,
+            > {
+                return reply;
+            }
+            let mut path = path;
+            let reply: RpcResult<u64> = {
+                path.push('/');
+                Ok(path.len() as u64)
+            };
+            #[allow(unreachable_code)] reply
+        })
+    }
+}
+
+#[cfg(not(doc))]
+pub(crate) trait Files: Base + __FilesSupertraits {
+    #[cfg(unix)]
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `chmod`.\n\n```\n#[rpc(name = \"chmod\", aliases(\"mode\", \"fs.mode\"), detach = false)]\nasync fn r#mod(&self, r#type: Vec<u8>) -> RpcResult<()>;\n```"
+    )]
+    fn r#mod<'life0, 'async_trait>(
+        &'life0 self,
+        r#type: Vec<u8>,
+    ) -> crate::wire::codegen::BoxFuture<'async_trait, RpcResult<()>>
+    where
+        'life0: 'async_trait,
+        Self: 'async_trait;
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `size`.\n\n```\n#[rpc(read_only)]\nasync fn size(&self, mut path: String) -> RpcResult<u64>;\n```"
+    )]
     #[allow(
         clippy::diverging_sub_expression,
         clippy::let_unit_value,
@@ -82,7 +165,11 @@ use ::core::convert::Into as _;
     crate::wire::codegen::schemars::JsonSchema,
 )]
 #[serde(crate = "crate::wire::codegen::serde")]
-#[schemars(crate = "crate::wire::codegen::schemars", rename = "FilesModArgs")]
+#[schemars(
+    crate = "crate::wire::codegen::schemars",
+    rename = "FilesModArgs",
+    bound = "T0: crate::wire::codegen::DescribedParameter"
+)]
 pub(crate) struct FilesModArgs<T0 = Vec<u8>> {
     pub(crate) r#type: T0,
 }
@@ -98,7 +185,11 @@ pub(crate) struct FilesModArgs<T0 = Vec<u8>> {
     crate::wire::codegen::schemars::JsonSchema,
 )]
 #[serde(crate = "crate::wire::codegen::serde")]
-#[schemars(crate = "crate::wire::codegen::schemars", rename = "FilesSizeArgs")]
+#[schemars(
+    crate = "crate::wire::codegen::schemars",
+    rename = "FilesSizeArgs",
+    bound = "T0: crate::wire::codegen::DescribedParameter"
+)]
 pub(crate) struct FilesSizeArgs<T0 = String> {
     pub(crate) path: T0,
 }
@@ -264,7 +355,12 @@ for FilesServer<T> {
     }
 }
 
+crate::wire::codegen::not_an_http_service! {
+    FilesServer
+}
+
 /// The client of [`Files`]: it calls the methods on a server.
+#[doc(alias = "FilesClient")]
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[derive(::core::clone::Clone, ::core::fmt::Debug)]
 pub(crate) struct FilesStub {
@@ -373,14 +469,14 @@ crate::wire::codegen::if_testing! {
     pub(crate) struct FilesMock {
         #[cfg(unix)]
         r#mod: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     Vec<u8>,
                 ) -> RpcResult<()> + ::core::marker::Send + ::core::marker::Sync,
             >,
         >,
         size: ::core::option::Option<
-            ::std::boxed::Box<
+            ::std::sync::Arc<
                 dyn ::core::ops::Fn(
                     String,
                 ) -> RpcResult<u64> + ::core::marker::Send + ::core::marker::Sync,
@@ -403,7 +499,7 @@ crate::wire::codegen::if_testing! {
                 Vec<u8>,
             ) -> RpcResult<()> + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.r#mod = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.r#mod = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
         }
         /// Answers `size` with the result of `answer`.
@@ -414,60 +510,93 @@ crate::wire::codegen::if_testing! {
                 String,
             ) -> RpcResult<u64> + ::core::marker::Send + ::core::marker::Sync + 'static,
         ) -> Self {
-            self.size = ::core::option::Option::Some(::std::boxed::Box::new(answer));
+            self.size = ::core::option::Option::Some(::std::sync::Arc::new(answer));
             self
         }
     }
 
-    #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
     #[automatically_derived]
-    impl Files for FilesMock {
-        #[cfg(unix)]
-        fn r#mod<'life0, 'async_trait>(
-            &'life0 self,
-            r#type: Vec<u8>,
-        ) -> crate::wire::codegen::BoxFuture<'async_trait, RpcResult<()>>
-        where
-            'life0: 'async_trait,
-            Self: 'async_trait,
-        {
-            ::std::boxed::Box::pin(async move {
-                match &self.r#mod {
-                    ::core::option::Option::Some(answer) => answer(r#type),
-                    ::core::option::Option::None => {
-                        ::core::result::Result::Err(
-                            crate::wire::codegen::unanswered::<
-                                __FilesMethods,
-                                0,
-                            >("`FilesMock` has no answer for `chmod`: set one with `on_mod`"),
-                        )
-                    }
-                }
-            })
-        }
-        fn size<'life0, 'async_trait>(
-            &'life0 self,
-            path: String,
-        ) -> crate::wire::codegen::BoxFuture<'async_trait, RpcResult<u64>>
-        where
-            'life0: 'async_trait,
-            Self: 'async_trait,
-        {
-            ::std::boxed::Box::pin(async move {
-                match &self.size {
-                    ::core::option::Option::Some(answer) => answer(path),
-                    ::core::option::Option::None => {
-                        ::core::result::Result::Err(
-                            crate::wire::codegen::unanswered::<
-                                __FilesMethods,
-                                1,
-                            >("`FilesMock` has no answer for `size`: set one with `on_size`"),
-                        )
-                    }
-                }
-            })
+    impl crate::wire::codegen::SharedMock for FilesMock {
+        fn __share(_original: &Self) -> Self {
+            Self {
+                #[cfg(unix)]
+                r#mod: ::core::clone::Clone::clone(&_original.r#mod),
+                size: ::core::clone::Clone::clone(&_original.size),
+            }
         }
     }
+
+    #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+    const _: () = {
+        struct __Probe<T>(T);
+        impl<T: __FilesSupertraits> __Probe<T> {
+            const __HAS_SUPERTRAITS: bool = true;
+        }
+        trait __Fallback {
+            const __HAS_SUPERTRAITS: bool = false;
+        }
+        impl<T> __Fallback for __Probe<T> {}
+        #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+        #[automatically_derived]
+        impl Files for FilesMock
+        where
+            for<'a> crate::wire::codegen::Either<
+                { <__Probe<FilesStub>>::__HAS_SUPERTRAITS },
+                FilesStub,
+                FilesMock,
+            >: __FilesSupertraits,
+        {
+            #[cfg(unix)]
+            fn r#mod<'life0, 'async_trait>(
+                &'life0 self,
+                r#type: Vec<u8>,
+            ) -> crate::wire::codegen::BoxFuture<'async_trait, RpcResult<()>>
+            where
+                'life0: 'async_trait,
+                Self: 'async_trait,
+            {
+                ::std::boxed::Box::pin(async move {
+                    match &self.r#mod {
+                        ::core::option::Option::Some(answer) => answer(r#type),
+                        ::core::option::Option::None => {
+                            ::core::result::Result::Err(
+                                crate::wire::codegen::unanswered::<
+                                    __FilesMethods,
+                                    0,
+                                >(
+                                    "`FilesMock` has no answer for `chmod`: set one with `on_mod`",
+                                ),
+                            )
+                        }
+                    }
+                })
+            }
+            fn size<'life0, 'async_trait>(
+                &'life0 self,
+                path: String,
+            ) -> crate::wire::codegen::BoxFuture<'async_trait, RpcResult<u64>>
+            where
+                'life0: 'async_trait,
+                Self: 'async_trait,
+            {
+                ::std::boxed::Box::pin(async move {
+                    match &self.size {
+                        ::core::option::Option::Some(answer) => answer(path),
+                        ::core::option::Option::None => {
+                            ::core::result::Result::Err(
+                                crate::wire::codegen::unanswered::<
+                                    __FilesMethods,
+                                    1,
+                                >(
+                                    "`FilesMock` has no answer for `size`: set one with `on_size`",
+                                ),
+                            )
+                        }
+                    }
+                })
+            }
+        }
+    };
 }
 
 crate::wire::codegen::unless_testing! {
@@ -476,4 +605,6 @@ crate::wire::codegen::unless_testing! {
     #[allow(dead_code, deprecated, unused_qualifications, clippy::all)] impl FilesMock {
     #[doc(hidden)] pub (crate) fn new() -> Self where for < 'a > crate
     ::wire::codegen::Mocks < 'a > : crate ::wire::codegen::FeatureTesting, { Self } }
+    #[automatically_derived] impl crate ::wire::codegen::SharedMock for FilesMock { fn
+    __share(_ : & Self) -> Self { Self } }
 }

@@ -3,6 +3,10 @@
 ::traitwire::codegen::needs_raft! {}
 
 pub trait Seats {
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `seats.book`.\n\n```\nfn book(&mut self, booking: Booking) -> u32;\n```"
+    )]
     fn book(&mut self, booking: Booking) -> u32;
     /// Converts the state.
     fn convert(&mut self, cx: &ApplyContext, to: u32);
@@ -192,6 +196,7 @@ pub type SeatsReplica<S> = ::traitwire_raft::replicated::Replica<SeatsCalls<S>>;
 pub type SeatsServer<S> = ::traitwire_raft::replicated::LocalServer<SeatsCalls<S>>;
 
 /// The client of [`Seats`]. Its methods are those of the trait, made as calls.
+#[doc(alias = "SeatsClient")]
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[derive(::core::clone::Clone, ::core::fmt::Debug)]
 pub struct SeatsStub {
@@ -243,6 +248,10 @@ impl SeatsStub {
     pub fn with(&self, options: ::traitwire::CallOptions) -> Self {
         Self::new(self.client.with(options))
     }
+    #[cfg_attr(
+        all(doc, not(doctest)),
+        doc = "\nWire name: `seats.book`.\n\n```\nfn book(&mut self, booking: Booking) -> u32;\n```"
+    )]
     pub async fn book(
         &self,
         booking: Booking,
