@@ -74,7 +74,7 @@ impl ServiceAttributes {
                 "validate" => attributes.argument_checks.validates = setting.flag(diagnostics).is_some(),
                 "derive" => attributes.derives = setting.paths(diagnostics),
                 "rename_all" => {
-                    attributes.rename_all = setting.text(diagnostics).and_then(|text| Case::parse(&text, diagnostics))
+                    attributes.rename_all = setting.text(diagnostics).and_then(|text| Case::parse(&text, diagnostics));
                 }
                 "grpc" => {
                     attributes.grpc.name = setting.text(diagnostics).and_then(|text| grpc::package(text, diagnostics));

@@ -95,13 +95,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     // Sets `cx.version()` to the version of this service that is in force.
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, extensions, method, &enter));
-    // Further functions of the trait `Replicated`. Each is generated only if some method needs it.
-    let optional = [
-        frees_space(&extensions.freeing),
-        effects::is_timer(service, extensions),
-        parameter(service),
-        result_alias::for_check(service, extensions),
-    ];
+    let optional = optional_functions(service, extensions);
     let received = received(service, extensions);
     let state = state_type(service);
     let result = quote! { ::core::result::Result };
@@ -360,6 +354,16 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
         #(#cfgs)*
         #(#names)|* => #run,
     }
+}
+
+/// Further functions of the trait `Replicated`. Each is generated only if some method needs it.
+fn optional_functions(service: &Service, extensions: &Extensions) -> [Option<TokenStream>; 4] {
+    [
+        frees_space(&extensions.freeing),
+        effects::is_timer(service, extensions),
+        parameter(service),
+        result_alias::for_check(service, extensions),
+    ]
 }
 
 /// Wraps the call of a command in a savepoint, if it can fail. `since` is the first atomic version of its service.

@@ -261,6 +261,18 @@ impl<
             _ => ::core::option::Option::None,
         }
     }
+    fn returns_alias_of_result(method: &str) -> bool {
+        #[allow(unused_imports)]
+        use ::traitwire::codegen::PlainReply as _;
+        match method {
+            "ledger.accounts" => {
+                ::traitwire::codegen::Reply::<
+                    <__LedgerMethods as ::traitwire::codegen::Method<1>>::Reply,
+                >::IS_RESULT
+            }
+            _ => false,
+        }
+    }
 }
 
 /// A node of the replicated service [`Ledger`], opened with `LedgerReplica::open(config, state)`.
@@ -410,3 +422,11 @@ impl ::traitwire_raft::replicated::ConnectStub for LedgerStub {
 
 #[allow(unused_imports, unreachable_pub)]
 pub use ::traitwire_raft::replicated::ConnectStub as _;
+
+const _: () = {
+    #[allow(unused_imports)]
+    use ::traitwire::codegen::PlainReply as _;
+    let () = ::traitwire::codegen::Reply::<
+        <__LedgerMethods as ::traitwire::codegen::Method<1>>::Reply,
+    >::ALIAS_OF_RESULT;
+};

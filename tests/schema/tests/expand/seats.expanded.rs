@@ -38,7 +38,14 @@ impl __SeatsMethods {
     fn extensions() -> ::traitwire::codegen::ServiceExtensions {
         let extensions = <::traitwire::codegen::ServiceExtensions as ::core::default::Default>::default();
         let extensions = extensions
-            .with_state(::traitwire::codegen::state_schema::<Hall<Seat, u8>>);
+            .with_state(|generator| {
+                #[allow(unused_imports)]
+                use ::traitwire_raft::replicated::WithoutDefault as _;
+                let describe = ::traitwire::codegen::state_schema::<Hall<Seat, u8>>;
+                ::traitwire_raft::replicated::DeclaredState::<
+                    Hall<Seat, u8>,
+                >::schema(generator, describe)
+            });
         extensions.with_versions(2u32, 3u32)
     }
 }
@@ -174,6 +181,18 @@ for SeatsCalls<S> {
             _ => ::core::option::Option::None,
         }
     }
+    fn returns_alias_of_result(method: &str) -> bool {
+        #[allow(unused_imports)]
+        use ::traitwire::codegen::PlainReply as _;
+        match method {
+            "seats.book" => {
+                ::traitwire::codegen::Reply::<
+                    <__SeatsMethods as ::traitwire::codegen::Method<1>>::Reply,
+                >::IS_RESULT
+            }
+            _ => false,
+        }
+    }
     fn upgrade_service(
         state: &mut S,
         cx: &::traitwire_raft::rsm::ApplyContext,
@@ -270,3 +289,11 @@ impl ::traitwire_raft::replicated::ConnectStub for SeatsStub {
 
 #[allow(unused_imports, unreachable_pub)]
 pub use ::traitwire_raft::replicated::ConnectStub as _;
+
+const _: () = {
+    #[allow(unused_imports)]
+    use ::traitwire::codegen::PlainReply as _;
+    let () = ::traitwire::codegen::Reply::<
+        <__SeatsMethods as ::traitwire::codegen::Method<1>>::Reply,
+    >::ALIAS_OF_RESULT;
+};

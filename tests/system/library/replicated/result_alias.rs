@@ -9,7 +9,7 @@ use traitwire_raft::rsm::NodeConfig;
 use traitwire_raft::table::Table;
 use traitwire_testkit::wait::soon;
 
-use super::versions::{open, reaches};
+use super::versions::open;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 struct Short;
@@ -66,23 +66,16 @@ async fn a_refused_transfer_is_undone_and_stays_a_reply() {
     assert_eq!(bank.total().await, Ok(100));
 }
 
-/// Nodes of 0.1.5 keep the changes, so all nodes must while one of those can return.
+/// The frozen programs of 0.1.5 test the rule of earlier versions.
 #[tokio::test]
-async fn the_rule_begins_when_the_version_rises() {
+async fn a_node_undoes_it_also_in_a_replay() {
     let folder = tempfile::tempdir().unwrap();
     let config = NodeConfig::new("bank", 1, folder.path());
-    let (node, client) = open::<BankCalls<Accounts>>(&config.clone().hold_version());
-    let bank = BankStub::new(client);
-    assert_eq!(soon(bank.transfer(200)).await, Ok(Err(Short)));
-    assert_eq!(soon(bank.total()).await, Ok(300));
-    node.stop().await;
-
     for _restart in 0..2 {
         let (node, client) = open::<BankCalls<Accounts>>(&config);
-        reaches(&node, "rsm 7, bank 1").await;
         let bank = BankStub::new(client);
         assert_eq!(soon(bank.transfer(200)).await, Ok(Err(Short)));
-        assert_eq!(soon(bank.total()).await, Ok(300));
+        assert_eq!(soon(bank.total()).await, Ok(100));
         node.stop().await;
     }
 }

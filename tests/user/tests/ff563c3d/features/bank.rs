@@ -2,7 +2,7 @@
 //!
 //! The release takes the alias for a plain value. Its `Err` is the successful reply `{"Err":..}`, and keeps the changes
 //! of the command. Callers have seen those balances, so the log and the history must always lead to them. These tests
-//! do not say what a new call does to the state when it is refused through the alias.
+//! do not say what a new call that is refused through the alias does to the state, once the versions have risen.
 #![allow(deprecated)]
 
 use std::collections::BTreeMap;
@@ -113,6 +113,17 @@ async fn a_log_keeps_the_changes_of_refused_transfers() {
         assert_eq!(bank.audit().await, Ok(audit_of_the_release()));
         replica.stop().await;
     }
+}
+
+/// A node of the release may return, and would keep the changes.
+#[tokio::test]
+async fn a_held_version_keeps_the_changes_of_new_refused_transfers() {
+    let data = unpack("bank");
+    let replica = BankReplica::open(&config("bank", data.path()).hold_version(), Accounts::default()).unwrap();
+    let bank = connect(&replica);
+    assert!(bank.transfer("ada".to_owned(), "dee".to_owned(), 800).await.unwrap().is_err());
+    assert_eq!(bank.audit().await.unwrap().balances["dee"], 800);
+    replica.stop().await;
 }
 
 /// The release has not noted in this file that the service is atomic: it does so only if the service has further
