@@ -36,7 +36,8 @@ pub(crate) fn record<K>(table: &mut Schema) {
 
 /// For generated code: the type that the option `state` names.
 ///
-/// `DeclaredState::<S>::schema` is the inherent function if `S` has a default, and that of [`WithoutDefault`] otherwise.
+/// `DeclaredState::<S>::schema` is the inherent function if `S` has a default, and otherwise that of
+/// [`WithoutDefault`].
 #[derive(Debug)]
 pub struct DeclaredState<S>(PhantomData<S>);
 

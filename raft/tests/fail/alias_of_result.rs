@@ -1,5 +1,5 @@
+//! Aliases of `Result` in replicated services.
 #![deny(deprecated)]
-
 type BankResult<T> = Result<T, String>;
 
 #[traitwire::service(replicated, atomic)]

@@ -350,8 +350,8 @@ fn monitor(state: &ServerState, path: &str, head: &Parts) -> Option<Response<Bod
 }
 
 fn no_batches() -> Rejection {
-    let message = "this router runs one call for each request, at the path of its method: turn batches off in the client \
-                   (`CoalesceLimits::disabled`), or on in the router (`RouterConfig::batches`)";
+    let message = "this router runs one call for each request, at the path of its method: turn batches off in the \
+                   client (`CoalesceLimits::disabled`), or on in the router (`RouterConfig::batches`)";
     RpcError::new(Code::FailedPrecondition, message).not_executed().into()
 }
 
