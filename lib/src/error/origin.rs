@@ -43,6 +43,8 @@ pub(super) enum Author {
     ThisProcess,
     /// A server, which has written it for its callers.
     Server,
+    /// A value of a user's error type. That does not remember whether a stub has returned it.
+    ErrorType,
 }
 
 impl RpcError {
@@ -58,6 +60,24 @@ impl RpcError {
     pub(crate) fn written_by_server(mut self) -> Self {
         self.inner.origin.0.author = Author::Server;
         self
+    }
+
+    /// Notes that this error was converted from a value of a user's error type.
+    #[must_use]
+    pub(super) fn written_by_error_type(mut self) -> Self {
+        if self.subject() == Subject::ThisCall {
+            self.inner.origin.0.author = Author::ErrorType;
+        }
+        self
+    }
+
+    /// [`RpcError::for_caller`] for the routes and the middleware of an application. They have no context that knows
+    /// which typed errors stubs have returned, so no converted one keeps its promise.
+    #[cfg(feature = "server")]
+    #[must_use]
+    pub(crate) fn for_caller_of_route(self) -> Self {
+        let is_converted = self.inner.origin.0.author == Author::ErrorType;
+        if is_converted && self.executed() == Executed::No { self.maybe_executed() } else { self.for_caller() }
     }
 
     pub(super) fn subject(&self) -> Subject {

@@ -71,6 +71,6 @@ pub trait ServiceError {
 
 impl<E: ServiceError> From<E> for RpcError {
     fn from(error: E) -> Self {
-        error.to_rpc_error()
+        error.to_rpc_error().written_by_error_type()
     }
 }

@@ -119,3 +119,24 @@ async fn every_response_has_the_cookie_of_its_handler() {
         assert_eq!(at_once(calls, read_cookie).await, vec!["basket=1"; calls]);
     }
 }
+
+#[derive(Debug, traitwire::ServiceError)]
+enum MailError {
+    /// The mailbox is full.
+    #[rpc(code = "unavailable", not_executed)]
+    Full,
+}
+
+/// The variant may be the answer of another service, and the order is placed by then.
+#[tokio::test]
+async fn middleware_passes_on_no_promise_of_a_typed_error() {
+    let desk = Desk::new();
+    let mail_afterwards = async |request: Request, next: Next| -> traitwire::RpcResult<()> {
+        next.run(request).await;
+        Err(MailError::Full.into())
+    };
+    let orders = OrdersStub::connect(serve(mounted(&desk).layer(from_fn(mail_afterwards))).await);
+    let error = orders.place(String::new()).await.unwrap_err();
+    assert_eq!((error.message(), error.executed()), ("The mailbox is full.", traitwire::Executed::Unknown));
+    assert_eq!(desk.begun(), 1);
+}
