@@ -7,12 +7,13 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::fmt;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, header};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
@@ -178,6 +179,7 @@ impl Call {
             wrapped: None,
             outlives_caller: outlives_caller(self.descriptor),
             typed_errors: ReceivedTypedErrors::default(),
+            own_turn: OnceLock::new(),
         };
         (context, self.method, self.arguments)
     }
@@ -287,6 +289,9 @@ pub struct CallContext {
     /// Whether the handler runs to its end even if its caller gives up.
     pub(crate) outlives_caller: bool,
     typed_errors: ReceivedTypedErrors,
+    /// See [`CallContext::own_turn`].
+    #[cfg_attr(not(feature = "client"), allow(dead_code, reason = "only clients of HTTP wait for a turn"))]
+    own_turn: OnceLock<Arc<Semaphore>>,
 }
 
 impl CallContext {
@@ -397,6 +402,13 @@ impl CallContext {
         polled
     }
 
+    /// One permit for an outgoing request of the current handler, beside those that its stubs share. Otherwise services
+    /// that call each other would deadlock once the outer calls hold all of those. `None` outside a handler.
+    #[cfg(feature = "client")]
+    pub(crate) fn own_turn() -> Option<Arc<Semaphore>> {
+        CURRENT.try_with(|context| context.own_turn.get_or_init(|| Arc::new(Semaphore::new(1))).clone()).ok()
+    }
+
     /// Notes the error of an outgoing call, if a stub will turn it into a value of its method's error type.
     pub(crate) fn note_received(error: &RpcError) {
         if error.typed_error().is_some() {
@@ -453,6 +465,7 @@ impl From<&Call> for CallContext {
             wrapped: None,
             outlives_caller: outlives_caller(call.descriptor),
             typed_errors: ReceivedTypedErrors::default(),
+            own_turn: OnceLock::new(),
         }
     }
 }

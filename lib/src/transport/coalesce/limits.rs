@@ -39,8 +39,8 @@ settings! {
         /// How long a call waits at most for others to share a request with. 1 ms by default.
         linger: Duration = Duration::from_millis(1),
         /// Calls that are under way to a server that takes no batches, such as
-        /// [`HttpService::router`](crate::HttpService::router). Each has a connection, and further calls wait. 256 by
-        /// default.
+        /// [`HttpService::router`](crate::HttpService::router). Each has a connection, and further calls wait. A
+        /// handler may always have one more, so that services which call each other go on. 256 by default.
         max_unbatched_calls: usize = 256,
         /// Calls that wait to be sent. Further calls fail with `resource_exhausted`. 65,536 by default.
         max_queued_calls: usize = 65_536,

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::batch::QueuedCall;
 use super::limits::CoalesceLimits;
 use super::pending::PendingReplies;
 use super::{Batcher, queue_is_full};
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::error::{RpcError, RpcResult};
 use crate::transport::interface::with_timer;
 
 /// The room for such calls.
 pub(super) struct Unbatched {
     /// One permit for each request that is under way.
-    requests: Semaphore,
+    requests: Arc<Semaphore>,
     /// One permit for each call that waits for its turn.
     queue: Semaphore,
     max_queued_calls: usize,
@@ -26,21 +26,29 @@ pub(super) struct Unbatched {
 impl Unbatched {
     pub(super) fn new(limits: &CoalesceLimits) -> Self {
         Self {
-            requests: Semaphore::new(limits.max_unbatched_calls.clamp(1, Semaphore::MAX_PERMITS)),
+            requests: Arc::new(Semaphore::new(limits.max_unbatched_calls.clamp(1, Semaphore::MAX_PERMITS))),
             queue: Semaphore::new(limits.max_queued_calls.min(Semaphore::MAX_PERMITS)),
             max_queued_calls: limits.max_queued_calls,
         }
     }
 
     /// Waits until another request may be under way. Fails if the queue is full, or at the deadline.
-    async fn turn(&self, deadline: Option<Instant>) -> RpcResult<SemaphorePermit<'_>> {
-        if let Ok(permit) = self.requests.try_acquire() {
+    async fn turn(&self, deadline: Option<Instant>) -> RpcResult<OwnedSemaphorePermit> {
+        if let Ok(permit) = self.requests.clone().try_acquire_owned() {
             return Ok(permit);
         }
         let _place = self.queue.try_acquire().map_err(|_| queue_is_full(self.max_queued_calls))?;
+        let shared = self.requests.clone();
+        let first_free = async {
+            let Some(own) = CallContext::own_turn() else { return shared.acquire_owned().await };
+            tokio::select! {
+                permit = own.acquire_owned() => permit,
+                permit = shared.acquire_owned() => permit,
+            }
+        };
         let permit = match deadline {
-            Some(deadline) => timeout_at(deadline, self.requests.acquire()).await.map_err(|_| no_turn_in_time())?,
-            None => self.requests.acquire().await,
+            Some(deadline) => timeout_at(deadline, first_free).await.map_err(|_| no_turn_in_time())?,
+            None => first_free.await,
         };
         Ok(permit.expect("the semaphore is never closed"))
     }

@@ -153,3 +153,30 @@ async fn a_stub_reaches_a_path_on_a_unix_socket() {
     let error = OrdersStub::connect(format!("http+unix://{socket}/rpc")).wait().await.unwrap_err();
     assert!(error.message().contains("`%2F`"), "{error}");
 }
+
+#[traitwire::service(prefix = "chain")]
+trait Chain: Send + Sync {
+    /// Calls itself `depth` times, each call from inside the one before.
+    async fn descend(&self, depth: u32) -> traitwire::RpcResult<u32>;
+}
+
+#[derive(Default)]
+struct Link(std::sync::OnceLock<ChainStub>);
+
+#[traitwire::service]
+impl Chain for Link {
+    async fn descend(&self, depth: u32) -> traitwire::RpcResult<u32> {
+        if depth == 0 { Ok(0) } else { Ok(self.0.get().unwrap().descend(depth - 1).await? + 1) }
+    }
+}
+
+#[tokio::test]
+async fn calls_that_hold_all_turns_do_not_starve_the_calls_inside_them() {
+    let link = Arc::new(Link::default());
+    let rpc = traitwire::HttpServer::new(ChainServer::new(link.clone())).into_service();
+    let url = serve(Router::new().nest("/rpc", rpc.router())).await;
+    let limits = CoalesceLimits::default().max_unbatched_calls(2);
+    let chain = ChainStub::new(RpcClient::builder(url).coalesce(limits).timeout(Duration::MAX).build());
+    link.0.set(chain.clone()).unwrap();
+    assert_eq!(soon(at_once(8, || chain.descend(4))).await, vec![Ok(4); 8]);
+}
