@@ -290,6 +290,7 @@ impl DynNode {
             }
             if !self.others.is_empty() {
                 self.rsm.hand_over().await;
+                self.rsm.cover_last_replies().await;
             }
             self.rsm.stop().await;
         })

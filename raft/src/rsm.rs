@@ -22,12 +22,12 @@
 // The pages under docs/internals/ explain this module, and have its glossary.
 
 mod apply;
-mod binary;
 mod calls;
 mod checks;
 mod config;
 pub(crate) mod effects;
 mod error;
+mod guard;
 mod handle;
 pub(crate) mod idempotency;
 pub(crate) mod inspect;
@@ -40,7 +40,6 @@ mod memory;
 mod open;
 mod outcome;
 mod repair;
-mod resume;
 pub(crate) mod runner;
 mod snapshots;
 mod space;
@@ -100,6 +99,7 @@ pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
 #[doc(hidden)]
 pub use effects::{EventLog, events_gone};
 pub use error::OpenError;
+pub(crate) use guard::standing::Readiness;
 pub use handle::RsmHandle;
 pub use machine::context::ApplyContext;
 #[doc(hidden)]
@@ -185,7 +185,6 @@ impl DynRsm {
         let declared = start.drop_rules.declared.clone();
         // Only a test of the simulator shrinks the limits.
         let limits = tiny_limits().unwrap_or(start.limits);
-        let binary_since = start.binary.since;
         let waiters = Waiters::default();
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
         let state = applier.state.clone();
@@ -199,7 +198,6 @@ impl DynRsm {
             limits,
             problems,
             supported,
-            binary_since,
             variants: Variants::new((machine_type.variant_names)()),
         });
 
@@ -425,16 +423,6 @@ impl DynRsm {
     /// The result of the last consistency check. `None` before the first.
     pub(crate) fn state_check(&self) -> Option<StateCheck> {
         self.status.summary().checks.last_result
-    }
-
-    /// Whether the binary is new, and no consistency check has compared its data so far.
-    pub(crate) fn is_on_trial(&self) -> bool {
-        self.status.summary().checks.is_on_trial
-    }
-
-    /// Whether the replies or the data have begun to differ from the right ones under this binary.
-    pub(crate) fn has_new_difference(&self) -> bool {
-        self.status.summary().checks.has_new_difference
     }
 
     /// The size of the plain state when an atomic command last copied it.

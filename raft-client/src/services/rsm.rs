@@ -1,6 +1,7 @@
 //! The calls of clients to the nodes of a replicated state machine.
 
 mod batch;
+mod binary;
 mod forward;
 #[doc(hidden)]
 pub mod input;
@@ -19,6 +20,7 @@ use super::raft::{ClusterId, Incarnation, Index, Member, NodeId, Term};
 pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };
+pub use binary::{BinaryStatus, NodeStanding};
 pub use forward::ForwardArgs;
 #[doc(hidden)]
 pub use forward::{CommandKey, CommandOrigin, ForwardedCommand};

@@ -1,5 +1,6 @@
 //! `status`: shows the state of each node.
 
+mod in_force;
 mod survey;
 
 use std::collections::BTreeSet;
@@ -25,9 +26,9 @@ const SLOW_COPY_BYTES: u64 = 16 << 10;
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. If a node needs attention, its line ends with
 /// the reason. A server that has its state in memory belongs to no cluster and has the role `memory`. The last lines,
-/// on standard error, have the release, the version of each service, the timers of each method, the size of the state,
-/// the free disk, and how much idempotency keys take. Admins also see the callers that hold the most of those. See also
-/// `traitwire member list`.
+/// on standard error, have the release, the binaries in force and the nodes on trial, the version of each service, the
+/// timers of each method, the size of the state, the free disk, and how much idempotency keys take. Admins also see the
+/// callers that hold the most of those. See also `traitwire member list`.
 ///
 /// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
 /// the leader refuses writes for lack of space, or the nodes belong to several clusters; 2 wrong usage. With --json,
@@ -176,6 +177,10 @@ fn node_json(url: &str, node: &OverviewReply, survey: &Survey) -> Result<serde_j
     if let Some(is_ready) = node.is_ready {
         line["ready"] = json!(is_ready);
     }
+    if let Some(binary) = &node.binary {
+        line["binary"] = json!(binary);
+        line["binary"]["on_trial"] = json!(binary.is_on_trial());
+    }
     if survey.is_outsider(status) {
         line["member"] = json!(false);
     }
@@ -273,7 +278,9 @@ fn versions(survey: &Survey) -> Option<String> {
     let versions: Vec<_> = furthest.versions.iter().map(|current| describe_version(current, survey)).collect();
     let timers: String = furthest.timers.iter().map(timers_line).collect();
     let rows = if compares_rows_partly(&furthest.versions) { ROWS_COMPARED_PARTLY } else { "" };
-    Some(format!("release: {releases}\nversions: {}{rows}{timers}", versions.join(", ")))
+    let members: Vec<_> = survey.nodes().filter(|node| !survey.is_outsider(&node.status)).collect();
+    let in_force = in_force::lines(&members);
+    Some(format!("release: {releases}{in_force}\nversions: {}{rows}{timers}", versions.join(", ")))
 }
 
 const ROWS_COMPARED_PARTLY: &str =

@@ -27,8 +27,15 @@ impl Backup for NodeService {
         let slot = self.backups.reserve()?;
         // The leader knows what is acknowledged. This node waits until it has that, and can then serve the backup
         // alone.
-        let index = if accepts_stale()? { self.rsm.applied_index() } else { self.leader.read_index().await? };
+        let is_stale = accepts_stale()?;
+        if !is_stale {
+            self.rsm.refuse_if_outvoted()?;
+        }
+        let index = if is_stale { self.rsm.applied_index() } else { self.leader.read_index().await? };
         let Frozen { meta, state, bytes_estimate } = self.rsm.freeze(index, Instant::now() + CATCH_UP_MAX).await?;
+        if !is_stale {
+            self.rsm.vouch_for(meta.last_index).await?;
+        }
         let header = BackupHeader {
             cluster: self.rsm.raft().cluster().to_owned(),
             revision: meta.last_index,

@@ -4,16 +4,17 @@
 //! the caller that nothing has changed. The state is *outdated* if the node is stopping, cannot take part in its
 //! cluster, has long known no leader, or is far behind.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use traitwire::sync::Mutex;
 
 use super::observations::Lag;
 use crate::bugs::health::HealthBug;
-use crate::rsm::DynRsm;
+use crate::rsm::{DynRsm, Readiness};
+use crate::services::raft::Index;
 use crate::shared::problems::MachineProblem;
 
 /// A node that lacks what the leader had committed this long ago is too far behind.
@@ -22,9 +23,9 @@ const BEHIND_MAX: Duration = Duration::from_secs(5);
 /// Without a leader, the state counts as fresh for this many election timeouts, so that an election closes no streams.
 const LEADERLESS_TIMEOUTS_MAX: u32 = 5;
 
-/// How long a node with a new binary waits for a consistency check before it is ready all the same. A log that takes no
-/// entries has no checks, and callers must still reach it.
-const TRIAL_TIME_MAX: Duration = Duration::from_secs(30);
+/// Even an idle leader writes a check every 9 s, so a log that stands still for this long takes no entries, as on full
+/// disks. It has no checks then, and callers must still reach the nodes on trial.
+const STANDSTILL_TIME: Duration = Duration::from_secs(12);
 
 /// What the monitor has found out about the state, for streams and health checks.
 pub(super) struct Freshness {
@@ -34,8 +35,8 @@ pub(super) struct Freshness {
     waits_to_stop: AtomicBool,
     /// Whether the node had been without a leader for too long when the monitor last checked.
     is_leaderless: AtomicBool,
-    /// When the node was first found to have caught up, and to wait only for its trial.
-    trial_began_at: OnceLock<Instant>,
+    /// The applied index, and since when the node has had it and has known a leader.
+    standstill: Mutex<Option<(Index, Instant)>>,
     /// Wakes the tasks that wait in [`Freshness::outdated`].
     alarm: Notify,
 }
@@ -47,7 +48,7 @@ impl Freshness {
             is_stopping: AtomicBool::new(false),
             waits_to_stop: AtomicBool::new(false),
             is_leaderless: AtomicBool::new(false),
-            trial_began_at: OnceLock::new(),
+            standstill: Mutex::default(),
             alarm: Notify::new(),
         }
     }
@@ -56,6 +57,7 @@ impl Freshness {
     pub(super) fn observe(&self, rsm: &DynRsm, leaderless_for: Duration) {
         let leaderless_max = LEADERLESS_TIMEOUTS_MAX * rsm.raft().election_timeout();
         self.is_leaderless.store(leaderless_for >= leaderless_max, Ordering::Relaxed);
+        self.standstill_time(rsm);
         if self.check(rsm).is_err() {
             self.alarm.notify_waiters();
         }
@@ -85,22 +87,31 @@ impl Freshness {
         self.lag.entries_left_to_start(status.newest_index(), rsm.applied_index(), knows_leader) == 0 && knows_leader
     }
 
-    /// Checks that this binary has not made the data differ from that of a quorum. A new binary passes only once that
+    /// Checks that this binary has not made the data differ from the right one. A binary on trial passes only once that
     /// was compared, or a rollout would go on before anybody knows.
     pub(super) fn check_data(&self, rsm: &DynRsm) -> Result<(), String> {
-        if rsm.has_new_difference() {
-            return Err("the data of this node differs from that of the others: see `status`".to_owned());
+        match rsm.readiness() {
+            Readiness::Ready => Ok(()),
+            Readiness::AwaitsCheck if self.standstill_time(rsm) >= STANDSTILL_TIME => Ok(()),
+            Readiness::AwaitsCheck => {
+                Err("its binary is on trial, and the node waits until its data is compared with that of the others"
+                    .into())
+            }
+            Readiness::Differs => Err("the data of this node differs from that of the others: see `status`".into()),
         }
-        if !rsm.is_on_trial() {
-            return Ok(());
+    }
+
+    /// Notes the progress of the log, and returns for how long this node has had all of it, under a leader.
+    fn standstill_time(&self, rsm: &DynRsm) -> Duration {
+        let status = rsm.raft().status();
+        let applied = rsm.applied_index();
+        let mut standstill = self.standstill.lock();
+        if status.leader.is_none() || applied < status.leader_commit_index {
+            *standstill = None;
+        } else if standstill.is_none_or(|(index, _)| index != applied) {
+            *standstill = Some((applied, Instant::now()));
         }
-        if self.has_started(rsm) {
-            self.trial_began_at.get_or_init(Instant::now);
-        }
-        if self.trial_began_at.get().is_some_and(|began_at| began_at.elapsed() >= TRIAL_TIME_MAX) {
-            return Ok(());
-        }
-        Err("a binary is new, and the node waits until its data is compared with that of the others".to_owned())
+        standstill.map_or(Duration::ZERO, |(_, since)| since.elapsed())
     }
 
     pub(super) fn begin_to_stop(&self) {

@@ -40,6 +40,7 @@ impl NodeService {
         overview.idempotency_keys = Some(KeySpace::new(usage.count, usage.bytes, self.rsm.key_bytes_max()));
         overview.is_ready = Some(self.freshness.is_ready(&self.rsm));
         overview.waits_to_stop = self.freshness.waits_to_stop();
+        overview.binary = Some(self.rsm.binary_status());
         overview.copied_bytes = self.rsm.copied_bytes();
         Ok(overview)
     }

@@ -3,10 +3,9 @@
 //! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there. Between entries, it takes
 //! snapshots (`snapshotter`, `save`), waits for a slow disk (`rows`), keeps changed rows within their memory (`spill`),
-//! and keeps the applied marker up to date (`marker`). `replay` and `start` have what comes before the task, and
+//! and keeps the applied marker up to date. `replay` and `start` have what comes before the task, and
 //! `own_log` what it does without a leader.
 
-pub(super) mod marker;
 mod own_log;
 mod publish;
 mod rebuild;
@@ -17,7 +16,6 @@ mod snapshotter;
 mod spill;
 mod start;
 pub(super) mod transfers;
-mod verify;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +23,11 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use self::marker::MarkerWriter;
 use self::own_log::OwnLog;
 use self::rebuild::{PanickedCommand, Recovery};
 use self::snapshotter::Snapshotter;
 pub(super) use self::start::Start;
+use super::guard::marker::MarkerWriter;
 use super::large::LARGE_BYTES;
 use super::log::decision::Decision;
 use super::outcome::EntryOutcome;
@@ -110,7 +108,7 @@ impl Applier {
         state.lookahead.history_end = last_index;
         state.cluster = Some(raft.cluster().into());
 
-        let status = Arc::new(ApplyStatus::new(last_index, binary.id, drop_rules.holds_version));
+        let status = Arc::new(ApplyStatus::new(last_index, binary, drop_rules.holds_version));
         // A replay that has failed may have left the state half changed, so no query may read it.
         status.set_rebuilding(failure.is_some());
         status.applied.set(state.position.index);
@@ -126,7 +124,7 @@ impl Applier {
             status,
             waiters,
             marker,
-            recovery: Recovery::new(initial, failure),
+            recovery: Recovery::new(initial, failure, applied_before),
             seen: 0,
             leader_term: None,
             shutdown: None,
@@ -438,14 +436,15 @@ impl Applier {
             return;
         }
         if let Some(marker) = &mut self.marker {
-            marker.write_if_due(&state, self.leader_term);
+            marker.write_if_due(&state);
         }
         // A start has replayed entries that the stream has not delivered yet. The cluster may have replaced them.
         if state.position.index > self.seen {
             return;
         }
         // This begins a snapshot if one is due and allowed, and returns what snapshots need from the leader.
-        let snapshots = self.snapshotter.step(&state, self.status.holds_version());
+        let may_roll_back = self.status.holds_version() || state.release().ranks_above(self.status.binary);
+        let snapshots = self.snapshotter.step(&state, may_roll_back);
         drop(state);
 
         let mut summary = self.status.summary();
@@ -484,7 +483,7 @@ impl Applier {
                         let index = state.position.index;
                         state.hash_state(index);
                     }
-                    marker.write(&state, self.leader_term);
+                    marker.write(&state);
                 }
             }
             marker.finish().await;

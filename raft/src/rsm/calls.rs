@@ -4,6 +4,7 @@ mod admission;
 mod commands;
 mod dedup;
 pub(super) mod freeze;
+mod guard;
 pub(super) mod limits;
 pub(super) mod memory;
 mod queries;

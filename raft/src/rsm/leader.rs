@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `versions` | gives a new cluster its versions, and raises them |
 //! | `checks` | compares the nodes, and decides about commands that have panicked |
+//! | `release` | names the binaries in force |
 //! | `timers` | lets due timers run |
 //! | `expiry` | frees stored replies and idempotency keys |
 //! | `limits` | says how much memory those and the timers may take |
@@ -14,6 +15,7 @@ mod expiry;
 pub(super) mod handover;
 mod limits;
 mod poll;
+mod release;
 mod timers;
 mod versions;
 
@@ -117,6 +119,7 @@ impl LeaderTasks {
         tokio::join!(
             self.check_nodes(term),
             self.raise_versions(term),
+            self.name_binaries_in_force(term),
             self.run_timers(term),
             self.expire_replies(term),
             self.free_keys(term),

@@ -48,6 +48,8 @@ use self::upcoming::Planned;
 use self::upgrades::FailedUpgrade;
 use super::checks::tracker::DigestTracker;
 use super::effects::Effects;
+use super::guard::Guard;
+use super::guard::release::{Binaries, Release};
 use super::idempotency::IdempotencyCache;
 use super::log::calendar::Calendar;
 use super::log::clock::LogClock;
@@ -87,7 +89,10 @@ pub(super) struct AppliedState {
     panics: Panics,
     pub(super) pauses: Pauses,
     pub(super) failed_upgrade: Option<FailedUpgrade>,
+    /// The binaries in force. `None` until the log names some.
+    in_force: Option<Arc<Binaries>>,
     pub(super) digests: DigestTracker,
+    pub(super) guard: Guard,
     /// For the next binary, since the newest snapshot may be older than the data in a field.
     pub(super) known_fields: KnownFields,
     pub(super) runner: Runner,
@@ -148,13 +153,13 @@ pub(super) struct Lookahead {
     pub(super) aborted: BTreeSet<Index>,
     /// The entries up to here were written before this node started.
     pub(super) history_end: Index,
-    /// What the cluster had when this node first knew a leader. An earlier check misses calls, and so ends no trial.
+    /// What the cluster had when this node first knew a leader. An earlier check misses calls, and makes no node ready.
     pub(super) first_contact: Option<Index>,
     /// The entries up to here are applied a second time, in a rebuild.
     pub(super) reapplied_end: Index,
     /// The checks up to here are not held against this binary, at an operator's request.
     pub(super) accepted_replies_end: Index,
-    /// The checks whose states are compared although they are only replayed, to verify a new binary.
+    /// The checks whose states are compared although they are only replayed.
     pub(super) hashed_checks: BTreeSet<Index>,
 }
 
@@ -214,7 +219,9 @@ impl AppliedState {
             panics: Panics::default(),
             pauses: Pauses::default(),
             failed_upgrade: None,
+            in_force: None,
             digests: DigestTracker::default(),
+            guard: Guard::default(),
             known_fields: KnownFields::default(),
             runner: Runner::new(handles.effects.clone()),
             handles,
@@ -225,6 +232,10 @@ impl AppliedState {
             changed_row_bytes: 0,
             cluster: None,
         }
+    }
+
+    pub(super) fn release(&self) -> Release {
+        Release::new(self.versions.rsm(), self.in_force.as_ref())
     }
 
     /// Announces the commands in these entries to the state machine, which may load their data into the CPU's cache.

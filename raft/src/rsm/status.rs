@@ -10,11 +10,13 @@ use tokio::sync::Notify;
 use traitwire::sync::Mutex;
 
 use self::watermark::Watermark;
+use super::guard::release::Release;
+use super::guard::standing::{Readiness, Standing};
 use super::idempotency::KeyUsage;
 use super::machine::version::{RsmVersion, Versions};
 use super::state::upgrades::FailedUpgrade;
 use crate::services::backup::LogCalendar;
-use crate::services::raft::{Index, MarkDigests, MemoryLimits, NodeId};
+use crate::services::raft::{Index, MarkDigests, MemoryLimits};
 use crate::services::rsm::StateCheck;
 
 /// How far the applier has come. What each command asks is atomic, and the rest is in the summary.
@@ -28,7 +30,7 @@ pub(super) struct ApplyStatus {
     pub(super) seen: Watermark,
     /// The last entry of the log when the node started.
     pub(super) last_index_at_start: Index,
-    /// See [`binary_id`](super::binary::binary_id).
+    /// See [`binary_id`](super::guard::binary::binary_id).
     pub(super) binary: u64,
     /// Whether an operator keeps the cluster from raising its versions, so that the previous release can return.
     holds_version: AtomicBool,
@@ -84,14 +86,14 @@ pub(super) struct CheckSummary {
     /// How many values the state had when it was last hashed.
     pub(super) state_values: Option<u64>,
     pub(super) last_result: Option<StateCheck>,
-    /// Whether the binary is new, and no check has compared its data since.
+    /// Checks have compared the replies and the data up to here.
+    pub(super) compared_index: Index,
+    /// A backup or a stop has asked that they do so up to here.
+    pub(super) awaited_index: Index,
+    pub(super) standing: Standing,
+    pub(super) release: Release,
+    /// Whether that release lacks this node's binary.
     pub(super) is_on_trial: bool,
-    /// Whether the replies or the data have begun to differ from the right ones under this binary.
-    pub(super) has_new_difference: bool,
-    /// Whether a check has found that they may be wrong, for whatever reason.
-    pub(super) is_in_doubt: bool,
-    /// The voters that stood for the previous release at the last check.
-    pub(super) seniors: Vec<NodeId>,
     /// At a leader: the highest applied index with which a member has asked for a comparison of the states.
     pub(super) state_check_asked_at: Option<Index>,
 }
@@ -100,7 +102,15 @@ impl Summary {
     /// Whether this node asks its leader to compare the states. A check that does so already is enough.
     pub(super) fn wants_state_check(&self) -> bool {
         let is_under_way = self.checks.open_check.as_ref().is_some_and(|digests| digests.state.is_some());
-        (self.checks.is_on_trial || self.snapshots.needs.state_check_now) && !is_under_way
+        let is_awaited = self.checks.awaited_index > self.checks.compared_index;
+        let is_wanted =
+            self.readiness() == Readiness::AwaitsCheck || self.snapshots.needs.state_check_now || is_awaited;
+        is_wanted && !is_under_way
+    }
+
+    pub(super) fn readiness(&self) -> Readiness {
+        // Without checks, a binary on trial has nothing to wait for.
+        self.checks.standing.readiness(self.checks.is_on_trial && self.state.versions.rsm().checks_consistency())
     }
 }
 
@@ -125,8 +135,6 @@ pub(super) struct LeaderNeeds {
     pub(super) state_check: bool,
     /// A snapshot waits until the states are compared. A follower reports this too.
     pub(super) state_check_now: bool,
-    /// A snapshot waits for a check to end, and not just because the node stops.
-    pub(super) result: bool,
     /// A snapshot waits until this node has handed over.
     pub(super) successor: bool,
 }
@@ -154,6 +162,10 @@ impl ApplyStatus {
 
     pub(super) fn versions(&self) -> Versions {
         self.summary().state.versions.clone()
+    }
+
+    pub(super) fn release(&self) -> Release {
+        self.summary().checks.release.clone()
     }
 
     pub(super) fn rsm_version(&self) -> RsmVersion {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire::{Code, RpcResult};
 
-use super::{KeySpace, Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
+use super::{BinaryStatus, KeySpace, Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
 use crate::services::raft::{Index, NodeId};
 
 /// Which node to describe.
@@ -54,6 +54,9 @@ pub struct OverviewReply {
     /// How many bytes of its plain state an atomic command has last copied. Absent if none has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied_bytes: Option<u64>,
+    /// Its binary, and those that are in force. Absent if it does not report that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binary: Option<BinaryStatus>,
 }
 
 /// How far a node has come with a snapshot.
@@ -119,6 +122,7 @@ impl OverviewReply {
             is_ready: None,
             waits_to_stop: false,
             copied_bytes: None,
+            binary: None,
         }
     }
 

@@ -96,8 +96,8 @@ fn warn_if_inconsistent(begun: &BackupReply) {
             begun.header.node
         )),
         Some((Agreement::Differs, index)) => note(format_args!(
-            "traitwire: the state of node {} at index {index} differs from that of the majority: back up another node \
-             instead",
+            "traitwire: the state of node {} at index {index} differs from the right one, and this backup contains \
+             it: back up another node instead",
             begun.header.node
         )),
         Some((Agreement::Agreed, _)) | None => {}

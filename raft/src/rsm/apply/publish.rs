@@ -3,6 +3,7 @@
 use super::Applier;
 use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::state::AppliedState;
+use crate::services::rsm::{Agreement, StateCheck};
 use crate::shared::problems::MachineProblem;
 
 impl Applier {
@@ -34,23 +35,30 @@ impl Applier {
         summary.checks.open_check.clone_from(&state.digests.open_check);
         summary.checks.has_unconfirmed_replies = state.digests.check_state() != CheckState::Confirmed;
         summary.checks.state_values = state.digests.state_values;
-        summary.checks.last_result = state.digests.last_result();
-        summary.checks.is_on_trial = state.digests.is_on_trial && state.versions.rsm().checks_consistency();
-        summary.checks.has_new_difference = state.digests.fails_readiness();
-        summary.checks.is_in_doubt = state.digests.is_in_doubt();
-        summary.checks.seniors.clone_from(&state.digests.seniors);
+        summary.checks.last_result = last_result(state);
+        summary.checks.compared_index = state.digests.compared_index(state.position.index);
+        summary.checks.standing = state.guard.standing();
+        summary.checks.release = state.release();
+        summary.checks.is_on_trial = summary.checks.release.is_on_trial(self.status.binary);
     }
 
     /// Reports the problems that only a decision or a restore changes, or that they are over. Wrong data stays on this
     /// node meanwhile.
     pub(super) fn report_problems(&self, state: &AppliedState) {
-        self.raft.snapshot_access().withhold_from(state.digests.differences.outvoted_from());
+        self.raft.snapshot_access().withhold_from(state.guard.standing().outvoted_from());
         let problems = self.raft.problems();
-        let difference = state.digests.problem(self.snapshotter.newest_index());
+        let difference = state.guard.problem(self.snapshotter.newest_index());
         problems.set(self.raft.id(), MachineProblem::ConsistencyCheck, difference);
         problems.set(self.raft.id(), MachineProblem::Paused, state.pauses.describe());
         // After a rollback, or with a corrected release, this node has no problem any more.
         let failed = state.failed_upgrade.as_ref().filter(|failed| failed.has_binary(self.status.binary));
         problems.set(self.raft.id(), MachineProblem::FailedUpgrade, failed.map(|failed| failed.describe()));
     }
+}
+
+/// The result of the last check, for the status. `None` before the first, unless a difference is remembered.
+fn last_result(state: &AppliedState) -> Option<StateCheck> {
+    let (found_at, agreement) = state.guard.disagreement().unwrap_or((0, Agreement::Agreed));
+    let index = found_at.max(state.digests.ended_check);
+    if index == 0 { None } else { Some(StateCheck { index, agreement }) }
 }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::Applier;
 use crate::FatalError;
 use crate::bugs::versions::VersionBug;
+use crate::rsm::guard::missed_checks::LastChecks;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::state::AppliedState;
@@ -34,10 +35,12 @@ pub(super) struct Recovery {
     knows_history_end: bool,
     /// The same for `first_contact`.
     knows_first_contact: bool,
+    /// The last entry that the last run has applied. It has compared itself with the checks up to there.
+    applied_before: Index,
 }
 
 impl Recovery {
-    pub(super) fn new(initial: InitialSnapshot, start_failure: Option<FatalError>) -> Self {
+    pub(super) fn new(initial: InitialSnapshot, start_failure: Option<FatalError>, applied_before: Index) -> Self {
         Self {
             initial,
             start_failure,
@@ -46,6 +49,7 @@ impl Recovery {
             last_abort_entry: 0,
             knows_history_end: false,
             knows_first_contact: false,
+            applied_before,
         }
     }
 
@@ -121,8 +125,13 @@ impl Applier {
         self.learn_history_end();
         self.learn_first_contact();
         let mut needs_rebuild = self.forget_replaced_entries(first, entries);
+        let mut last_checks = LastChecks::default();
         for (entry_index, entry) in (first..).zip(entries) {
             let Some(decision) = Decision::peek(entry) else { continue };
+            last_checks.note(entry_index, &decision);
+            if entry_index <= self.recovery.applied_before {
+                last_checks.agreed = None;
+            }
             // Only some decisions show an index up to which a quorum has run or aborted all commands.
             let Some(settled) = decision.settled_index() else { continue };
             if let Decision::Abort { index, nodes } = decision {
@@ -138,7 +147,18 @@ impl Applier {
             }
             self.status.note_settled(settled);
         }
+        self.hash_at(last_checks.agreed.into_iter().chain(last_checks.open));
         Ok(needs_rebuild)
+    }
+
+    /// Has the state hashed at these checks, even if they are only replayed.
+    fn hash_at(&mut self, checks: impl Iterator<Item = Index>) {
+        for check in checks {
+            let mut state = self.state.lock();
+            let applied = state.position.index;
+            state.lookahead.hashed_checks.retain(|earlier| *earlier > applied);
+            state.lookahead.hashed_checks.insert(check);
+        }
     }
 
     /// Notes what the cluster has, the first time that this node knows a leader.

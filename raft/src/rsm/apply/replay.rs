@@ -9,12 +9,13 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use traitwire::log::Excerpt;
 
-use super::marker::AppliedMarker;
-use super::verify::{ChangedData, DataVerifier};
 use crate::rows::{Backend, RowStore, TablesHeader, decode_ends, serde_context};
 use crate::rsm::InvalidInput;
 use crate::rsm::checks::rows::RowSums;
 use crate::rsm::checks::tracker::Mismatch;
+use crate::rsm::guard::marker::AppliedMarker;
+use crate::rsm::guard::missed_checks::LastChecks;
+use crate::rsm::guard::verify::{ChangedData, DataVerifier};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
 use crate::rsm::machine::version::Versions;
@@ -98,9 +99,11 @@ fn replay_to(
     let unreadable = |error: StorageError| ReplayError::Disk(FatalError::Disk(error.into()));
 
     // A command is aborted by a later entry, so a first pass finds those.
+    let mut last_checks = LastChecks::default();
     for read in entries() {
-        let (_, entry) = read.map_err(unreadable)?;
+        let (index, entry) = read.map_err(unreadable)?;
         let Some(decision) = Decision::peek(&entry) else { continue };
+        last_checks.note(index, &decision);
         if let Decision::Abort { index, .. } = decision {
             state.lookahead.aborted.insert(index);
         }
@@ -108,7 +111,11 @@ fn replay_to(
             verifier.look_ahead(&decision);
         }
     }
-    state.lookahead.hashed_checks = verifier.as_ref().map(DataVerifier::hashed_checks).unwrap_or_default();
+    state.lookahead.hashed_checks.extend(last_checks.open);
+    // The same binary has compared itself with these results in its last run.
+    if let Some(verifier) = &verifier {
+        state.lookahead.hashed_checks.extend(last_checks.agreed.into_iter().chain(verifier.last_own_check));
+    }
     // The whole log is older than this process, so applying it counts as a replay.
     state.lookahead.history_end = opened.restored.last_index();
     let mut upcoming = Upcoming::new(entries());
@@ -200,7 +207,8 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
             | Decision::ResetDate { .. }
             | Decision::Limits(_)
             | Decision::DropKeys { .. }
-            | Decision::Pause { .. } => {}
+            | Decision::Pause { .. }
+            | Decision::InForce { .. } => {}
         }
     }
     Ok(last)
@@ -323,7 +331,7 @@ fn changed(what: &str) -> Unfit {
         "this binary {what}. Nothing was changed: start the previous binary again. To change what a command does or \
          which timer it sets, raise `version` in `#[service]`, and keep the old rule while `cx.version()` is lower. If \
          the method is unchanged, it is not deterministic. To change the past on purpose, start once with \
-         `--accept-changed-results`. If this is a rollback, read \"If the new release has won\" in the guide"
+         `--accept-changed-results`. If this is a rollback, read \"When a rollout stops\" in the guide"
     ))
 }
 

@@ -260,10 +260,10 @@ impl Snapshotter {
 impl Snapshotter {
     /// Freezes the state or begins to save it, as far as that is due and allowed. Returns what the other tasks must
     /// know, such as that a snapshot waits for a consistency check or for another leader.
-    pub(super) fn step(&mut self, state: &AppliedState, holds_version: bool) -> SnapshotSummary {
+    ///
+    /// While the previous release may return (`may_roll_back`), a snapshot holds only a compared state.
+    pub(super) fn step(&mut self, state: &AppliedState, may_roll_back: bool) -> SnapshotSummary {
         let keeps_newest = self.keeps_newest(state);
-        // While the previous release may have to return, a snapshot holds only a state that a check has compared.
-        let may_roll_back = holds_version || state.digests.is_on_trial || !state.digests.seniors.is_empty();
         let lacks_comparison =
             may_roll_back && state.versions.rsm().compares_states_on_request() && !state.digests.is_state_compared();
         self.resolve_unconfirmed(state, !keeps_newest && !lacks_comparison);
@@ -275,7 +275,6 @@ impl Snapshotter {
             check: replies == CheckState::Unchecked && followers_need_check(self.config, self.log.since_check),
             state_check: limit.is_some_and(|limit| self.log.since_state_check >= limit),
             state_check_now: false,
-            result: false,
             successor: false,
         };
         if let Some(reason) = self.reason(state, limit)
@@ -299,7 +298,6 @@ impl Snapshotter {
                 Step::AwaitAgreement => {}
             }
         }
-        needs.result = self.shutdown.is_none() && (needs.check || needs.state_check_now || self.unconfirmed.is_some());
         SnapshotSummary {
             needs,
             unsaved_log_bytes: (self.log.since_snapshot + self.log.in_unsaved_snapshots) as u64,
@@ -311,13 +309,13 @@ impl Snapshotter {
 
     /// Whether the newest snapshot must stay, because the data has begun to differ after it.
     fn keeps_newest(&self, state: &AppliedState) -> bool {
-        let differences = &state.digests.differences;
-        if !differences.is_after(self.newest.index) {
+        let standing = state.guard.standing();
+        if !standing.keeps_snapshot(self.newest.index) {
             return false;
         }
         let tables = &state.handles.tables;
         // A leader that differs from a quorum is about to hand over.
-        let stays_leader = self.raft.is_leader() && !differences.is_outvoted();
+        let stays_leader = self.raft.is_leader() && !standing.is_outvoted();
         keeps_snapshot(&KeepInputs {
             log_bytes: self.log.since_snapshot as u64,
             changed_row_bytes: tables.unflushed_bytes(),

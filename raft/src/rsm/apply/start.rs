@@ -1,9 +1,9 @@
 //! What the applier begins with.
 
-use super::marker::MarkerWriter;
 use super::rebuild::InitialSnapshot;
 use crate::FatalError;
-use crate::rsm::binary::Binary;
+use crate::rsm::guard::binary::binary_id;
+use crate::rsm::guard::marker::MarkerWriter;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::space::quota::Quota;
 use crate::rsm::space::shares::memory_limits;
@@ -20,7 +20,8 @@ pub(in crate::rsm) struct Start {
     /// The last entry that the last run has applied, if that is known.
     pub(in crate::rsm) applied_before: Index,
     pub(in crate::rsm) drop_rules: DropRules,
-    pub(in crate::rsm) binary: Binary,
+    /// See [`binary_id`].
+    pub(in crate::rsm) binary: u64,
     /// What this node asks its leader to write into the log.
     pub(in crate::rsm) limits: MemoryLimits,
 }
@@ -30,7 +31,7 @@ impl Start {
     pub(in crate::rsm) fn new(state: AppliedState, snapshot: Option<&SnapshotMeta>) -> Self {
         let initial = if snapshot.is_some() { InitialSnapshot::Gone } else { InitialSnapshot::freeze(&state) };
         let limits = memory_limits(&Quota::Unlimited, None);
-        let binary = Binary::new((state.machine.machine_type().name)());
+        let binary = binary_id((state.machine.machine_type().name)());
         let drop_rules = DropRules::default();
         Self { binary, state, initial, marker: None, failure: None, applied_before: 0, drop_rules, limits }
     }

@@ -21,10 +21,6 @@ const STATE_VALUES_MAX: u64 = 1_000_000;
 /// others are too far behind to answer.
 const WANTED_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
-/// How long a check waits for the last node with the previous release. An operator must notice that its upgrade has
-/// failed, and start it again.
-const PREVIOUS_RELEASE_WAIT_MAX: Duration = Duration::from_secs(3_600);
-
 /// What the leader knows when it considers a check.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::rsm) struct CheckInputs {
@@ -53,12 +49,6 @@ pub(in crate::rsm) fn is_check_due(inputs: &CheckInputs) -> bool {
     } else {
         inputs.since_last_check >= IDLE_INTERVAL
     }
-}
-
-/// Whether a check that has been open for this time goes on to wait for a node with the previous release. It never
-/// holds up a snapshot for that, since the log and the changed rows would then grow without a bound.
-pub(in crate::rsm) fn waits_for_previous_release(open_for: Duration, does_snapshot_wait: bool) -> bool {
-    open_for < PREVIOUS_RELEASE_WAIT_MAX && !does_snapshot_wait
 }
 
 /// Whether the next check also compares the states. Commands wait while a state is hashed, so a larger one is compared
@@ -96,13 +86,6 @@ mod tests {
             let inputs =
                 CheckInputs { has_unconfirmed_replies, snapshot_needs_check, since_last_check, ..Default::default() };
             assert_eq!(is_check_due(&inputs), expected, "{inputs:?}");
-        }
-    }
-
-    #[test]
-    fn the_previous_release_is_awaited_for_an_hour_unless_a_snapshot_waits() {
-        for (seconds, does_snapshot_wait, expected) in [(3_599, false, true), (3_600, false, false), (0, true, false)] {
-            assert_eq!(waits_for_previous_release(Duration::from_secs(seconds), does_snapshot_wait), expected);
         }
     }
 

@@ -1,10 +1,11 @@
 //! What the reports of the nodes allow a leader to decide. A quorum of the voters is taken to be right, except
-//! where it owes that to a new release.
+//! where the guard of rollouts corrects that.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::seniority::{Digests, Seniority};
+use crate::rsm::guard::precedence::{Digests, Precedence};
+use crate::rsm::guard::release::Release;
 use crate::rsm::log::decision::{CheckResult, Comparison, Decision};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::services::raft::{Index, Membership, NodeId, NodeReport};
@@ -20,8 +21,7 @@ pub(in crate::rsm) struct Tally {
 
 /// What a leader knows of a rollout.
 pub(in crate::rsm) struct Rollout<'a> {
-    /// See [`seniors`](super::seniority::seniors).
-    pub(in crate::rsm) seniors: Vec<NodeId>,
+    pub(in crate::rsm) release: &'a Release,
     /// Whether the binary of a node is known to have a table.
     pub(in crate::rsm) has_table: &'a dyn Fn(NodeId, &str) -> bool,
 }
@@ -62,6 +62,7 @@ pub(in crate::rsm) fn tally_check(
     check: Index,
     rollout: Rollout<'_>,
 ) -> Option<Tally> {
+    let mut reported = BTreeMap::new();
     let mut reply_sums = BTreeMap::new();
     let mut state_sums = BTreeMap::new();
     let mut row_sums = BTreeMap::new();
@@ -69,6 +70,7 @@ pub(in crate::rsm) fn tally_check(
         let Some(digests) = &report.digests else { continue };
         // `mark` is the index of the check that the digests are for. Those of another format cannot be compared.
         if membership.is_voter(*node) && digests.mark == check && digests.format == DIGEST_FORMAT {
+            reported.insert(*node, report);
             reply_sums.insert(*node, &digests.replies);
             if let Some(state) = &digests.state {
                 state_sums.insert(*node, state);
@@ -78,17 +80,17 @@ pub(in crate::rsm) fn tally_check(
             }
         }
     }
-    let mut replies = compare(&reply_sums, membership)?;
-    // Not every check compares the states, so there is a result even without this one.
-    let mut state = compare(&state_sums, membership);
-    let mut rows = compare(&row_sums, membership);
-    let Rollout { seniors, has_table } = rollout;
-    if let Some(senior) = seniors.iter().find(|node| reply_sums.contains_key(node)) {
-        let seniority = Seniority::new(*senior, reports, has_table);
-        replies = seniority.decide_replies(&reply_sums, replies);
-        state = state.map(|found| seniority.decide_state(&state_sums, found));
-        rows = seniority.decide_rows(&row_sums, rows);
-    }
+    let by_quorum = compare(&reply_sums, membership)?;
+    let precedence = Precedence::new(rollout.release, &reported, rollout.has_table);
+    let (replies, state, rows) = match precedence.undecided() {
+        Some(undecided) => (undecided, None, None),
+        None => (
+            precedence.decide_replies(&reply_sums, by_quorum),
+            // Not every check compares the states, so there is a result even without this one.
+            compare(&state_sums, membership).map(|found| precedence.decide_state(&state_sums, found)),
+            precedence.decide_rows(&row_sums, compare(&row_sums, membership)),
+        ),
+    };
 
     let mut awaited = Vec::new();
     let lacks_quorum = |comparison: &Comparison| match comparison {
@@ -99,13 +101,10 @@ pub(in crate::rsm) fn tally_check(
         awaited = membership.nodes();
         awaited.retain(|node| membership.is_voter(*node) && !reply_sums.contains_key(node));
     }
-    Some(Tally { result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state, rows, seniors }, awaited })
-}
-
-/// Whether none of these nodes has reported its digests for a check, and one still may.
-pub(in crate::rsm) fn are_all_awaited(reports: &Reports, nodes: &[NodeId], check: Index) -> bool {
-    let has_reported = |node: &NodeId| reports.get(node).is_some_and(|report| has_digests(report, check));
-    !nodes.iter().any(has_reported) && nodes.iter().any(|node| may_report(reports, *node, check))
+    Some(Tally {
+        result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state, rows, _unused: Vec::new() },
+        awaited,
+    })
 }
 
 /// Whether no quorum can report digests for a check any more. A node that has installed a later snapshot has none.
@@ -115,12 +114,7 @@ pub(in crate::rsm) fn is_lost(reports: &Reports, membership: &Membership, check:
 
 /// A node may still report if it has not been heard, has the digests of this check, or has yet to reach it.
 fn may_report(reports: &Reports, node: NodeId, check: Index) -> bool {
-    reports.get(&node).is_none_or(|report| has_digests(report, check) || report.applied < check)
-}
-
-/// The `mark` of digests is the index of their check.
-fn has_digests(report: &NodeReport, check: Index) -> bool {
-    report.digests.as_ref().is_some_and(|digests| digests.mark == check)
+    reports.get(&node).is_none_or(|report| report.has_digests_for(check) || report.applied < check)
 }
 
 /// Compares the digests of nodes, each of which has a hash (a sum) for each field. They are `Agreed` if one quorum has
@@ -140,7 +134,7 @@ fn compare(digests: &Digests<'_>, membership: &Membership) -> Option<Comparison>
         if let Some(sum) = winner {
             agreed.insert(field.clone(), *sum);
         } else if candidates.len() > 1 {
-            return Some(Comparison::Disputed { field: field.clone(), older: None });
+            return Some(Comparison::Disputed { field: field.clone(), upheld: None });
         }
     }
 
@@ -157,16 +151,18 @@ fn compare(digests: &Digests<'_>, membership: &Membership) -> Option<Comparison>
     if let Some(field) = first_difference
         && !membership.has_quorum(|node| agreeing.contains(&node))
     {
-        return Some(Comparison::Disputed { field: field.to_owned(), older: None });
+        return Some(Comparison::Disputed { field: field.to_owned(), upheld: None });
     }
     Some(Comparison::Agreed { nodes: agreeing, sums: agreed })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::seniority::seniors;
+    use std::sync::Arc;
+
     use super::*;
     use crate::services::raft::MarkDigests;
+    use crate::services::rsm::NodeStanding;
 
     fn sums(text: &str) -> Sums {
         let fields = text.chars().enumerate().filter(|(_, letter)| *letter != '.');
@@ -177,8 +173,8 @@ mod tests {
         let letters = |sums: Sums| -> String { sums.into_values().map(|sum| char::from(sum.max(48) as u8)).collect() };
         match comparison {
             None => "open".to_owned(),
-            Some(Comparison::Disputed { field, older: None }) => format!("disputed {field}"),
-            Some(Comparison::Disputed { older: Some(sums), .. }) => format!("older {}", letters(sums)),
+            Some(Comparison::Disputed { field, upheld: None }) => format!("disputed {field}"),
+            Some(Comparison::Disputed { upheld: Some(sums), .. }) => format!("upheld {}", letters(sums)),
             Some(Comparison::Agreed { nodes, sums }) => format!("{nodes:?} {}", letters(sums)),
         }
     }
@@ -191,17 +187,22 @@ mod tests {
         described(compare(&heard, &Membership::from_voters(1..=all.len() as u64)))
     }
 
-    /// The digests are as for `found`, and stand for the replies, the state and the rows alike. A `+` marks a node with
-    /// a newer binary, and a `?` one that is in doubt.
+    /// The digests are as for `found`, and stand for the replies, the state and the rows alike. A `+` marks a node on
+    /// trial, a `?` one that differed before, and a `!` one that is outvoted.
     fn reported(digests: &str) -> (Reports, Membership) {
         let mut reports = Reports::new();
         for (node, text) in (1..).zip(digests.split(' ')).filter(|(_, text)| *text != "-") {
-            let own = sums(text.trim_start_matches(['+', '?']));
+            let own = sums(text.trim_start_matches(['+', '?', '!']));
             let rows = Some(own.clone()).filter(|rows| !rows.is_empty());
             let digests = MarkDigests { format: DIGEST_FORMAT, mark: 7, replies: own.clone(), state: Some(own), rows };
             let binary = Some(u64::from(text.starts_with('+')));
-            let is_in_doubt = text.contains('?');
-            let report = NodeReport { binary, binary_since: binary, is_in_doubt, ..Default::default() };
+            let standing = match text.trim_start_matches('+').chars().next() {
+                Some('?') => NodeStanding::DifferedBefore,
+                Some('!') => NodeStanding::Outvoted,
+                _ => NodeStanding::Agrees,
+            };
+            let is_in_doubt = standing != NodeStanding::Agrees;
+            let report = NodeReport { binary, standing: Some(standing), is_in_doubt, ..Default::default() };
             reports.insert(node, NodeReport { digests: Some(digests), ..report });
         }
         (reports, Membership::from_voters(1..=digests.split(' ').count() as u64))
@@ -210,42 +211,40 @@ mod tests {
     /// The binary of node 1 is known to have all tables.
     fn tallied(digests: &str) -> Tally {
         let (reports, membership) = reported(digests);
-        let seniors = seniors(&reports, &membership, &[]);
-        tally_check(&reports, &membership, 7, Rollout { seniors, has_table: &|node, _| node == 1 }).unwrap()
+        let release = &Release::Named(Arc::new([0].into()));
+        tally_check(&reports, &membership, 7, Rollout { release, has_table: &|node, _| node == 1 }).unwrap()
     }
 
     #[test]
-    fn a_check_awaits_the_previous_release_until_one_node_with_it_has_reported() {
-        for (digests, before, older, is_awaited) in [
-            ("a a a", &[][..], &[][..], false),
-            ("a a +a", &[], &[1, 2], false),
-            ("a - +a", &[1, 2], &[1, 2], false),
-            ("- +a +a", &[1], &[1], true),
-            ("- +a +a", &[], &[], false),
-            ("+a +a +a", &[1], &[], false),
-            ("?a +a +a", &[1], &[], false),
-            ("+a +?b +?b", &[1], &[1], false),
+    fn outvoted_nodes_second_a_result_but_make_none() {
+        for (digests, replies, state) in [
+            ("- +!b +!b", "upheld ", "open"),
+            ("- +!b +!c", "upheld ", "open"),
+            ("+a +!b +!b", "disputed 0", "disputed 0"),
+            ("+a !b !b", "disputed 0", "disputed 0"),
+            ("- +b +!b", "[2, 3] b", "[2, 3] b"),
+            ("a +!a -", "[1, 2] a", "[1, 2] a"),
+            ("- +?b +?b", "[2, 3] b", "[2, 3] b"),
         ] {
-            let (reports, membership) = reported(digests);
-            assert_eq!(seniors(&reports, &membership, before), older, "{digests}");
-            assert_eq!(are_all_awaited(&reports, older, 7), is_awaited, "{digests}");
+            let result = tallied(digests).result;
+            assert_eq!([Some(result.replies), result.state].map(described), [replies, state], "{digests}");
         }
     }
 
     #[test]
-    fn newer_binaries_alone_do_not_outvote_the_previous_release() {
+    fn nodes_in_force_outvote_those_on_trial() {
         for (digests, replies, state, rows) in [
             ("a +a +a", "[1, 2, 3] a", "[1, 2, 3] a", "[1, 2, 3] a"),
-            ("a +b +b", "older a", "[1] a", "[1] a"),
-            ("a +b -", "older a", "[1] a", "[1] a"),
+            ("a +b +b", "upheld a", "[1] a", "[1] a"),
+            ("a +b -", "upheld a", "[1] a", "[1] a"),
             ("a +b a", "[1, 3] a", "[1, 3] a", "[1, 3] a"),
-            ("a a +b +b +b", "older a", "[1, 2] a", "[1, 2] a"),
+            ("a a +b +b +b", "upheld a", "[1, 2] a", "[1, 2] a"),
             // A node with the same binary contradicts it too, or it differed before.
             ("a +b b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
             ("?a +b +b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
             // The leader has the newer binary.
             ("+a b b", "[2, 3] b", "[2, 3] b", "[2, 3] b"),
-            ("+a +a b", "older b", "[3] b", "[3] b"),
+            ("+a +a b", "upheld b", "[3] b", "[3] b"),
             ("+ax +ax a.", "[1, 2, 3] ax", "[1, 2, 3] ax", "[1, 2, 3] ax"),
             // One release has another field, or writes a table that the other leaves alone.
             ("a. +ax +ax", "[1, 2, 3] ax", "[1, 2, 3] ax", "[1] a0"),

@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::differences::{Data, Difference, Differences};
-use super::dispute::{Dispute, Refusals, Side};
 use super::rows::RowSums;
 use crate::rsm::Digest;
+use crate::rsm::guard::Findings;
+use crate::rsm::guard::differences::{Compared, Difference};
+use crate::rsm::guard::dispute::{Dispute, Refusals, Side};
 use crate::rsm::log::decision::{CheckResult, Comparison};
-use crate::rsm::machine::digest::{Calls, DIGEST_FORMAT, Sums, difference, differences};
+use crate::rsm::machine::digest::{Calls, DIGEST_FORMAT, Sums, differences};
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::machine::version::MACHINERY;
 use crate::rsm::runner::RunDigests;
 use crate::services::raft::{Index, MarkDigests, NodeId};
-use crate::services::rsm::{Agreement, StateCheck};
 
 /// A message names at most this many methods, so that it stays one readable line.
 const NAMED_METHODS_MAX: usize = 3;
@@ -35,8 +35,6 @@ pub(in crate::rsm) struct DigestTracker {
     pub(in crate::rsm) open_check: Option<Arc<MarkDigests>>,
     /// The last check that has confirmed the replies of this node.
     pub(in crate::rsm) confirmed_check: Index,
-    /// Whether a check has confirmed replies of services since this process started. The binary is then the right one.
-    pub(in crate::rsm) is_binary_confirmed: bool,
     /// How many values the state had when it was last hashed.
     pub(in crate::rsm) state_values: Option<u64>,
     /// The digest of format 1: the CRC-32 of the text of all replies. Snapshots keep it while everything has version 1,
@@ -44,19 +42,13 @@ pub(in crate::rsm) struct DigestTracker {
     pub(in crate::rsm) first_format_crc: u32,
     /// The state when it was last hashed.
     pub(in crate::rsm) hashed_state: Option<HashedState>,
-    /// Whether the binary is new or a rollout was going on, and no check has compared the data since the start.
-    pub(in crate::rsm) is_on_trial: bool,
-    pub(in crate::rsm) differences: Differences,
-    /// The voters that stood for the previous release at the last check.
-    pub(in crate::rsm) seniors: Vec<NodeId>,
     /// The last check that has ended; 0 if none has.
-    ended_check: Index,
-    dispute: Option<Dispute>,
+    pub(in crate::rsm) ended_check: Index,
     /// Those since the last confirmed check.
     refusals: Option<Refusals>,
     /// The last check before which the state may have changed, and the last one that has compared it.
     changed_before: Index,
-    compared_at: Index,
+    pub(in crate::rsm) compared_at: Index,
 }
 
 /// The digests of some replies, by method.
@@ -72,13 +64,6 @@ pub(in crate::rsm) struct ReplyDigests {
 pub(in crate::rsm) struct HashedState {
     pub(in crate::rsm) index: Index,
     pub(in crate::rsm) sums: Sums,
-}
-
-/// What a check has shown in which this node took part.
-pub(in crate::rsm) struct EndedCheck {
-    /// Whether it has confirmed replies of services, and not only Traitwire's own steps.
-    pub(in crate::rsm) has_confirmed_replies: bool,
-    pub(in crate::rsm) has_compared_state: bool,
 }
 
 /// Where the replies of a node stand.
@@ -125,14 +110,10 @@ impl DigestTracker {
         refusals.count += 1;
     }
 
-    /// Forgets the replies, because the snapshot at `index` has replaced the state. A snapshot holds only confirmed
+    /// Forgets the replies, because a snapshot has replaced the state. A snapshot holds only confirmed
     /// ones. It has its own sums of rows.
-    pub(in crate::rsm) fn reset(&mut self, index: Index, row_sums: RowSums) {
+    pub(in crate::rsm) fn reset(&mut self, row_sums: RowSums) {
         self.replace_row_sums(row_sums);
-        if self.differences.is_empty() {
-            self.note_row_difference(index);
-            self.differences.mark_as_older();
-        }
         self.refusals = None;
         self.changed_before = 0;
         self.since_check.replies = None;
@@ -162,7 +143,7 @@ impl DigestTracker {
         if !has_new_replies && self.before_check.sums.is_empty() {
             return CheckState::Confirmed;
         }
-        if self.dispute.is_some() {
+        if self.ended_check != self.confirmed_check {
             return CheckState::Disputed;
         }
         // An open check covers only the replies before its `mark`, the index at which it has begun.
@@ -175,6 +156,11 @@ impl DigestTracker {
     /// Whether a check has compared the state as it was when the last check began.
     pub(in crate::rsm) fn is_state_compared(&self) -> bool {
         self.compared_at >= self.changed_before
+    }
+
+    /// The index up to which checks have compared the replies and the data, for a state at the index `applied`.
+    pub(in crate::rsm) fn compared_index(&self, applied: Index) -> Index {
+        if self.since_check.replies.is_none() && self.is_state_compared() { applied } else { self.compared_at }
     }
 
     /// The replies that no quorum has confirmed yet.
@@ -213,19 +199,17 @@ impl DigestTracker {
         }));
     }
 
-    /// Compares this node's digests with the result of a check, and records what that finds. `None` if this node has no
-    /// digests for it.
+    /// Compares this node's digests with the result of a check.
     ///
     /// # Errors
-    /// If a quorum has other replies, unless `on_mismatch` accepts that. Different data is only recorded.
+    /// If a quorum has other replies, unless `on_mismatch` accepts that.
     pub(in crate::rsm) fn end_check(
         &mut self,
         result: CheckResult,
         on_mismatch: OnMismatch,
         supported: &SupportedVersions,
-    ) -> Result<Option<EndedCheck>, Mismatch> {
-        let CheckResult { check, digest_format, replies, state, rows, seniors } = result;
-        self.seniors = seniors;
+    ) -> Result<Findings, Mismatch> {
+        let CheckResult { check, digest_format, replies, state, rows, .. } = result;
         // A release with another format of digests has written this result. It cannot be held against this node.
         let is_comparable = digest_format == DIGEST_FORMAT;
         let rows = if is_comparable { rows } else { None };
@@ -236,12 +220,11 @@ impl DigestTracker {
         {
             self.row_sums.add_unwritten_tables(sums, |table| supported.has_table(table));
         }
-        self.compare_rows(check, rows);
-        let Some(own) = own else { return Ok(None) };
+        let rows = self.compare_rows(check, rows);
+        let mut findings = Findings { check, replies: Compared::Not, state: Compared::Not, rows };
+        let Some(own) = own else { return Ok(findings) };
         self.ended_check = check;
 
-        // Traitwire's own steps are recorded under the name `MACHINERY`.
-        let has_service_replies = self.before_check.calls.keys().any(|method| method != MACHINERY);
         match replies {
             Comparison::Agreed { nodes, sums } => {
                 if is_comparable
@@ -252,12 +235,12 @@ impl DigestTracker {
                 }
                 self.confirmed_check = check;
                 self.before_check = ReplyDigests::default();
-                self.dispute = None;
                 self.refusals = self.refusals.filter(|refusals| refusals.last > check);
+                findings.replies = Compared::Equal;
             }
-            Comparison::Disputed { field, older } => {
-                let side = Side::new(&own.replies, older.as_ref());
-                self.dispute = Some(Dispute { check, field, side, refusals: self.refusals });
+            Comparison::Disputed { field, upheld } => {
+                let side = Side::new(&own.replies, upheld.as_ref());
+                findings.replies = Compared::Differs(Dispute { check, field, side, refusals: self.refusals });
             }
         }
         if is_comparable
@@ -265,58 +248,28 @@ impl DigestTracker {
             && let Some(own_state) = &own.state
         {
             self.compared_at = check;
-            self.differences.set(Data::State, state_difference(check, comparison, own_state));
+            findings.state = Difference::find(check, comparison, own_state);
         }
-        Ok(Some(EndedCheck {
-            has_confirmed_replies: has_service_replies && self.confirmed_check == check,
-            has_compared_state: self.compared_at == check,
-        }))
+        Ok(findings)
     }
 
-    /// Compares the changes to rows with the result of a check, and records what that finds.
-    fn compare_rows(&mut self, check: Index, comparison: Option<Comparison>) {
+    /// Compares the changes to rows with the result of a check.
+    fn compare_rows(&mut self, check: Index, comparison: Option<Comparison>) -> Compared<Difference> {
         let agreed = match comparison {
             Some(Comparison::Disputed { field, .. }) => {
-                self.differences.set(Data::Rows, Some(Difference { check, field, is_disputed: true }));
-                return;
+                return Compared::Differs(Difference { check, field, is_disputed: true });
             }
             Some(Comparison::Agreed { sums, .. }) => sums,
             None => Sums::new(),
         };
         self.row_sums.end_check(check, &agreed);
-        self.note_row_difference(check);
+        self.row_difference(check).map_or(Compared::Equal, Compared::Differs)
     }
 
-    fn note_row_difference(&mut self, check: Index) {
-        let field = self.row_sums.first_difference();
-        let found = field.map(|field| Difference { check, field: field.to_owned(), is_disputed: false });
-        self.differences.set(Data::Rows, found);
-    }
-
-    /// The result of the last check, for the status. `None` before the first, unless a difference is remembered.
-    pub(in crate::rsm) fn last_result(&self) -> Option<StateCheck> {
-        let (check, agreement) = match self.differences.result() {
-            _ if self.dispute.is_some() => (self.ended_check, Agreement::Disputed),
-            Some((check, agreement)) => (check.max(self.ended_check), agreement),
-            None => (self.ended_check, Agreement::Agreed),
-        };
-        if check == 0 { None } else { Some(StateCheck { index: check, agreement }) }
-    }
-
-    /// What the checks have found wrong, at a node whose newest snapshot has this index. Disputed replies come first,
-    /// since they also stop all snapshots.
-    pub(in crate::rsm) fn problem(&self, snapshot: Index) -> Option<String> {
-        self.dispute.as_ref().map(Dispute::describe).or_else(|| self.differences.describe(snapshot))
-    }
-
-    /// Whether a check has found that this binary has made the node differ from those that count.
-    pub(in crate::rsm) fn fails_readiness(&self) -> bool {
-        self.differences.fails_readiness() || self.dispute.as_ref().is_some_and(|dispute| dispute.side == Side::Newer)
-    }
-
-    /// Whether a check has found that this node's replies or data may be wrong.
-    pub(in crate::rsm) fn is_in_doubt(&self) -> bool {
-        !self.differences.is_empty() || self.dispute.as_ref().is_some_and(|dispute| dispute.side != Side::Older)
+    /// How the rows of this node differ from the right ones, as found at this index.
+    pub(in crate::rsm) fn row_difference(&self, check: Index) -> Option<Difference> {
+        let field = self.row_sums.first_difference()?;
+        Some(Difference { check, field: field.to_owned(), is_disputed: false })
     }
 }
 
@@ -348,14 +301,4 @@ impl ReplyDigests {
 /// Whether the path of a sum is that of a method's replies, such as `jobs.take`, or of a field, such as `jobs.take/id`.
 fn is_path_of(method: &str, path: &str) -> bool {
     path.strip_prefix(method).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// How the state of this node differs. `None` if it is that of a quorum.
-fn state_difference(check: Index, comparison: Comparison, own: &Sums) -> Option<Difference> {
-    match comparison {
-        Comparison::Agreed { sums, .. } => {
-            difference(own, &sums).map(|field| Difference { check, field: field.to_owned(), is_disputed: false })
-        }
-        Comparison::Disputed { field, .. } => Some(Difference { check, field, is_disputed: true }),
-    }
 }

@@ -89,6 +89,7 @@ fn name_of(decision: &Decision) -> &'static str {
         Decision::RetryTimers => "retry_timers",
         Decision::ResetDate { .. } => "reset_date",
         Decision::Limits(_) => "set_limits",
+        Decision::InForce { .. } => "set_binaries_in_force",
         Decision::DropKeys { .. } => "drop_keys",
         Decision::Pause { reason: Some(_), .. } => "pause_command",
         Decision::Pause { reason: None, .. } => "resume_command",

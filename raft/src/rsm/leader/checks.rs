@@ -7,12 +7,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::poll::ANSWER_TIME;
 use super::{LeaderTasks, RETRY_PAUSE};
-use crate::rsm::checks::policy::{CheckInputs, includes_state, is_check_due, waits_for_previous_release};
-use crate::rsm::checks::seniority;
-use crate::rsm::checks::tally::{Rollout, Tally, are_all_awaited, decide_panic, is_lost, tally_check};
+use crate::rsm::checks::policy::{CheckInputs, includes_state, is_check_due};
+use crate::rsm::checks::tally::{Rollout, Tally, decide_panic, is_lost, tally_check};
+use crate::rsm::guard::release::Release;
+use crate::rsm::guard::waiting::{self, wait_for_release};
 use crate::rsm::log::decision::Decision;
 use crate::services::raft::{Index, Membership, NodeId, NodeReport, Term};
-use crate::services::rsm::Agreement;
 
 /// How long a dispute waits for voters that are behind, before it is written to the log. They may still make a quorum.
 const DISPUTE_WAIT: Duration = Duration::from_secs(1);
@@ -32,6 +32,8 @@ struct CheckHistory {
     last_state_check_at: Option<Instant>,
     /// The index of that check; 0 if there was none.
     last_state_check: Index,
+    /// The last check, if it has waited in vain for a node in force.
+    missed: Option<Index>,
 }
 
 #[derive(Clone, Copy)]
@@ -46,8 +48,13 @@ impl LeaderTasks {
     pub(super) async fn check_nodes(&self, term: Term) {
         let elected_at = Instant::now();
         self.status.summary().checks.state_check_asked_at = None;
-        let mut history =
-            CheckHistory { open: None, last_check_at: Instant::now(), last_state_check_at: None, last_state_check: 0 };
+        let mut history = CheckHistory {
+            open: None,
+            last_check_at: Instant::now(),
+            last_state_check_at: None,
+            last_state_check: 0,
+            missed: None,
+        };
         loop {
             // A snapshot may be waiting for another leader, because its freeze would block this one for too long.
             // A new leader stays for `TENURE_MIN` all the same, because the others need its checks for their snapshots.
@@ -72,7 +79,7 @@ impl LeaderTasks {
                 }
             } else if let Decision::EndCheck(_) = decision {
                 history.open = None;
-                self.hand_over_if_state_differs().await;
+                self.hand_over_if_outvoted().await;
             }
         }
     }
@@ -82,7 +89,7 @@ impl LeaderTasks {
     async fn next_decision(&self, history: &mut CheckHistory) -> Option<Decision> {
         let summary = self.status.summary().clone();
         if history.open.is_some() || summary.checks.panicked.is_some() {
-            return self.collect_reports(&mut history.open).await;
+            return self.collect_reports(history).await;
         }
         // A member that asks before it has reached the last comparison is about to get that one.
         let is_asked = summary.checks.state_check_asked_at.is_some_and(|applied| applied >= history.last_state_check);
@@ -105,18 +112,18 @@ impl LeaderTasks {
     }
 
     /// Polls the members until their reports decide a panic or the open check, and returns that decision. If no quorum
-    /// can report for the check any more, this gives it up by clearing `open_check`.
+    /// can report for the check any more, this gives it up by clearing it in `history`.
     ///
     /// Returns `None` once nothing is left to decide, and also after a while, so that the next poll includes new
     /// members.
-    async fn collect_reports(&self, open_check: &mut Option<OpenCheck>) -> Option<Decision> {
+    async fn collect_reports(&self, history: &mut CheckHistory) -> Option<Decision> {
         let mut poll = self.poll();
         let began = Instant::now();
         let mut disputed_since = None;
         while began.elapsed() < 2 * ANSWER_TIME {
             let membership = self.raft.membership().borrow().membership.clone();
             let checks = self.status.summary().checks.clone();
-            if open_check.is_none() && checks.panicked.is_none() {
+            if history.open.is_none() && checks.panicked.is_none() {
                 break;
             }
             // A member whose binary or transport has no reports (`unable`) counts as agreeing with this node, or it
@@ -131,17 +138,33 @@ impl LeaderTasks {
             if let Some(decision) = decide_panic(&reports, &membership, checks.settled_index) {
                 return Some(decision);
             }
-            if let Some(check) = *open_check {
-                if let Some(Tally { result, awaited }) = self.tally(&reports, &membership, check) {
+            if let Some(check) = history.open {
+                let release = self.deciding_release();
+                let voters = waiting::OpenCheck {
+                    index: check.index,
+                    reports: &reports,
+                    membership: &membership,
+                    has_failed: &|node| poll.has_failed(node),
+                    missed: history.missed,
+                };
+                let wait = wait_for_release(&release, &voters);
+                if check.began_at.elapsed() >= wait
+                    && let Some(Tally { result, awaited }) = self.tally(&reports, &membership, check.index, &release)
+                {
                     // `awaited` is empty if a quorum is behind the result. Otherwise late voters may still change it.
                     let is_final = awaited.iter().all(|node| poll.has_failed(*node));
-                    if is_final || disputed_since.get_or_insert_with(Instant::now).elapsed() >= DISPUTE_WAIT {
+                    let has_waited = !wait.is_zero();
+                    if is_final
+                        || has_waited
+                        || disputed_since.get_or_insert_with(Instant::now).elapsed() >= DISPUTE_WAIT
+                    {
+                        history.missed = if has_waited { Some(check.index) } else { None };
                         return Some(Decision::EndCheck(result));
                     }
                 }
                 // The check is lost if too many nodes have passed it without digests, as by installing a snapshot.
                 if is_lost(&reports, &membership, check.index) {
-                    *open_check = None;
+                    history.open = None;
                 }
             }
             tokio::select! {
@@ -154,24 +177,23 @@ impl LeaderTasks {
         None
     }
 
-    /// The result of a check so far. `None` until a quorum has reported its digests, and during a rollout until a node
-    /// with the previous release has. That node may have answered callers just before it stopped.
-    fn tally(&self, reports: &BTreeMap<NodeId, NodeReport>, membership: &Membership, open: OpenCheck) -> Option<Tally> {
-        let summary = self.status.summary().clone();
-        let mut seniors = Vec::new();
-        if summary.state.versions.rsm().upholds_previous_release() {
-            seniors = seniority::seniors(reports, membership, &summary.checks.seniors);
-        }
-        if are_all_awaited(reports, &seniors, open.index) {
-            if waits_for_previous_release(open.began_at.elapsed(), summary.snapshots.needs.result) {
-                return None;
-            }
-            seniors.retain(|node| reports.contains_key(node));
-        }
+    /// The release that has precedence in a check. None has if the members cannot read such a result.
+    fn deciding_release(&self) -> Release {
+        if self.status.rsm_version().upholds_nodes_in_force() { self.status.release() } else { Release::Unnamed }
+    }
+
+    /// The result of a check so far. `None` until a quorum has reported its digests.
+    fn tally(
+        &self,
+        reports: &BTreeMap<NodeId, NodeReport>,
+        membership: &Membership,
+        check: Index,
+        release: &Release,
+    ) -> Option<Tally> {
         let own = &reports[&self.raft.id()];
         let has_table =
             |node: NodeId, name: &str| reports[&node].binary == own.binary && self.reporter.supported.has_table(name);
-        tally_check(reports, membership, open.index, Rollout { seniors, has_table: &has_table })
+        tally_check(reports, membership, check, Rollout { release, has_table: &has_table })
     }
 
     /// Notes the members that ask for a comparison of the states.
@@ -180,15 +202,5 @@ impl LeaderTasks {
         let asked_at = asking.map(|report| report.applied).max();
         let checks = &mut self.status.summary().checks;
         checks.state_check_asked_at = checks.state_check_asked_at.max(asked_at);
-    }
-
-    /// A node whose state differs from the right one has no snapshot for nodes that are behind, so it must not lead.
-    /// Nor must one whose new binary gives other replies.
-    async fn hand_over_if_state_differs(&self) {
-        let checks = self.status.summary().checks.clone();
-        let is_outvoted = checks.last_result.is_some_and(|result| result.agreement == Agreement::Differs);
-        if is_outvoted || checks.has_new_difference {
-            self.hand_over().await;
-        }
     }
 }

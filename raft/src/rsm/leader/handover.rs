@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::LeaderTasks;
-use crate::rsm::checks::seniority::has_newer_binary;
+use crate::rsm::guard::waiting::Successor;
 use crate::services::raft::{Index, NodeId, NodeReport};
+use crate::services::rsm::NodeStanding;
 
 /// How long a leader waits for a voter that is ready to take over.
 const SEARCH_TIME: Duration = Duration::from_millis(200);
@@ -34,6 +35,20 @@ impl LeaderTasks {
             successor = self.find_successor(self.status.applied.get(), SEARCH_TIME).await;
         }
         self.raft.transfer(successor).await;
+    }
+
+    /// An outvoted node gives wrong replies, and has no snapshot for nodes that are behind. It goes on leading only
+    /// while no other voter would do better.
+    pub(super) async fn hand_over_if_outvoted(&self) {
+        if !self.status.summary().checks.standing.is_outvoted() {
+            return;
+        }
+        let applied = self.status.applied.get();
+        let is_better =
+            |report: &NodeReport| can_stand_in(report, applied) && report.standing != Some(NodeStanding::Outvoted);
+        if let Some(successor) = self.find_voter(is_better, SEARCH_TIME).await {
+            self.raft.transfer(Some(successor)).await;
+        }
     }
 
     /// Hands over whenever another voter would serve better. Never returns.
@@ -116,11 +131,11 @@ impl LeaderTasks {
 
     /// Another voter that sends a fitting report within `time`.
     ///
-    /// It waits for one of the first [`Choice`] while such a voter may still answer.
+    /// It waits for one of the first [`Successor`]s while such a voter may still answer.
     async fn find_voter(&self, fits: impl Fn(&NodeReport) -> bool, time: Duration) -> Option<NodeId> {
         let mut voters = self.raft.membership().borrow().membership.voters.clone();
         voters.retain(|voter| *voter != self.raft.id());
-        let own = self.reporter.report();
+        let release = self.status.release();
         // The poll keeps asking all members for their reports. `next` waits for one more answer, and `has_failed` says
         // whether the last call to a member has failed.
         let mut poll = self.poll();
@@ -129,7 +144,9 @@ impl LeaderTasks {
             while !voters.iter().all(|voter| poll.has_failed(*voter)) {
                 poll.next().await;
                 let reports = poll.reports().clone();
-                let choice = |voter: NodeId| reports.get(&voter).map_or(Choice::First, |report| rank(report, &own));
+                let choice = |voter: NodeId| {
+                    reports.get(&voter).map_or(Successor::InForce, |report| Successor::new(&release, report))
+                };
                 let fitting = voters.iter().filter(|voter| reports.get(voter).is_some_and(&fits));
                 best = fitting.copied().min_by_key(|voter| choice(*voter));
                 let Some(found) = best else { continue };
@@ -140,27 +157,6 @@ impl LeaderTasks {
         };
         let _ = timeout(time, search).await;
         best
-    }
-}
-
-/// The order in which voters are asked to take over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Choice {
-    First,
-    /// During a rollout, callers get the results of the previous release for as long as a node runs it, and no call
-    /// enters the log that such a node cannot read.
-    NewerBinary,
-    /// Its replies may be wrong, and it may have no snapshot for a node that is behind.
-    InDoubt,
-}
-
-fn rank(report: &NodeReport, own: &NodeReport) -> Choice {
-    if report.is_in_doubt {
-        Choice::InDoubt
-    } else if has_newer_binary(report, own) {
-        Choice::NewerBinary
-    } else {
-        Choice::First
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use super::poll::ReportPoll;
 use super::{LeaderTasks, RETRY_PAUSE};
 use crate::bugs::versions::VersionBug;
+use crate::rsm::guard::release::{Binaries, Release};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::version::{Versions, is_service};
 use crate::rsm::status::StateSummary;
@@ -51,13 +52,15 @@ impl LeaderTasks {
         poll.wait_for_all_within(BEGIN_WAIT).await;
         let versions = self.first_versions(&mut poll);
         let limits = self.lowest_limits(poll.reports());
+        let membership = self.raft.membership().borrow().membership.clone();
+        let in_force = Release::new(Versions::from(versions.clone()).rsm(), None).next(poll.reports(), &membership);
         drop(poll);
         if versions.is_empty() {
             // The map leaves out names with version 1, and version 1 of everything needs no entry.
             self.status.note_begun();
             return Ok(());
         }
-        self.decide(term, self.first_decision(versions, limits)).await?;
+        self.decide(term, self.first_decision(versions, limits, in_force)).await?;
         if !self.status.has_begun() {
             // The term has changed, so the decision does not count.
             return Err(ReplyErr::WrongLeader { leader: None, submitted: false });
@@ -91,16 +94,23 @@ impl LeaderTasks {
     }
 
     /// The decision that begins a cluster with these versions: `Bootstrap` with the initial state if they allow that
-    /// and the state can be saved, and `Begin` otherwise. `Bootstrap` has the limits too, so that they hold for the
-    /// first command.
-    fn first_decision(&self, versions: BTreeMap<String, u32>, limits: MemoryLimits) -> Decision {
+    /// and the state can be saved, and `Begin` otherwise. `Bootstrap` has the limits and the binaries in force too,
+    /// so that they hold for the first command.
+    fn first_decision(
+        &self,
+        versions: BTreeMap<String, u32>,
+        limits: MemoryLimits,
+        in_force: Option<Binaries>,
+    ) -> Decision {
         let rsm = Versions::from(versions.clone()).rsm();
         if !rsm.logs_initial_state() {
             return Decision::Begin(versions);
         }
         let initial_state = self.state.lock().initial_state();
         match initial_state {
-            Ok(state) => Decision::Bootstrap { versions, state, limits: rsm.has_limits_in_log().then_some(limits) },
+            Ok(state) => {
+                Decision::Bootstrap { versions, state, limits: rsm.has_limits_in_log().then_some(limits), in_force }
+            }
             Err(error) => {
                 tracing::warn!(%error, "the initial state cannot be saved, so later releases must keep it as it is");
                 Decision::Begin(versions)
@@ -149,6 +159,11 @@ impl LeaderTasks {
         poll.wait_for_all().await;
         let members = self.raft.membership().borrow().membership.nodes();
         let reports = poll.reports();
+        // The release in force could not come back after a new version.
+        let release = self.status.release();
+        if reports.values().any(|report| release.has_rejected(report)) {
+            return None;
+        }
         let (name, to) = supported.next(&versions, |name, to| {
             let is_ready =
                 |member| reports.get(member).is_some_and(|report| offers(report, name, to) && !has_failed(report));

@@ -14,7 +14,7 @@ use crate::services::raft::{Command, Entry, Index, MemoryLimits, NodeId, Payload
 /// How the text of a decision begins. Each has the lowest format that knows its kind, so that an older release can read
 /// as many as possible. Commands have the formats 4 and 5 too, but no `term`.
 const PREFIX: &str = r#"{"format":"#;
-const AFTER_PREFIX: [&str; 4] = ["2,", r#"4,"term":"#, r#"5,"term":"#, r#"6,"term":"#];
+const AFTER_PREFIX: [&str; 5] = ["2,", r#"4,"term":"#, r#"5,"term":"#, r#"6,"term":"#, r#"7,"term":"#];
 
 /// A release that knows only format 1 skips an entry that it cannot read, but exits at a command that it cannot read.
 /// It must not continue past a raised version, so such an entry ends like this. No type accepts the number.
@@ -62,6 +62,9 @@ pub(in crate::rsm) enum Decision {
         state: Option<InitialState>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         limits: Option<MemoryLimits>,
+        /// As in `InForce`, if all voters have reported.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        in_force: Option<BTreeSet<u64>>,
     },
     /// Sessions that were last used up to this index drop their replies.
     ExpireReplies { index: Index },
@@ -77,6 +80,8 @@ pub(in crate::rsm) enum Decision {
     DropKeys { caller: Option<String> },
     /// This command is refused from now on, under all its names. Without a reason, it runs again.
     Pause { method: String, aliases: Vec<String>, reason: Option<String> },
+    /// These binaries are in force from now on, and all others on trial.
+    InForce { binaries: BTreeSet<u64> },
 }
 
 /// The state with which a cluster begins.
@@ -103,23 +108,24 @@ pub(in crate::rsm) struct CheckResult {
     /// The changes to the rows of tables. `None` if no quorum has reported any. Only format 5 has this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::rsm) rows: Option<Comparison>,
-    /// The voters that stand for the previous release during a rollout, for the next leader. Only format 6 has this.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(in crate::rsm) seniors: Vec<NodeId>,
+    /// Release 0.1.5 has listed nodes here, for its next leader.
+    #[serde(default, rename = "seniors", skip_serializing)]
+    pub(in crate::rsm) _unused: Vec<NodeId>,
 }
 
 /// What the digests of the nodes say about replies, or about states.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(in crate::rsm) enum Comparison {
-    /// These nodes have these sums. They are a quorum, or only newer binaries than theirs have other data.
+    /// These nodes have these sums. They are a quorum, or only nodes on trial have other data.
     Agreed { nodes: Vec<NodeId>, sums: Sums },
     /// No quorum agrees about this field.
     Disputed {
         field: String,
-        /// The replies of one of the `seniors`, if only newer binaries have others.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        older: Option<Sums>,
+        /// The replies of the nodes in force, if only nodes on trial have others. It is empty if only outvoted nodes
+        /// have reported. Only format 6 has this.
+        #[serde(default, rename = "older", skip_serializing_if = "Option::is_none")]
+        upheld: Option<Sums>,
     },
 }
 
@@ -142,8 +148,9 @@ impl Decision {
     /// The first format of entries that has this kind of decision.
     fn lowest_format(&self) -> u32 {
         match self {
+            Self::InForce { .. } | Self::Bootstrap { in_force: Some(_), .. } => 7,
             Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
-            Self::EndCheck(result) if !result.seniors.is_empty() => 6,
+            Self::EndCheck(CheckResult { replies: Comparison::Disputed { upheld: Some(_), .. }, .. }) => 6,
             Self::Pause { .. } => 6,
             Self::Begin(_)
             | Self::Raise { .. }
@@ -214,7 +221,8 @@ impl Decision {
             | Self::ResetDate { .. }
             | Self::Limits(_)
             | Self::DropKeys { .. }
-            | Self::Pause { .. } => None,
+            | Self::Pause { .. }
+            | Self::InForce { .. } => None,
         }
     }
 }
@@ -241,11 +249,12 @@ mod tests {
 
     #[test]
     fn decisions_keep_their_stored_names() {
-        let replies = Comparison::Disputed { field: "a".into(), older: None };
-        let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None, seniors: Vec::new() };
+        let replies = Comparison::Disputed { field: "a".into(), upheld: None };
+        let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None, _unused: Vec::new() };
         for (decision, stored) in [
             (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),
             (Decision::EndCheck(result), r#"{"verdict":{"mark":5,"digests":2,"replies":{"disputed":{"field":"a"}}}}"#),
+            (Decision::InForce { binaries: [7].into() }, r#"{"in_force":{"binaries":[7]}}"#),
             (Decision::DropKeys { caller: None }, r#"{"drop_keys":{"caller":null}}"#),
             (
                 Decision::Limits(MemoryLimits { key_bytes: 1, reply_bytes: 2, timer_bytes: Some(3) }),

@@ -19,7 +19,7 @@ use crate::services::rsm::Ticket;
 use crate::storage::format::{self, FormatError};
 
 /// The newest format of entries.
-const ENTRY_FORMAT: u32 = 6;
+const ENTRY_FORMAT: u32 = 7;
 
 /// The formats that actions need: a plain command, a timer, a command with an idempotency key, and one that also says
 /// that it frees space.

@@ -242,8 +242,8 @@ impl RsmVersion {
         self.0 >= 6
     }
 
-    /// Newer binaries alone do not outvote the previous release in a check.
-    pub(crate) fn upholds_previous_release(self) -> bool {
+    /// The result of a check can uphold the nodes in force against a quorum.
+    pub(crate) fn upholds_nodes_in_force(self) -> bool {
         self.0 >= 6
     }
 
@@ -265,6 +265,11 @@ impl RsmVersion {
 
 /// The rules of version 7.
 impl RsmVersion {
+    /// An entry names the binaries in force.
+    pub(crate) fn names_binaries_in_force(self) -> bool {
+        self.0 >= 7
+    }
+
     /// An `atomic` service also undoes a command that returns `Err` through an alias of `Result`.
     pub(crate) fn undoes_err_replies(self) -> bool {
         self.0 >= 7

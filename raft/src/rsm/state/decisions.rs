@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
+use std::sync::Arc;
 
 use super::AppliedState;
 use super::dropped::KnownFields;
 use super::halt::Halt;
 use super::panics::Panics;
 use crate::rsm::checks::tracker::{HashedState, OnMismatch};
+use crate::rsm::guard::standing::Onset;
 use crate::rsm::log::decision::{CheckResult, Decision, InitialState};
 use crate::rsm::machine::parts::SavedParts;
 use crate::rsm::machine::snapshot::read_now;
@@ -29,15 +31,16 @@ impl AppliedState {
             // Only the first of these counts, and the versions are empty only until then.
             Decision::Begin(_) | Decision::Bootstrap { .. } if !self.versions.is_empty() => {}
             Decision::Begin(versions) => self.begin(index, versions)?,
-            Decision::Bootstrap { versions, state, limits } => {
+            Decision::Bootstrap { versions, state, limits, in_force } => {
                 self.bootstrap(index, versions, state)?;
+                self.in_force = in_force.map(Arc::new);
                 if let Some(limits) = limits {
                     self.set_limits(limits);
                 }
             }
             Decision::Raise { service, to, binaries } => self.raise(index, &service, to, binaries)?,
             Decision::BeginCheck { with_state } => {
-                // Hashing holds up commands, and no leader asks for the digest of a check that is only replayed.
+                // Hashing holds up commands, and few of the checks that are only replayed need it.
                 let is_compared = !self.lookahead.is_replayed(index) || self.lookahead.hashed_checks.contains(&index);
                 let state = if with_state && is_compared { Some(self.hash_state(index)) } else { None };
                 self.digests.begin_check(index, state, &self.supported);
@@ -49,6 +52,7 @@ impl AppliedState {
             Decision::FreeKeys => self.dedup.keys.free(now_ms),
             Decision::DropKeys { caller } => self.dedup.keys.drop_keys_of(caller.as_deref(), now_ms),
             Decision::Limits(limits) => self.set_limits(limits),
+            Decision::InForce { binaries } => self.in_force = Some(Arc::new(binaries)),
             Decision::RetryTimers => self.forget_panics(),
             Decision::Pause { method, aliases, reason } => self.pauses.set(method, aliases, reason),
             Decision::ResetDate { wall } => {
@@ -109,32 +113,15 @@ impl AppliedState {
     fn end_check(&mut self, index: Index, result: CheckResult) -> Result<(), Halt> {
         let on_mismatch =
             if index <= self.lookahead.accepted_replies_end { OnMismatch::Accept } else { OnMismatch::Fail };
-        let check = result.check;
-        let did_differ = !self.digests.differences.is_empty();
-        let ended = self.digests.end_check(result, on_mismatch, &self.supported)?;
+        let findings = self.digests.end_check(result, on_mismatch, &self.supported)?;
         // An operator has accepted what this binary makes of the log, or the snapshot had the difference already.
-        let is_excused = self.lookahead.accepted_replies_end > 0 || check <= self.restored.index;
-        if is_excused && !did_differ {
-            self.digests.differences.mark_as_older();
-        }
-        // A node that returns during a rollout may be the one that the others await. An operator must not go on before
-        // they have heard it.
-        if index <= self.lookahead.history_end && !self.digests.seniors.is_empty() {
-            self.digests.is_on_trial = true;
-        }
-        let Some(ended) = ended else { return Ok(()) };
-        // Only a result that was written after this process started says anything about its binary.
-        if index <= self.lookahead.history_end {
-            return Ok(());
-        }
-        if ended.has_confirmed_replies {
-            self.digests.is_binary_confirmed = true;
-        }
-        let is_current = self.lookahead.first_contact.is_some_and(|contact| check > contact);
-        // An older leader may never compare a large state.
-        if ended.has_compared_state && is_current || !self.versions.rsm().compares_states_on_request() {
-            self.digests.is_on_trial = false;
-        }
+        let is_excused = self.lookahead.accepted_replies_end > 0 || findings.check <= self.restored.index;
+        let onset = if is_excused { Onset::BeforeBinary } else { Onset::Check(findings.check) };
+        // An older leader may never compare a large state, so any result must do.
+        let compares_states = self.versions.rsm().compares_states_on_request();
+        let last_check = if compares_states { self.digests.compared_at } else { self.digests.ended_check };
+        let has_checked_binary = self.lookahead.first_contact.is_some_and(|contact| last_check > contact);
+        self.guard.note_check(findings, onset, has_checked_binary);
         Ok(())
     }
 

@@ -8,6 +8,7 @@
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //! | 5 | `limits`, `row_sums`, `unreadable_rows`, `gaps`, `splits_values`, the callers of keys, the dates of events |
 //! | 6 | `failed_upgrade` and `pauses` |
+//! | 7 | `in_force` |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -24,6 +25,7 @@ use super::upgrades::FailedUpgrade;
 use crate::rows::TablesHeader;
 use crate::rsm::checks::rows::RowSums;
 use crate::rsm::effects::{EffectsHeader, RecordReader};
+use crate::rsm::guard::release::SavedRelease;
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::log::calendar::CalendarSetting;
 use crate::rsm::machine::parts::{Layout, SavedParts};
@@ -33,7 +35,7 @@ use crate::storage::format;
 
 pub(in crate::rsm) type Reader = Box<dyn Read + Send>;
 
-const NEWEST_FORMAT: u32 = 6;
+const NEWEST_FORMAT: u32 = 7;
 
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
 const HEADER_BYTES_MAX: u64 = 256 << 20;
@@ -82,6 +84,8 @@ pub(in crate::rsm) struct SnapshotHeader {
     pub(super) failed_upgrade: Option<FailedUpgrade>,
     #[serde(default, skip_serializing_if = "Pauses::is_empty")]
     pub(super) pauses: Pauses,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) in_force: Option<SavedRelease>,
     pub(super) sessions: Sessions,
 }
 
@@ -109,7 +113,9 @@ impl SnapshotHeader {
         calendar: CalendarSetting,
         effects: EffectsHeader,
     ) -> Self {
-        let format = if versions.rsm().aborts_panicked_upgrades() {
+        let format = if versions.rsm().names_binaries_in_force() {
+            Some(7)
+        } else if versions.rsm().aborts_panicked_upgrades() {
             Some(6)
         } else if versions.rsm().has_limits_in_log() {
             Some(5)
@@ -145,6 +151,7 @@ impl SnapshotHeader {
             unreadable_rows: None,
             failed_upgrade: None,
             pauses: Pauses::default(),
+            in_force: None,
             sessions: Sessions::default(),
         }
     }

@@ -13,9 +13,9 @@ use super::run::silence_tracing;
 use super::{AppliedState, PreparedEntry};
 use crate::rows::{Backend, RowStore};
 use crate::rsm::ApplyContext;
-use crate::rsm::checks::differences::Differences;
 use crate::rsm::checks::rows::RowSums;
 use crate::rsm::effects::Timer;
+use crate::rsm::guard::Guard;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::log::entry::{self, Action, Stamp};
 use crate::rsm::machine::version::is_service;
@@ -113,7 +113,7 @@ impl Playback {
         state: impl Read,
         aborted: BTreeSet<Index>,
     ) -> io::Result<()> {
-        self.state.digests.differences = Differences::default();
+        self.state.guard = Guard::default();
         self.state.lookahead.aborted = aborted;
         self.has_passed_first_check = false;
         self.unconfirmed = None;
@@ -127,11 +127,10 @@ impl Playback {
 
     /// Applies the next entry. Returns `None` unless it has a command, or a timer was due.
     pub(crate) fn apply(&mut self, index: Index, entry: &Entry) -> Result<Option<Played>, PlaybackError> {
-        let was_outvoted = self.state.digests.differences.is_outvoted();
+        let was_outvoted = self.state.guard.differences().outvoted_field().is_some();
         let played = self.apply_comparing(index, entry, self.has_passed_first_check)?;
-        let differences = &self.state.digests.differences;
-        if differences.is_outvoted() && !was_outvoted {
-            let field = Excerpt(differences.field().unwrap_or_default());
+        if !was_outvoted && let Some(field) = self.state.guard.differences().outvoted_field() {
+            let field = Excerpt(field);
             return Err(PlaybackError::Differs(format!("stores something else in `{field}` before revision {index}")));
         }
         Ok(played)

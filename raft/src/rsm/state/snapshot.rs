@@ -14,6 +14,7 @@ use crate::bugs::RsmBug;
 use crate::bugs::bounds::BoundBug;
 use crate::bugs::versions::VersionBug;
 use crate::rows::{FrozenRows, TablesHeader, serde_context};
+use crate::rsm::guard::release::SavedRelease;
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::tables::{Flush, Spill};
@@ -159,6 +160,7 @@ impl AppliedState {
         header.panics = self.panics.clone();
         header.failed_upgrade.clone_from(&self.failed_upgrade);
         header.pauses = self.pauses.clone();
+        header.in_force = self.in_force.as_ref().map(|binaries| SavedRelease::new(binaries, self.position.index));
         header.row_sums = self.digests.row_sums(&self.supported).into_saved();
         if self.versions.rsm().names_state_parts() {
             header.parts = self.parts.layout();
@@ -235,7 +237,10 @@ impl AppliedState {
     /// Restores what the header itself holds, such as the clocks, the sessions and the versions. Forgets the digests of
     /// earlier replies.
     fn restore_from_header(&mut self, index: Index, mut header: SnapshotHeader) {
-        self.digests.reset(index, header.row_sums.take().unwrap_or_default());
+        self.digests.reset(header.row_sums.take().unwrap_or_default());
+        if let Some(difference) = self.digests.row_difference(index) {
+            self.guard.note_restored_difference(difference);
+        }
         self.digests.first_format_crc = header.first_format_crc();
         self.handles.calendar.restore(header.calendar);
         // The calendar decides at which log time the timers that wait for a date are due.
@@ -249,6 +254,7 @@ impl AppliedState {
         self.limits = header.limits;
         self.panics = header.panics;
         self.pauses = header.pauses;
+        self.in_force = header.in_force.and_then(|saved| saved.at(index));
         self.failed_upgrade = header.failed_upgrade;
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::ApplyStatus;
+use crate::rsm::guard::release::AFTER_EVERY_DATE;
 use crate::rsm::log::variants::Variants;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::space::budget::Budget;
@@ -16,8 +17,6 @@ pub(in crate::rsm) struct Reporter {
     pub(in crate::rsm) limits: MemoryLimits,
     pub(in crate::rsm) problems: Arc<Problems>,
     pub(in crate::rsm) supported: SupportedVersions,
-    /// When this node first ran its binary, in milliseconds since 1970.
-    pub(in crate::rsm) binary_since: u64,
     pub(in crate::rsm) variants: Variants,
 }
 
@@ -44,8 +43,9 @@ impl Reporter {
             state_bytes: if state_bytes > 0 { Some(state_bytes) } else { None },
             has_disk_fault: self.problems.has_disk_fault(),
             binary: Some(self.status.binary),
-            binary_since: Some(self.binary_since),
-            is_in_doubt: summary.checks.is_in_doubt,
+            binary_since: Some(AFTER_EVERY_DATE),
+            is_in_doubt: summary.checks.standing.is_in_doubt(),
+            standing: Some(summary.checks.standing.reported()),
             variants: self.variants.checksum(),
             wants_state_check,
         }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Index;
+use crate::services::rsm::NodeStanding;
 
 /// The progress of a node's state machine, and what it is ready for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,7 +37,7 @@ pub struct NodeReport {
     /// A checksum of its binary. An upgrade that has failed is not tried again with the same binaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary: Option<u64>,
-    /// When it first ran that binary, in milliseconds since 1970. Newer binaries alone do not outvote an older.
+    /// Only a leader of release 0.1.5 reads this, and takes the binary with the lowest number for the previous release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary_since: Option<u64>,
     /// Whether a consistency check has found that its replies or its data may be wrong.
@@ -54,6 +55,16 @@ pub struct NodeReport {
     /// The size of its state, for a node that receives its snapshot. Absent until that is measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
+    /// What the consistency checks have found about it. Only release 0.1.5 and earlier ones leave this out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standing: Option<NodeStanding>,
+}
+
+impl NodeReport {
+    /// Whether it has the digests of the check that began at this index.
+    pub(crate) fn has_digests_for(&self, check: Index) -> bool {
+        self.digests.as_ref().is_some_and(|digests| digests.mark == check)
+    }
 }
 
 /// How much memory the nodes give to what commands leave behind. The leader writes the lowest limits of all members

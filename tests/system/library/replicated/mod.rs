@@ -7,6 +7,7 @@ mod consistency;
 mod contract;
 mod effects;
 mod forms;
+mod in_force;
 mod inspect;
 mod key_order;
 mod keys;
@@ -316,7 +317,7 @@ async fn a_command_that_panics_is_void_on_a_single_node() {
 #[tokio::test]
 async fn an_entry_that_no_program_can_run_ends_the_node_until_it_is_passed_over() {
     for (entry, said) in [
-        (r#"{"format":7,"something":"new"}"#, "format 7, and this binary reads up to format 6"),
+        (r#"{"format":8,"something":"new"}"#, "format 8, and this binary reads up to format 7"),
         (r#"{"format":2,"term":2,"at":0,"decision":"new"}"#, "unknown variant `new`"),
         (r#"{"id":1,"action":"new"}"#, "unknown variant `new`"),
         (r#"{"id":1,"action":"open_session","caller":"ada"}"#, "the field `caller`"),

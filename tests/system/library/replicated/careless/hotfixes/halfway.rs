@@ -1,7 +1,5 @@
 //! Most nodes have the hotfix when it first meets a changed call.
 
-use std::time::Duration;
-
 use traitwire_raft::replicated::{Machine, Replicated};
 use traitwire_raft::rsm::NodeConfig;
 use traitwire_testkit::wait::{PATIENCE, soon, until};
@@ -105,7 +103,7 @@ async fn a_node_that_differs_has_no_problem_once_it_is_a_cluster_of_its_own() {
     cluster.stop_all().await;
 }
 
-/// No check has compared the last calls of the old leader when it stops, and the others go on without it.
+/// No check has compared the last calls of the old leader when it is asked to stop.
 async fn the_last_calls_outlive_the_stop(book: Book, changes_reply: bool) {
     let (mut cluster, [leader, first, second]) = halfway::<Hotfix>().await;
     cluster.replace::<Hotfix>(second).await;
@@ -116,21 +114,13 @@ async fn the_last_calls_outlive_the_stop(book: Book, changes_reply: bool) {
         assert_eq!(soon(till.quote(100)).await, Ok(97));
     }
     cluster.stop(leader).await;
-    // The new leader has time for a check, which must confirm nothing.
-    for _ in 0..4 {
-        soon(till.visit()).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-
-    let applied = cluster.status(first).applied_index;
-    cluster.replace::<Right>(leader).await;
-    cluster.becomes_ready(leader).await;
-    // Once it is ready, a check has found the others to differ, so that they accept the previous release.
-    assert!(cluster.status(leader).state_check.is_some_and(|check| check.index > applied));
     for place in [first, second] {
         let differs = async || cluster.readiness(place).await.err().filter(|failed| failed.contains("differs"));
         until(PATIENCE, "the difference", differs).await;
     }
+    soon(till.visit()).await.unwrap();
+    cluster.replace::<Right>(leader).await;
+    cluster.becomes_ready(leader).await;
     cluster.replace::<Right>(second).await;
     if changes_reply {
         cluster.failure(first).await;
@@ -144,7 +134,7 @@ async fn the_last_calls_outlive_the_stop(book: Book, changes_reply: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_others_wait_for_the_last_node_with_the_previous_release() {
+async fn the_last_node_in_force_lets_a_check_cover_its_calls_before_it_stops() {
     tokio::join!(
         the_last_calls_outlive_the_stop(Book::Row, false),
         the_last_calls_outlive_the_stop(Book::Field, false),

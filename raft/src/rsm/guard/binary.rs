@@ -4,28 +4,11 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::sync::LazyLock;
 
-use super::Digest;
-use super::log::calendar::system_ms;
 use crate::platform;
-
-/// The binary that a node runs.
-#[derive(Clone, Copy)]
-pub(super) struct Binary {
-    /// See [`binary_id`].
-    pub(super) id: u64,
-    /// When the node first ran it, in milliseconds since 1970.
-    pub(super) since: u64,
-}
-
-impl Binary {
-    /// That of this process, as if it were new.
-    pub(super) fn new(machine_name: &str) -> Self {
-        Self { id: binary_id(machine_name), since: system_ms().unwrap_or(0) }
-    }
-}
+use crate::rsm::Digest;
 
 /// A number that changes whenever another executable, or another state machine in it, runs on the data.
-pub(super) fn binary_id(machine_name: &str) -> u64 {
+pub(in crate::rsm) fn binary_id(machine_name: &str) -> u64 {
     // A binary that cannot be read counts as a new one at each start, which only costs time.
     static EXECUTABLE: LazyLock<u64> =
         LazyLock::new(|| open_executable().and_then(checksum).unwrap_or_else(|_| fastrand::u64(..)));

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::apply::Start;
-use super::apply::marker::{AppliedMarker, MarkerWriter};
-use super::apply::replay::{Replay, Unfit, check_fields, check_rows, check_timers, check_versions, verify_replay};
-use super::config::NodeConfig;
-use super::error::OpenError;
-use super::state::AppliedState;
-use super::state::dropped::{DropRules, KnownFields};
+use super::marker::{AppliedMarker, MarkerWriter};
 use crate::core::Restored;
 use crate::error::SEE_GUIDE;
+use crate::rsm::apply::Start;
+use crate::rsm::apply::replay::{Replay, Unfit, check_fields, check_rows, check_timers, check_versions, verify_replay};
+use crate::rsm::config::NodeConfig;
+use crate::rsm::error::OpenError;
+use crate::rsm::state::AppliedState;
+use crate::rsm::state::dropped::{DropRules, KnownFields};
 use crate::services::raft::{Entry, Incarnation, Index};
 use crate::storage::{Disk, Opened, StorageError};
 
@@ -35,7 +35,7 @@ const OPTIONAL_REPLAY_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 /// If this binary does not fit the data. Other failures of the replay go into `Start::failure`: the node then opens,
 /// and exits at once.
-pub(super) fn resume(
+pub(in crate::rsm) fn resume(
     config: &NodeConfig,
     disk: Arc<dyn Disk>,
     incarnation: Incarnation,
@@ -55,11 +55,8 @@ pub(super) fn resume(
 
     // The marker says how far the last run has applied the log, with which binary, and with which results.
     let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
-    let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == start.binary.id);
+    let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == start.binary);
     let record = marker.as_ref().and_then(|marker| marker.data.clone()).unwrap_or_default();
-    if is_same_binary {
-        start.binary.since = record.binary_since;
-    }
     // A field that this binary has again is protected again.
     let mut dropped_fields = record.dropped_fields;
     dropped_fields.retain(|name| !start.state.supported.has_field(name));
@@ -89,6 +86,9 @@ pub(super) fn resume(
         }
         let snapshot = log.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index);
         inherit(&mut start.state, marker, is_same_binary, snapshot);
+        if config.accepts_changed_replies {
+            start.state.guard.excuse();
+        }
         start.applied_before = marker.index;
     }
     // Another binary may lack the method of a pending timer, or have other types for the stored rows.
@@ -103,20 +103,18 @@ pub(super) fn resume(
 
 /// Takes over what the last run has found out about the data. `snapshot` is the index of the newest one.
 fn inherit(state: &mut AppliedState, marker: &AppliedMarker, is_same_binary: bool, snapshot: Index) {
-    let digests = &mut state.digests;
-    digests.is_on_trial |= !is_same_binary;
     let Some(record) = &marker.data else {
         // Release 0.1.4 has kept no record, so a difference that the replay has met may well be older.
-        digests.differences.mark_as_older();
+        state.guard.excuse();
         return;
     };
-    let inherited =
-        if is_same_binary { record.differences.clone() } else { record.differences.for_next_binary(snapshot) };
-    if !inherited.is_empty() {
-        digests.differences = inherited;
-    }
     if is_same_binary {
-        digests.hashed_state.clone_from(&record.state);
+        state.guard.inherit(record.differences.clone());
+        if record.state.is_some() {
+            state.digests.hashed_state.clone_from(&record.state);
+        }
+    } else {
+        state.guard.inherit(record.differences.clone().for_next_binary(snapshot));
     }
 }
 

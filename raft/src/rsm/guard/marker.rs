@@ -17,9 +17,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::differences::SavedDifferences;
+use super::release::Release;
+use super::standing::Standing;
 use crate::core::Restored;
-use crate::rsm::binary::Binary;
-use crate::rsm::checks::differences::Differences;
 use crate::rsm::checks::tracker::{CheckState, HashedState};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
 use crate::rsm::state::AppliedState;
@@ -55,7 +56,7 @@ struct Envelope {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::rsm) struct AppliedMarker {
     incarnation: Incarnation,
-    /// See [`binary_id`](crate::rsm::binary::binary_id).
+    /// See [`binary_id`](super::binary::binary_id).
     #[serde(rename = "program")]
     pub(in crate::rsm) binary: u64,
     /// The last applied entry.
@@ -63,11 +64,11 @@ pub(in crate::rsm) struct AppliedMarker {
     term: Term,
     /// The format of `replies`.
     #[serde(rename = "digests")]
-    pub(super) digest_format: u32,
+    pub(in crate::rsm) digest_format: u32,
     /// The first entry in `replies`; 0 if there is none to check.
     #[serde(rename = "first")]
-    pub(super) first_reply: Index,
-    pub(super) replies: Sums,
+    pub(in crate::rsm) first_reply: Index,
+    pub(in crate::rsm) replies: Sums,
     /// Release 0.1.3 neither writes nor reads this.
     #[serde(default)]
     pub(in crate::rsm) fields: KnownFields,
@@ -82,14 +83,11 @@ pub(in crate::rsm) struct DataRecord {
     /// The changes to rows that no quorum has matched, up to the marked entry.
     pub(super) rows: Sums,
     pub(in crate::rsm) state: Option<HashedState>,
-    pub(in crate::rsm) differences: Differences,
+    pub(in crate::rsm) differences: SavedDifferences,
     /// Whether the binary has decoded all stored rows, and found none that it cannot read.
     pub(in crate::rsm) is_audited: bool,
     /// The fields whose data a start has agreed to drop. The newest snapshot may still have it.
     pub(in crate::rsm) dropped_fields: BTreeSet<String>,
-    /// When the node first ran the binary, in milliseconds since 1970.
-    #[serde(default)]
-    pub(in crate::rsm) binary_since: u64,
 }
 
 impl AppliedMarker {
@@ -163,10 +161,7 @@ impl Envelope {
 pub(in crate::rsm) struct MarkerWriter {
     disk: Arc<dyn Disk>,
     incarnation: Incarnation,
-    binary: Binary,
-    /// Whether the file is of another binary. It stays until this one has shown that it agrees with the cluster, or has
-    /// led and so answered callers. Until then, the other binary can return if this one is wrong.
-    is_inherited: bool,
+    binary: u64,
     written_index: Index,
     /// The index at which the written state was hashed.
     written_hash_index: Option<Index>,
@@ -180,13 +175,12 @@ pub(in crate::rsm) struct MarkerWriter {
 }
 
 impl MarkerWriter {
-    /// Spawns the task that writes the file. `binary` is that of this process, and `found` is the marker
-    /// that the data directory has. If another binary has written that, it is *inherited*, and is not overwritten until
-    /// this binary leads or a check confirms its replies. The rate limit begins with a whole burst of writes allowed.
+    /// Spawns the task that writes the file. `binary` is that of this process, and `found` is the marker that the data
+    /// directory has. The rate limit begins with a whole burst of writes allowed.
     pub(in crate::rsm) fn start(
         disk: Arc<dyn Disk>,
         incarnation: Incarnation,
-        binary: Binary,
+        binary: u64,
         found: Option<&AppliedMarker>,
         dropped_fields: BTreeSet<String>,
     ) -> Self {
@@ -196,7 +190,6 @@ impl MarkerWriter {
             disk,
             incarnation,
             binary,
-            is_inherited: found.is_some_and(|marker| marker.binary != binary.id),
             written_index: found.map_or(0, |marker| marker.index),
             written_hash_index: None,
             dropped_fields,
@@ -207,18 +200,18 @@ impl MarkerWriter {
     }
 
     /// When [`MarkerWriter::write_if_due`] should be called again, if it has put a write off.
-    pub(super) fn due_at(&self) -> Option<Instant> {
+    pub(in crate::rsm) fn due_at(&self) -> Option<Instant> {
         self.is_postponed.then_some(self.next_write_at)
     }
 
     /// Writes the marker of a state, unless the rate limit forbids that now. `due_at` then says when to call again.
-    pub(super) fn write_if_due(&mut self, state: &AppliedState, leader_term: Option<Term>) {
+    pub(in crate::rsm) fn write_if_due(&mut self, state: &AppliedState) {
         let now = Instant::now();
         self.is_postponed = now < self.next_write_at;
         if self.is_postponed {
             return;
         }
-        let has_written = self.write(state, leader_term);
+        let has_written = self.write(state);
         if has_written {
             // A token bucket: each write uses up one interval, and a quiet time saves up at most `BURST` of them.
             self.next_write_at = self.next_write_at.max(start_of_burst(now)) + INTERVAL;
@@ -226,42 +219,28 @@ impl MarkerWriter {
     }
 
     /// Leaves the file as it is until the next call of [`MarkerWriter::write_if_due`].
-    pub(super) fn pause(&mut self) {
+    pub(in crate::rsm) fn pause(&mut self) {
         self.is_postponed = false;
     }
 
-    /// Hands the marker of a state to the task that writes it. `leader_term` is `Some` while this node leads. Returns
-    /// false if the file stays as it is: the state is no newer, or the marker of the previous binary must stay.
-    pub(super) fn write(&mut self, state: &AppliedState, leader_term: Option<Term>) -> bool {
+    /// Hands the marker of a state to the task that writes it. Returns false if the state is no newer than the
+    /// file.
+    pub(in crate::rsm) fn write(&mut self, state: &AppliedState) -> bool {
         let hash_index = state.digests.hashed_state.as_ref().map(|hashed| hashed.index);
         let has_new_hash = state.position.index == self.written_index && hash_index != self.written_hash_index;
         if state.position.index <= self.written_index && !has_new_hash {
             return false;
         }
-        // The marker of the previous binary stays, so that it can return if this one is wrong. This binary takes the
-        // file over once it leads, and so answers callers, or once a consistency check has confirmed it. A difference
-        // must be remembered, and keeps no binary out.
-        let differs = !state.digests.differences.is_empty();
-        if leader_term.is_some() || differs || state.digests.is_binary_confirmed && !state.digests.is_on_trial {
-            self.is_inherited = false;
-        }
-        if self.is_inherited {
-            return false;
-        }
+        let binds =
+            binds_next_binary(&state.release(), self.binary, state.guard.standing(), state.digests.check_state());
         let replies = state.digests.unconfirmed();
-        let is_disputed = state.digests.check_state() == CheckState::Disputed;
-        let first_reply = if differs || is_disputed {
-            // Replies that are in dispute, or follow from data that differs, must not keep another binary out.
-            0
-        } else {
-            // `calls` has the indexes of the first and the last entry of each method.
-            replies.calls.values().map(|(first, _)| *first).min().unwrap_or(0)
-        };
+        // `calls` has the indexes of the first and the last entry of each method.
+        let first_reply = replies.calls.values().map(|(first, _)| *first).min().filter(|_| binds).unwrap_or(0);
         self.written_index = state.position.index;
         self.written_hash_index = hash_index;
         self.latest.send_replace(Some(Arc::new(AppliedMarker {
             incarnation: self.incarnation,
-            binary: self.binary.id,
+            binary: self.binary,
             index: state.position.index,
             term: state.position.term,
             digest_format: DIGEST_FORMAT,
@@ -269,35 +248,36 @@ impl MarkerWriter {
             replies: replies.sums,
             fields: state.known_fields.clone(),
             data: Some(DataRecord {
-                // Nor must the data of commands whose replies are in dispute.
-                rows: if is_disputed { Sums::new() } else { state.digests.row_sums(&state.supported).total() },
-                state: if is_disputed { None } else { state.digests.hashed_state.clone() },
-                differences: state.digests.differences.clone(),
+                rows: if binds { state.digests.row_sums(&state.supported).total() } else { Sums::new() },
+                state: if binds { state.digests.hashed_state.clone() } else { None },
+                differences: state.guard.saved(),
                 is_audited: state.handles.tables.readability.lock().are_all_readable(),
                 dropped_fields: self.dropped_fields.clone(),
-                binary_since: self.binary.since,
             }),
         })));
         true
     }
 
     /// Waits for the last write.
-    pub(super) async fn finish(self) {
+    pub(in crate::rsm) async fn finish(self) {
         drop(self.latest);
         // The task is cancelled only while the runtime shuts down.
         let _ = self.task.await;
     }
 
     /// Removes the marker of this binary, whose replies have turned out to be wrong. It would keep the right one out.
-    pub(super) async fn withdraw(self) {
+    pub(in crate::rsm) async fn withdraw(self) {
         let disk = self.disk.clone();
-        let is_own = !self.is_inherited;
         self.finish().await;
-        if is_own {
-            // The file may never have been written.
-            let _ = disk.remove(APPLIED_MARKER_NAME);
-        }
+        // The file may never have been written.
+        let _ = disk.remove(APPLIED_MARKER_NAME);
     }
+}
+
+/// Whether the next binary must repeat what this one has replied and stored since the last confirmed check. Results
+/// that may be wrong must not keep the right binary out: those that others can outvote, and those in doubt.
+pub(super) fn binds_next_binary(release: &Release, binary: u64, standing: Standing, replies: CheckState) -> bool {
+    !release.ranks_above(binary) && !standing.is_in_doubt() && replies != CheckState::Disputed
 }
 
 /// The value of `next_write_at` that allows a whole burst now.

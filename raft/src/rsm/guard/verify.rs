@@ -4,8 +4,6 @@
 //! get a new release. It has recorded that in two places: the applied marker, and each result of a check that lists it
 //! among the agreeing nodes.
 
-use std::collections::BTreeSet;
-
 use super::marker::AppliedMarker;
 use crate::rsm::checks::rows::with_unwritten_tables;
 use crate::rsm::log::decision::{CheckResult, Comparison, Decision};
@@ -14,43 +12,32 @@ use crate::rsm::state::AppliedState;
 use crate::services::raft::{Index, NodeId};
 
 /// A field that a replay has stored differently.
-pub(super) struct ChangedData {
-    pub(super) field: String,
+pub(in crate::rsm) struct ChangedData {
+    pub(in crate::rsm) field: String,
     /// The entry up to which the data was compared.
-    pub(super) index: Index,
+    pub(in crate::rsm) index: Index,
 }
 
 /// Follows a replay, and compares it with the records.
-pub(super) struct DataVerifier<'a> {
+pub(in crate::rsm) struct DataVerifier<'a> {
     node: NodeId,
     marker: &'a AppliedMarker,
-    /// The last check in which this node had the state of a quorum, and the last one in which there was such a state.
-    /// Hashing takes time, so no other is repeated.
-    last_own_check: Option<Index>,
-    last_agreed_check: Option<Index>,
+    /// The last check in which this node had the state of a quorum. Hashing takes time, so no earlier one is repeated.
+    pub(in crate::rsm) last_own_check: Option<Index>,
 }
 
 impl<'a> DataVerifier<'a> {
-    pub(super) fn new(node: NodeId, marker: &'a AppliedMarker) -> Self {
-        Self { node, marker, last_own_check: None, last_agreed_check: None }
+    pub(in crate::rsm) fn new(node: NodeId, marker: &'a AppliedMarker) -> Self {
+        Self { node, marker, last_own_check: None }
     }
 
     /// Notes a decision that the replay will meet.
-    pub(super) fn look_ahead(&mut self, decision: &Decision) {
-        if let Decision::EndCheck(CheckResult { check, state: state @ Some(Comparison::Agreed { .. }), .. }) = decision
+    pub(in crate::rsm) fn look_ahead(&mut self, decision: &Decision) {
+        if let Decision::EndCheck(CheckResult { check, state, .. }) = decision
+            && self.own_sums(state).is_some()
         {
-            self.last_agreed_check = Some(*check);
-            if self.own_sums(state).is_some() {
-                self.last_own_check = Some(*check);
-            }
+            self.last_own_check = Some(*check);
         }
-    }
-
-    /// The checks at which the replay must hash the state.
-    pub(super) fn hashed_checks(&self) -> BTreeSet<Index> {
-        // An older marker does not say whether the state differs from a quorum's. The replay finds that out.
-        let for_older_marker = if self.marker.data.is_none() { self.last_agreed_check } else { None };
-        [self.last_own_check, for_older_marker].into_iter().flatten().collect()
     }
 
     /// The sums of a quorum, if this node was in it.
@@ -62,7 +49,7 @@ impl<'a> DataVerifier<'a> {
     }
 
     /// Compares the replay with the result of a check. Call this before that decision is applied.
-    pub(super) fn before_decision(&self, state: &AppliedState, decision: &Decision) -> Result<(), ChangedData> {
+    pub(in crate::rsm) fn before_decision(&self, state: &AppliedState, decision: &Decision) -> Result<(), ChangedData> {
         let Decision::EndCheck(result) = decision else { return Ok(()) };
         let open_check = state.digests.open_check.as_ref();
         let Some(replayed) = open_check.filter(|digests| digests.mark == result.check) else { return Ok(()) };
@@ -81,7 +68,7 @@ impl<'a> DataVerifier<'a> {
     }
 
     /// Compares the replay with the marker, as far as that has something for the entry that was just applied.
-    pub(super) fn after_entry(&self, state: &mut AppliedState) -> Result<(), ChangedData> {
+    pub(in crate::rsm) fn after_entry(&self, state: &mut AppliedState) -> Result<(), ChangedData> {
         let Some(data) = &self.marker.data else { return Ok(()) };
         // Data that was found to differ must not keep the right binary out.
         if !data.differences.is_empty() || self.marker.digest_format != DIGEST_FORMAT {
@@ -96,9 +83,8 @@ impl<'a> DataVerifier<'a> {
         if index == self.marker.index {
             compare_rows(state, state.digests.row_sums(&state.supported).total(), &data.rows, index)?;
             // The previous binary has agreed with every check in the log.
-            let differences = &state.digests.differences;
-            if differences.fails_readiness()
-                && let Some(field) = differences.field()
+            if state.guard.standing().began_at().is_some()
+                && let Some(field) = state.guard.differences().outvoted_field()
             {
                 return Err(ChangedData { field: field.to_owned(), index });
             }
