@@ -86,7 +86,7 @@ use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
 #[cfg(feature = "bugs")]
 #[doc(hidden)]
-pub use self::repair::rejoin::rejoin_from_peers;
+pub use self::{guard::search as guard_search, repair::rejoin::rejoin_from_peers};
 #[cfg(feature = "cli")]
 pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};

@@ -8,6 +8,8 @@
 //! | 2. Nodes in force outvote those on trial | `precedence`, `standing`, `differences`, `dispute` |
 //! | 3. A check waits briefly, and is final | `waiting`, `missed_checks` |
 //! | 4. A binary in force can come back | `marker`, `resume`, `verify` |
+//!
+//! `search` tries all orders of events on these functions.
 
 pub(super) mod binary;
 pub(super) mod differences;
@@ -17,6 +19,8 @@ pub(super) mod missed_checks;
 pub(super) mod precedence;
 pub(super) mod release;
 pub(super) mod resume;
+#[cfg(feature = "bugs")]
+pub mod search;
 pub(super) mod standing;
 pub(super) mod verify;
 pub(super) mod waiting;

@@ -5,6 +5,7 @@
 mod volume;
 
 mod bank;
+mod guard;
 mod seeds;
 mod stack;
 mod unwell;
