@@ -76,9 +76,10 @@ step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
 step_upgrade() {
     # One build makes all three, so that their dependencies are compiled once.
     TRAITWIRE_RELEASE_MODEL=$(.ci/build-commit b6070811 traitwire jobs model | tail -n 1)
+    TRAITWIRE_RELEASE_SEATS=$(.ci/build-commit ff563c3d traitwire jobs seats | tail -n 1)
     TRAITWIRE_RELEASE=$(release_programs)
     TRAITWIRE_RELEASE_JOBS=$(release_jobs)
-    export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS TRAITWIRE_RELEASE_MODEL
+    export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS TRAITWIRE_RELEASE_MODEL TRAITWIRE_RELEASE_SEATS
     cargo build-deep
     timeout "$TESTS_MAX" cargo deep --test releases -- --ignored rolling::
 }

@@ -15,6 +15,7 @@ pub(crate) mod machines;
 pub(crate) mod network;
 pub(crate) mod permit;
 pub(crate) mod proxy;
+pub(crate) mod rollout;
 pub(crate) mod script;
 pub(crate) mod shaper;
 pub(crate) mod slow_disk;

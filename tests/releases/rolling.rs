@@ -1,6 +1,7 @@
 //! A cluster under load goes from the program of a release to today's, node by node.
 
 mod full_disks;
+mod in_force;
 mod keys;
 mod overloaded;
 mod split;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::common::permit::Permit;
 use crate::common::process::{ServerProcess, free_ports, new_command};
+use crate::common::rollout::{Mistake, RIGHT, Rollout};
 use crate::common::script::{run_script, shell_lines};
 use crate::common::wait::within;
 
@@ -217,6 +218,25 @@ fn the_limits_on_their_page_are_those_of_the_program() {
     ] {
         assert!(page.contains(&format!("| {row} | {limit} ")), "{row}: {limit}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_rollout_shows_in_the_status_and_is_rolled_back() {
+    let page = include_str!("../../../docs/operating/stopped-rollout.md");
+    let mut rollout = Rollout::new().await;
+    rollout.stop_halfway(Mistake::State, &[]).await;
+    let said = rollout.run(&["status"]).await;
+    let numbers = regex::Regex::new("[0-9a-f]{16}|[0-9]").unwrap();
+    let (_, shown) = page.split_once("```text\n").unwrap();
+    let (shown, _) = shown.split_once("```").unwrap();
+    assert!(numbers.replace_all(&said, "N").contains(&*numbers.replace_all(shown, "N")), "{said}");
+
+    let [_, followers @ ..] = rollout.ids;
+    for id in followers {
+        rollout.roll(id, &[RIGHT]).await;
+    }
+    rollout.has_kept_the_call().await;
+    rollout.run(&["status", "--strict"]).await;
 }
 
 #[test]
