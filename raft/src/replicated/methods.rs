@@ -19,6 +19,7 @@ pub(super) struct Methods {
     pub(super) services: fn() -> Vec<&'static ServiceDescriptor>,
     pub(super) method: fn(&str) -> Option<&'static MethodDescriptor>,
     pub(super) frees_space: fn(&str) -> bool,
+    #[cfg(feature = "testing")]
     pub(super) returns_alias_of_result: fn(&str) -> bool,
     pub(super) received: fn(&str, &str) -> Option<String>,
     check: fn(&str, &str) -> RpcResult<()>,
@@ -32,6 +33,7 @@ impl Methods {
                 services: R::services,
                 method: R::method,
                 frees_space: R::frees_space,
+                #[cfg(feature = "testing")]
                 returns_alias_of_result: R::returns_alias_of_result,
                 received: R::received,
                 check: R::check,
