@@ -49,7 +49,7 @@ impl Backup for NodeService {
         let backup = self.backups.insert(slot, Box::new(checked_state));
         let revision = header.revision;
         log_throttled(|| tracing::info!(backup, revision, "began a backup"));
-        let state_check = self.rsm.state_check();
+        let state_check = self.rsm.check_of_backup(revision);
         Ok(BackupReply { backup, header, state_bytes_estimate: bytes_estimate, state_check })
     }
 

@@ -91,13 +91,13 @@ pub(in crate::cli) fn failed(url: &str, error: &RpcError) -> Failure {
 fn warn_if_inconsistent(begun: &BackupReply) {
     match begun.state_check.map(|check| (check.agreement, check.index)) {
         Some((Agreement::Disputed, index)) => note(format_args!(
-            "traitwire: the nodes have different states at index {index}, and none has a majority: this backup \
-             contains that of node {}",
+            "warning: this backup may have wrong data. No check has confirmed the state of node {} at index {index}, \
+             because the nodes differ without a majority, or because its binary is on trial",
             begun.header.node
         )),
         Some((Agreement::Differs, index)) => note(format_args!(
-            "traitwire: the state of node {} at index {index} differs from the right one, and this backup contains \
-             it: back up another node instead",
+            "warning: this backup has wrong data. The state of node {} at index {index} differs from the right one: \
+             back up another node if you can",
             begun.header.node
         )),
         Some((Agreement::Agreed, _)) | None => {}

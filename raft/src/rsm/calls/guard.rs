@@ -7,9 +7,9 @@ use traitwire::{Code, RpcError, RpcResult};
 
 use crate::rsm::DynRsm;
 use crate::rsm::guard::release::Release;
-use crate::rsm::guard::standing::Readiness;
+use crate::rsm::guard::standing::{Readiness, Standing};
 use crate::services::raft::Index;
-use crate::services::rsm::BinaryStatus;
+use crate::services::rsm::{Agreement, BinaryStatus, StateCheck};
 
 /// How long a stop waits for a check. The leader hears of the wish within a second, and a supervisor that kills after
 /// ten seconds must leave time for the last snapshot.
@@ -62,9 +62,7 @@ impl DynRsm {
     /// Fails unless the state that this node had at `index` is fit for a backup. If the nodes in force may yet outvote
     /// it, this waits for a check.
     pub(crate) async fn vouch_for(&self, index: Index) -> RpcResult<()> {
-        let may_be_outvoted = self.status.release().ranks_above(self.status.binary);
-        let can_ask = self.status.rsm_version().compares_states_on_request();
-        let is_compared = !may_be_outvoted || !can_ask || self.await_comparison(index, BACKUP_CHECK_WAIT).await;
+        let is_compared = !self.lacks_comparison(index) || self.await_comparison(index, BACKUP_CHECK_WAIT).await;
         self.refuse_if_outvoted()?;
         if is_compared {
             return Ok(());
@@ -75,6 +73,28 @@ impl DynRsm {
             self.raft.id()
         );
         Err(RpcError::unavailable(message).not_executed())
+    }
+
+    /// What a backup at `index` says about its state. That concerns this node alone: one that has won a dispute has the
+    /// right state, and one on trial may not, until a check has compared it.
+    pub(crate) fn check_of_backup(&self, index: Index) -> Option<StateCheck> {
+        let checks = self.status.summary().checks.clone();
+        let agreement = match checks.standing {
+            Standing::Outvoted(_) => Agreement::Differs,
+            Standing::Disputed(_) => Agreement::Disputed,
+            Standing::Unchecked | Standing::Agrees if self.lacks_comparison(index) => {
+                return Some(StateCheck { index, agreement: Agreement::Disputed });
+            }
+            Standing::Unchecked | Standing::Agrees => Agreement::Agreed,
+        };
+        checks.last_result.map(|last| StateCheck { agreement, ..last })
+    }
+
+    /// Whether the nodes in force may yet outvote the state at `index`. An older leader may never compare it.
+    fn lacks_comparison(&self, index: Index) -> bool {
+        let is_compared = self.status.summary().checks.compared_index >= index;
+        let can_ask = self.status.rsm_version().compares_states_on_request();
+        self.status.release().ranks_above(self.status.binary) && can_ask && !is_compared
     }
 
     /// Asks for a check that compares the state up to `index`. Returns whether one has ended within `time`.

@@ -23,7 +23,8 @@ async fn a_backup_during_a_stopped_rollout_comes_from_the_node_in_force() {
         rollout.stop_halfway(mistake, &[]).await;
 
         let file = rollout.machines.data(leader).with_extension("backup");
-        rollout.run(&["backup", "--out", file.to_str().unwrap()]).await;
+        let said = rollout.run(&["backup", "--out", file.to_str().unwrap()]).await;
+        assert!(!said.contains("warning"), "{said}");
         assert_eq!(Reader::open(File::open(&file).unwrap()).unwrap().header().node, leader, "{mistake:?}");
 
         let outvoted = BackupStub::new(RpcClient::new(rollout.machines.url(follower), 0));
@@ -43,6 +44,18 @@ async fn a_node_on_trial_gives_no_backup_that_is_about_to_be_outvoted() {
     rollout.make_changed_call(leader).await;
     let refused = soon(backups.begin()).await.unwrap_err();
     assert!(refused.message().contains("back up another node"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stale_backup_of_a_node_on_trial_says_that_it_may_be_wrong() {
+    let mut rollout = Rollout::new().await;
+    let [leader, canary, _] = rollout.ids;
+    rollout.roll(canary, &[Mistake::State.release()]).await;
+    rollout.make_changed_call(leader).await;
+    until(PATIENCE, "the changed call", async || (rollout.seats_at(canary).await == 8).then_some(())).await;
+    let backups = BackupStub::new(RpcClient::new(rollout.machines.url(canary), 0)).with(Consistency::Stale.into());
+    let check = soon(backups.begin()).await.unwrap().state_check.unwrap();
+    assert_ne!(check.agreement, Agreement::Agreed);
 }
 
 #[tokio::test(flavor = "multi_thread")]
