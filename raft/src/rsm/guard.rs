@@ -117,8 +117,8 @@ impl Guard {
 
     /// A message for the operator of a node whose newest snapshot has this index. Disputed replies come first, since
     /// they also stop all snapshots, unless this node has the right ones and the wrong data.
-    pub(super) fn problem(&self, snapshot: Index) -> Option<String> {
-        let of_data = self.differences.describe(self.standing.keeps_snapshot(snapshot));
+    pub(super) fn problem(&self, is_on_trial: bool, snapshot: Index) -> Option<String> {
+        let of_data = self.differences.describe(is_on_trial, self.standing.keeps_snapshot(snapshot));
         match &self.dispute {
             Some(dispute) if dispute.side != Side::Lost && self.standing.is_outvoted() => of_data,
             Some(dispute) => Some(dispute.describe()),

@@ -47,7 +47,8 @@ impl Applier {
     pub(super) fn report_problems(&self, state: &AppliedState) {
         self.raft.snapshot_access().withhold_from(state.guard.standing().outvoted_from());
         let problems = self.raft.problems();
-        let difference = state.guard.problem(self.snapshotter.newest_index());
+        let is_on_trial = state.release().is_on_trial(self.status.binary);
+        let difference = state.guard.problem(is_on_trial, self.snapshotter.newest_index());
         problems.set(self.raft.id(), MachineProblem::ConsistencyCheck, difference);
         problems.set(self.raft.id(), MachineProblem::Paused, state.pauses.describe());
         // After a rollback, or with a corrected release, this node has no problem any more.

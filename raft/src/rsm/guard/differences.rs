@@ -106,7 +106,7 @@ impl Differences {
     }
 
     /// A message for the operator. `keeps_snapshot` says whether the node has one from before the difference.
-    pub(super) fn describe(&self, keeps_snapshot: bool) -> Option<String> {
+    pub(super) fn describe(&self, is_on_trial: bool, keeps_snapshot: bool) -> Option<String> {
         let (data, Difference { check, field, is_disputed }) = self.first()?;
         let field = Excerpt(field);
         let what = match (data, is_disputed) {
@@ -117,9 +117,12 @@ impl Differences {
         };
         let remedy = if *is_disputed {
             "Start the missing nodes, or the release that all ran before. If that does not help, keep the right node"
+        } else if keeps_snapshot && is_on_trial {
+            "This node keeps its snapshot from before: start the release that is in force. If the nodes that are ready \
+             have this binary too, start this node with an empty directory"
         } else if keeps_snapshot {
-            "This node keeps its snapshot from before: start the release that is in force. If it has that already, \
-             start it with an empty directory"
+            "This node keeps its snapshot from before. If the others are on trial, their release has won: keep this \
+             directory, and read \"When a rollout stops\". Otherwise start this node with an empty directory"
         } else {
             "Correct that, and start this node with an empty directory"
         };

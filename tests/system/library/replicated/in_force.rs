@@ -143,7 +143,7 @@ async fn a_check_without_the_node_in_force_ends_and_is_final() {
         rollout.restart(old, &[RIGHT]).await;
         match mistake {
             Mistake::Reply => assert_eq!(rollout.machines.exited(old).await.0, Some(exit::FAILED)),
-            Mistake::State => rollout.is_found_to_differ(old).await,
+            Mistake::State => drop(rollout.machines.problem(old, &["their release has won"]).await),
         }
         rollout.agrees(&[first, second]).await;
 
