@@ -28,6 +28,9 @@ mod config;
 pub(crate) mod effects;
 mod error;
 mod guard;
+#[cfg(feature = "bugs")]
+#[doc(hidden)]
+pub mod guard_search;
 mod handle;
 pub(crate) mod idempotency;
 pub(crate) mod inspect;
@@ -40,6 +43,7 @@ mod memory;
 mod open;
 mod outcome;
 mod repair;
+mod resume;
 pub(crate) mod runner;
 mod snapshots;
 mod space;
@@ -86,7 +90,7 @@ use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
 #[cfg(feature = "bugs")]
 #[doc(hidden)]
-pub use self::{guard::search as guard_search, repair::rejoin::rejoin_from_peers};
+pub use self::repair::rejoin::rejoin_from_peers;
 #[cfg(feature = "cli")]
 pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};

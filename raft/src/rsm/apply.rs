@@ -3,9 +3,10 @@
 //! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there. Between entries, it takes
 //! snapshots (`snapshotter`, `save`), waits for a slow disk (`rows`), keeps changed rows within their memory (`spill`),
-//! and keeps the applied marker up to date. `replay` and `start` have what comes before the task, and
+//! and keeps the applied marker up to date (`marker`). `replay` and `start` have what comes before the task, and
 //! `own_log` what it does without a leader.
 
+pub(super) mod marker;
 mod own_log;
 mod publish;
 mod rebuild;
@@ -16,6 +17,7 @@ mod snapshotter;
 mod spill;
 mod start;
 pub(super) mod transfers;
+mod verify;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +25,11 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use self::marker::MarkerWriter;
 use self::own_log::OwnLog;
 use self::rebuild::{PanickedCommand, Recovery};
 use self::snapshotter::Snapshotter;
 pub(super) use self::start::Start;
-use super::guard::marker::MarkerWriter;
 use super::large::LARGE_BYTES;
 use super::log::decision::Decision;
 use super::outcome::EntryOutcome;

@@ -7,22 +7,18 @@
 //! | 1. An entry names the binaries in force | `binary`, `release` |
 //! | 2. Nodes in force outvote those on trial | `precedence`, `standing`, `differences`, `dispute` |
 //! | 3. A check waits briefly, and is final | `waiting`, `missed_checks` |
-//! | 4. A binary in force can come back | `marker`, `resume`, `verify` |
+//! | 4. A binary in force can come back | `comeback` |
 //!
-//! `search` tries all orders of events on these functions.
+//! These files only decide. The leader and the applier act, and `guard_search` tries all orders of events on them.
 
 pub(super) mod binary;
+pub(super) mod comeback;
 pub(super) mod differences;
 pub(super) mod dispute;
-pub(super) mod marker;
 pub(super) mod missed_checks;
 pub(super) mod precedence;
 pub(super) mod release;
-pub(super) mod resume;
-#[cfg(feature = "bugs")]
-pub mod search;
 pub(super) mod standing;
-pub(super) mod verify;
 pub(super) mod waiting;
 
 use self::differences::{Compared, Data, Difference, Differences, SavedDifferences};

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use traitwire::log::Excerpt;
 
+use super::marker::AppliedMarker;
+use super::verify::{ChangedData, DataVerifier};
 use crate::rows::{Backend, RowStore, TablesHeader, decode_ends, serde_context};
 use crate::rsm::InvalidInput;
 use crate::rsm::checks::rows::RowSums;
 use crate::rsm::checks::tracker::Mismatch;
-use crate::rsm::guard::marker::AppliedMarker;
 use crate::rsm::guard::missed_checks::LastChecks;
-use crate::rsm::guard::verify::{ChangedData, DataVerifier};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
 use crate::rsm::machine::version::Versions;

@@ -1,9 +1,9 @@
 //! What the applier begins with.
 
+use super::marker::MarkerWriter;
 use super::rebuild::InitialSnapshot;
 use crate::FatalError;
 use crate::rsm::guard::binary::binary_id;
-use crate::rsm::guard::marker::MarkerWriter;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::space::quota::Quota;
 use crate::rsm::space::shares::memory_limits;

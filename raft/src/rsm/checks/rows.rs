@@ -4,10 +4,9 @@
 //! is by how much this node's rows differ. That goes back to zero once the rows are equal again.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
+use crate::rsm::guard::differences::with_unwritten_tables;
 use crate::rsm::machine::digest::Sums;
 use crate::services::raft::Index;
 
@@ -77,22 +76,6 @@ impl RowSums {
         let is_empty = self.differences.is_empty() && self.before_check.is_empty() && self.since_check.is_empty();
         if is_empty { None } else { Some(self) }
     }
-}
-
-/// Adds a zero to `own` for each field of a table that `other` has written, and that this node has and has not written.
-///
-/// Only the fields that both have are compared, and a node learns the fields of a table by writing it. So without this,
-/// a release that leaves out the only write of a table would look equal.
-pub(in crate::rsm) fn with_unwritten_tables(mut own: Sums, other: &Sums, has_table: impl Fn(&str) -> bool) -> Sums {
-    let table_of = |path: &'_ str| path.split('/').next().unwrap_or_default().to_owned();
-    let written: BTreeSet<String> = own.keys().map(|path| table_of(path)).collect();
-    for path in other.keys() {
-        let table = table_of(path);
-        if !written.contains(&table) && has_table(&table) {
-            own.insert(path.clone(), 0);
-        }
-    }
-    own
 }
 
 fn added(mut sums: Sums, other: &Sums) -> Sums {

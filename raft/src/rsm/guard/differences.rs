@@ -1,6 +1,8 @@
 //! How the data of a node differs from that which counts as right.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use traitwire::log::Excerpt;
 
@@ -42,6 +44,22 @@ impl Difference {
             Comparison::Disputed { field, .. } => Compared::Differs(Self { check, field, is_disputed: true }),
         }
     }
+}
+
+/// Adds a zero to `own` for each field of a table that `other` has written, and that this node has and has not written.
+///
+/// Only the fields that both have are compared, and a node learns the fields of a table by writing it. So without this,
+/// a release that leaves out the only write of a table would look equal.
+pub(in crate::rsm) fn with_unwritten_tables(mut own: Sums, other: &Sums, has_table: impl Fn(&str) -> bool) -> Sums {
+    let table_of = |path: &'_ str| path.split('/').next().unwrap_or_default().to_owned();
+    let written: BTreeSet<String> = own.keys().map(|path| table_of(path)).collect();
+    for path in other.keys() {
+        let table = table_of(path);
+        if !written.contains(&table) && has_table(&table) {
+            own.insert(path.clone(), 0);
+        }
+    }
+    own
 }
 
 /// Which data a check compares.
@@ -145,13 +163,13 @@ impl SavedDifferences {
         Self { state: differences.state, rows: differences.rows, began_at }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::rsm) fn is_empty(&self) -> bool {
         self.state.is_none() && self.rows.is_none()
     }
 
     /// What another binary inherits, if the newest snapshot has this index. It replays the log after that snapshot, and
     /// so leaves behind a difference that began there.
-    pub(super) fn for_next_binary(self, snapshot: Index) -> Self {
+    pub(in crate::rsm) fn for_next_binary(self, snapshot: Index) -> Self {
         let is_after_snapshot = self.began_at.is_some_and(|began_at| snapshot < began_at);
         if is_after_snapshot { Self::default() } else { Self { began_at: None, ..self } }
     }

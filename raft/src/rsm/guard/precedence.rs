@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::differences::with_unwritten_tables;
 use super::release::Release;
-use crate::rsm::checks::rows::with_unwritten_tables;
 use crate::rsm::log::decision::Comparison;
 use crate::rsm::machine::digest::{Sums, difference};
 use crate::rsm::machine::version::MACHINERY;

@@ -64,7 +64,7 @@ impl Standing {
     }
 
     /// The check that has first found a difference, if that was under this binary.
-    pub(super) fn began_at(self) -> Option<Index> {
+    pub(in crate::rsm) fn began_at(self) -> Option<Index> {
         match self.onset()? {
             Onset::Check(check) => Some(check),
             Onset::BeforeBinary => None,

@@ -17,11 +17,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::differences::SavedDifferences;
-use super::release::Release;
-use super::standing::Standing;
 use crate::core::Restored;
 use crate::rsm::checks::tracker::{CheckState, HashedState};
+use crate::rsm::guard::comeback::binds_next_binary;
+use crate::rsm::guard::differences::SavedDifferences;
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
 use crate::rsm::state::AppliedState;
 use crate::rsm::state::dropped::KnownFields;
@@ -56,7 +55,7 @@ struct Envelope {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::rsm) struct AppliedMarker {
     incarnation: Incarnation,
-    /// See [`binary_id`](super::binary::binary_id).
+    /// See [`binary_id`](crate::rsm::guard::binary::binary_id).
     #[serde(rename = "program")]
     pub(in crate::rsm) binary: u64,
     /// The last applied entry.
@@ -64,11 +63,11 @@ pub(in crate::rsm) struct AppliedMarker {
     term: Term,
     /// The format of `replies`.
     #[serde(rename = "digests")]
-    pub(in crate::rsm) digest_format: u32,
+    pub(super) digest_format: u32,
     /// The first entry in `replies`; 0 if there is none to check.
     #[serde(rename = "first")]
-    pub(in crate::rsm) first_reply: Index,
-    pub(in crate::rsm) replies: Sums,
+    pub(super) first_reply: Index,
+    pub(super) replies: Sums,
     /// Release 0.1.3 neither writes nor reads this.
     #[serde(default)]
     pub(in crate::rsm) fields: KnownFields,
@@ -200,12 +199,12 @@ impl MarkerWriter {
     }
 
     /// When [`MarkerWriter::write_if_due`] should be called again, if it has put a write off.
-    pub(in crate::rsm) fn due_at(&self) -> Option<Instant> {
+    pub(super) fn due_at(&self) -> Option<Instant> {
         self.is_postponed.then_some(self.next_write_at)
     }
 
     /// Writes the marker of a state, unless the rate limit forbids that now. `due_at` then says when to call again.
-    pub(in crate::rsm) fn write_if_due(&mut self, state: &AppliedState) {
+    pub(super) fn write_if_due(&mut self, state: &AppliedState) {
         let now = Instant::now();
         self.is_postponed = now < self.next_write_at;
         if self.is_postponed {
@@ -219,20 +218,20 @@ impl MarkerWriter {
     }
 
     /// Leaves the file as it is until the next call of [`MarkerWriter::write_if_due`].
-    pub(in crate::rsm) fn pause(&mut self) {
+    pub(super) fn pause(&mut self) {
         self.is_postponed = false;
     }
 
     /// Hands the marker of a state to the task that writes it. Returns false if the state is no newer than the
     /// file.
-    pub(in crate::rsm) fn write(&mut self, state: &AppliedState) -> bool {
+    pub(super) fn write(&mut self, state: &AppliedState) -> bool {
         let hash_index = state.digests.hashed_state.as_ref().map(|hashed| hashed.index);
         let has_new_hash = state.position.index == self.written_index && hash_index != self.written_hash_index;
         if state.position.index <= self.written_index && !has_new_hash {
             return false;
         }
-        let binds =
-            binds_next_binary(&state.release(), self.binary, state.guard.standing(), state.digests.check_state());
+        let is_disputed = state.digests.check_state() == CheckState::Disputed;
+        let binds = binds_next_binary(&state.release(), self.binary, state.guard.standing(), is_disputed);
         let replies = state.digests.unconfirmed();
         // `calls` has the indexes of the first and the last entry of each method.
         let first_reply = replies.calls.values().map(|(first, _)| *first).min().filter(|_| binds).unwrap_or(0);
@@ -259,25 +258,19 @@ impl MarkerWriter {
     }
 
     /// Waits for the last write.
-    pub(in crate::rsm) async fn finish(self) {
+    pub(super) async fn finish(self) {
         drop(self.latest);
         // The task is cancelled only while the runtime shuts down.
         let _ = self.task.await;
     }
 
     /// Removes the marker of this binary, whose replies have turned out to be wrong. It would keep the right one out.
-    pub(in crate::rsm) async fn withdraw(self) {
+    pub(super) async fn withdraw(self) {
         let disk = self.disk.clone();
         self.finish().await;
         // The file may never have been written.
         let _ = disk.remove(APPLIED_MARKER_NAME);
     }
-}
-
-/// Whether the next binary must repeat what this one has replied and stored since the last confirmed check. Results
-/// that may be wrong must not keep the right binary out: those that others can outvote, and those in doubt.
-pub(super) fn binds_next_binary(release: &Release, binary: u64, standing: Standing, replies: CheckState) -> bool {
-    !release.ranks_above(binary) && !standing.is_in_doubt() && replies != CheckState::Disputed
 }
 
 /// The value of `next_write_at` that allows a whole burst now.

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::marker::{AppliedMarker, MarkerWriter};
+use super::apply::Start;
+use super::apply::marker::{AppliedMarker, MarkerWriter};
+use super::apply::replay::{Replay, Unfit, check_fields, check_rows, check_timers, check_versions, verify_replay};
+use super::config::NodeConfig;
+use super::error::OpenError;
+use super::state::AppliedState;
+use super::state::dropped::{DropRules, KnownFields};
 use crate::core::Restored;
 use crate::error::SEE_GUIDE;
-use crate::rsm::apply::Start;
-use crate::rsm::apply::replay::{Replay, Unfit, check_fields, check_rows, check_timers, check_versions, verify_replay};
-use crate::rsm::config::NodeConfig;
-use crate::rsm::error::OpenError;
-use crate::rsm::state::AppliedState;
-use crate::rsm::state::dropped::{DropRules, KnownFields};
 use crate::services::raft::{Entry, Incarnation, Index};
 use crate::storage::{Disk, Opened, StorageError};
 
@@ -35,7 +35,7 @@ const OPTIONAL_REPLAY_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 /// If this binary does not fit the data. Other failures of the replay go into `Start::failure`: the node then opens,
 /// and exits at once.
-pub(in crate::rsm) fn resume(
+pub(super) fn resume(
     config: &NodeConfig,
     disk: Arc<dyn Disk>,
     incarnation: Incarnation,

@@ -8,9 +8,9 @@ use super::world::{
 };
 use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::guard::Findings;
+use crate::rsm::guard::comeback::binds_next_binary;
 use crate::rsm::guard::differences::{Compared, Difference};
 use crate::rsm::guard::dispute::{Dispute, Side};
-use crate::rsm::guard::marker::binds_next_binary;
 use crate::rsm::guard::release::Release;
 use crate::rsm::guard::standing::{Onset, Standing};
 use crate::rsm::log::decision::{CheckResult, Comparison};
@@ -305,9 +305,9 @@ impl Model {
     fn stop(&self, world: &mut World, id: usize, is_clean: bool) -> bool {
         let node = world.nodes[id];
         let release = if self.has_bug(GuardBug::TrialBinds) { &Release::Unnamed } else { self.release(world.in_force) };
+        let is_disputed = self.replies(world) == CheckState::Disputed;
         let has_call = is_clean && node.value.is_some() && node.snapshot == Snapshot::BeforeTheCall;
-        let binds =
-            has_call && binds_next_binary(release, node.binary as u64, self.standing(&node), self.replies(world));
+        let binds = has_call && binds_next_binary(release, node.binary as u64, self.standing(&node), is_disputed);
         world.nodes[id].process = Process::Stopped(Some(Marker { binds, is_behind: false }));
         // Only the differences outlive the process.
         if self.guard(node.guard).differences().is_empty() {

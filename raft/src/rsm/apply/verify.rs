@@ -5,34 +5,34 @@
 //! among the agreeing nodes.
 
 use super::marker::AppliedMarker;
-use crate::rsm::checks::rows::with_unwritten_tables;
+use crate::rsm::guard::differences::with_unwritten_tables;
 use crate::rsm::log::decision::{CheckResult, Comparison, Decision};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::rsm::state::AppliedState;
 use crate::services::raft::{Index, NodeId};
 
 /// A field that a replay has stored differently.
-pub(in crate::rsm) struct ChangedData {
-    pub(in crate::rsm) field: String,
+pub(super) struct ChangedData {
+    pub(super) field: String,
     /// The entry up to which the data was compared.
-    pub(in crate::rsm) index: Index,
+    pub(super) index: Index,
 }
 
 /// Follows a replay, and compares it with the records.
-pub(in crate::rsm) struct DataVerifier<'a> {
+pub(super) struct DataVerifier<'a> {
     node: NodeId,
     marker: &'a AppliedMarker,
     /// The last check in which this node had the state of a quorum. Hashing takes time, so no earlier one is repeated.
-    pub(in crate::rsm) last_own_check: Option<Index>,
+    pub(super) last_own_check: Option<Index>,
 }
 
 impl<'a> DataVerifier<'a> {
-    pub(in crate::rsm) fn new(node: NodeId, marker: &'a AppliedMarker) -> Self {
+    pub(super) fn new(node: NodeId, marker: &'a AppliedMarker) -> Self {
         Self { node, marker, last_own_check: None }
     }
 
     /// Notes a decision that the replay will meet.
-    pub(in crate::rsm) fn look_ahead(&mut self, decision: &Decision) {
+    pub(super) fn look_ahead(&mut self, decision: &Decision) {
         if let Decision::EndCheck(CheckResult { check, state, .. }) = decision
             && self.own_sums(state).is_some()
         {
@@ -49,7 +49,7 @@ impl<'a> DataVerifier<'a> {
     }
 
     /// Compares the replay with the result of a check. Call this before that decision is applied.
-    pub(in crate::rsm) fn before_decision(&self, state: &AppliedState, decision: &Decision) -> Result<(), ChangedData> {
+    pub(super) fn before_decision(&self, state: &AppliedState, decision: &Decision) -> Result<(), ChangedData> {
         let Decision::EndCheck(result) = decision else { return Ok(()) };
         let open_check = state.digests.open_check.as_ref();
         let Some(replayed) = open_check.filter(|digests| digests.mark == result.check) else { return Ok(()) };
@@ -68,7 +68,7 @@ impl<'a> DataVerifier<'a> {
     }
 
     /// Compares the replay with the marker, as far as that has something for the entry that was just applied.
-    pub(in crate::rsm) fn after_entry(&self, state: &mut AppliedState) -> Result<(), ChangedData> {
+    pub(super) fn after_entry(&self, state: &mut AppliedState) -> Result<(), ChangedData> {
         let Some(data) = &self.marker.data else { return Ok(()) };
         // Data that was found to differ must not keep the right binary out.
         if !data.differences.is_empty() || self.marker.digest_format != DIGEST_FORMAT {
