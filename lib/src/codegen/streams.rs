@@ -181,7 +181,7 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
         let Self { method, items, encode, context: call_context } = &mut *self;
         let Some(stream) = items else { return Poll::Ready(None) };
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            let next = async { Some(stream.next().await?.map_err(CallContext::error_for_caller)) };
+            let next = async { Some(stream.next().await?.map_err(RpcError::for_caller_outside_handler)) };
             CallContext::poll_within(call_context, next, context)
         }));
         let item = match polled {

@@ -71,11 +71,10 @@ impl RpcError {
         self
     }
 
-    /// [`RpcError::for_caller`] for the routes and the middleware of an application. They have no context that knows
-    /// which typed errors stubs have returned, so no converted one keeps its promise.
-    #[cfg(feature = "server")]
+    /// [`RpcError::for_caller`] for the items of a stream, and for the routes and the middleware of an application.
+    /// Nothing there knows all typed errors that stubs have returned, so no converted one keeps its promise.
     #[must_use]
-    pub(crate) fn for_caller_of_route(self) -> Self {
+    pub(crate) fn for_caller_outside_handler(self) -> Self {
         let is_converted = self.inner.origin.0.author == Author::ErrorType;
         if is_converted && self.executed() == Executed::No { self.maybe_executed() } else { self.for_caller() }
     }

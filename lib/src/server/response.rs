@@ -86,7 +86,7 @@ impl From<RpcError> for Rejection {
 /// Lets the routes and the middleware of an axum application fail as a method does, so that stubs can read the error.
 impl IntoResponse for RpcError {
     fn into_response(self) -> Response<Body> {
-        Rejection::from(self.for_caller_of_route()).into_response()
+        Rejection::from(self.for_caller_outside_handler()).into_response()
     }
 }
 

@@ -106,6 +106,16 @@ async fn a_variant_that_is_passed_on_arrives_without_its_promise() {
     assert_eq!(shop.checkout_nested().await, Err(MailError::Full));
 }
 
+/// The variant may have come from a stub before the stream began.
+#[tokio::test]
+async fn a_variant_in_a_stream_arrives_without_its_promise() {
+    let full = || Err(RpcError::from(MailError::Full));
+    let mail = served(MailMock::new().on_drain(move || Ok(Box::pin(futures_util::stream::iter([full()])))));
+    let mut items = soon(mail.drain()).await.unwrap();
+    let error = soon(futures_util::StreamExt::next(&mut items)).await.unwrap().unwrap_err();
+    assert_eq!(error.executed(), Executed::Unknown);
+}
+
 #[tokio::test]
 async fn a_gateway_keeps_the_promise_if_it_says_so() {
     let mail = MailStub::connect(DOWN).with(CallOptions::new().forwarding());
