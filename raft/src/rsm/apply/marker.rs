@@ -234,7 +234,8 @@ impl MarkerWriter {
         let binds = binds_next_binary(&state.release(), self.binary, state.guard.standing(), is_disputed);
         let replies = state.digests.unconfirmed();
         // `calls` has the indexes of the first and the last entry of each method.
-        let first_reply = replies.calls.values().map(|(first, _)| *first).min().filter(|_| binds).unwrap_or(0);
+        let first_call = replies.calls.values().map(|(first, _)| *first).min();
+        let first_reply = if binds { first_call.unwrap_or(0) } else { 0 };
         self.written_index = state.position.index;
         self.written_hash_index = hash_index;
         self.latest.send_replace(Some(Arc::new(AppliedMarker {

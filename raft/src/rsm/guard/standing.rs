@@ -104,7 +104,7 @@ impl Standing {
         if self.is_outvoted() { Some(self.began_at().unwrap_or(0)) } else { None }
     }
 
-    /// What the leader and operators are told.
+    /// The standing in reports and in `status`.
     pub(in crate::rsm) fn reported(self) -> NodeStanding {
         match self {
             Self::Unchecked => NodeStanding::Unchecked,

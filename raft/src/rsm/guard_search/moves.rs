@@ -130,7 +130,10 @@ impl Model {
     /// A node that runs the call again meets all results about replies, and exits if a quorum has others.
     fn replay_disputes(&self, world: &mut World, id: usize) {
         let node = &mut world.nodes[id];
-        let Some(value) = node.value.filter(|_| self.scenario.changed == Changed::Reply) else { return };
+        if self.scenario.changed != Changed::Reply {
+            return;
+        }
+        let Some(value) = node.value else { return };
         match world.agreed {
             Some(agreed) if agreed != value => exit(node),
             Some(_) => {}
@@ -163,7 +166,8 @@ impl Model {
 
     fn check(&mut self, world: &mut World, late: Option<usize>) -> bool {
         let takes_part = NODES.map(|id| world.is_current(id) && late != Some(id));
-        if takes_part.iter().filter(|it| **it).count() < 2 {
+        let reporting_count = NODES.into_iter().filter(|id| takes_part[*id]).count();
+        if reporting_count < 2 {
             return false;
         }
         let reports = NODES.map(|id| takes_part[id].then(|| self.report(&world.nodes[id])));
