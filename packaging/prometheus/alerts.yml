@@ -151,6 +151,32 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The archive of {{ $labels.job }} may lack the calls of the last {{ $value | humanizeDuration }}"
+      # The rule above knows only the best archive, and only one that has worked.
+      - alert: TraitwireArchiverFails
+        expr: >-
+          time() - max without (instance, pod) (traitwire_server_archive_time_seconds) > 300
+          unless on (job, namespace, cluster) time() - traitwire:cluster:archive_time_seconds > 300
+          unless on (job, namespace, cluster) traitwire:archive:retired
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive {{ $labels.archive }} of {{ $labels.job }} is behind: `traitwire status` says why"
+      # No node knows of an archiver that reaches none, so an operator records that the cluster should have one.
+      - alert: TraitwireNoArchive
+        expr: traitwire:archive:expected unless on (job, namespace, cluster) traitwire:cluster:archive_time_seconds
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No archiver has ever had all calls of {{ $labels.job }}"
+      - alert: TraitwireArchiveGap
+        expr: time() - max without (instance, pod) (traitwire_server_last_archive_gap_time_seconds > 0) < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive of {{ $labels.job }} has a new gap: `traitwire backup verify` lists it"
+      - alert: TraitwireClusterWentBack
+        expr: time() - max without (instance, pod) (traitwire_server_last_archive_fork_time_seconds > 0) < 3600
+        labels: { severity: critical }
+        annotations:
+          summary: "Cluster {{ $labels.job }} has gone back to an earlier state, and lacks calls that its archive has"
       # A new series, as of a pod that finds damage while it starts, shows no increase.
       - alert: TraitwireDamage
         expr: >-

@@ -163,6 +163,44 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: shop }
             exp_annotations: { summary: "The archive of shop may lack the calls of the last 6m 0s" }
+  # An archiver that works hides neither a dead one nor one that has never worked. It finds a gap, and later a fork.
+  - interval: 1m
+    input_series:
+      - { series: 'traitwire_server_id{job="shop", instance="a"}', values: "1x90" }
+      - { series: 'traitwire_server_last_archive_time_seconds{job="shop", instance="a"}', values: "0+60x90" }
+      - { series: 'traitwire_server_archive_time_seconds{job="shop", instance="a", archive="/laptop"}', values: "0+60x90" }
+      - { series: 'traitwire_server_archive_time_seconds{job="shop", instance="b", archive="/laptop"}', values: "0x90" }
+      - { series: 'traitwire_server_archive_time_seconds{job="shop", instance="a", archive="/dead"}', values: "60x90" }
+      - { series: 'traitwire_server_last_archive_gap_time_seconds{job="shop", instance="a"}', values: "0x9 600x80" }
+      - { series: 'traitwire_server_last_archive_fork_time_seconds{job="shop", instance="a"}', values: "0x19 1200x70" }
+      - { series: 'traitwire:archive:expected{job="shop"}', values: "1x90" }
+      - { series: 'traitwire:archive:expected{job="without"}', values: "1x90" }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: TraitwireArchiverFails }
+      - eval_time: 7m
+        alertname: TraitwireArchiverFails
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, archive: /dead }
+            exp_annotations: { summary: "The archive /dead of shop is behind: `traitwire status` says why" }
+      - { eval_time: 9m, alertname: TraitwireArchiveGap }
+      - eval_time: 10m
+        alertname: TraitwireArchiveGap
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop }
+            exp_annotations: { summary: "The archive of shop has a new gap: `traitwire backup verify` lists it" }
+      - { eval_time: 71m, alertname: TraitwireArchiveGap }
+      - { eval_time: 19m, alertname: TraitwireClusterWentBack }
+      - eval_time: 20m
+        alertname: TraitwireClusterWentBack
+        exp_alerts:
+          - exp_labels: { severity: critical, job: shop }
+            exp_annotations:
+              summary: "Cluster shop has gone back to an earlier state, and lacks calls that its archive has"
+      - eval_time: 20m
+        alertname: TraitwireNoArchive
+        exp_alerts:
+          - exp_labels: { severity: warning, job: without }
+            exp_annotations: { summary: "No archiver has ever had all calls of without" }
   # The targets vanish one after the other. A cluster with the same job in another namespace does not hide that.
   - interval: 15s
     input_series:

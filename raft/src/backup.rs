@@ -4,15 +4,15 @@ mod chunks;
 mod contents;
 mod error;
 mod file;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "bugs"))]
 mod framed;
 mod jump;
 mod read_back;
 mod reader;
+#[cfg(any(feature = "cli", feature = "bugs"))]
+pub(crate) mod receive;
 pub(crate) mod records;
 mod recover;
-#[cfg(feature = "bugs")]
-mod rehearsal;
 mod restore;
 
 pub(crate) use chunks::send_chunks;
@@ -21,15 +21,12 @@ pub(crate) use contents::StateFile;
 pub use contents::{Contents, Kind};
 pub use error::BackupError;
 pub use file::{Summary, Writer};
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "bugs"))]
 pub(crate) use framed::Framed;
 pub use jump::REVISION_JUMP_MIN;
 pub(crate) use read_back::ReadBack;
 pub use reader::Reader;
 pub use recover::{Recovered, recover, skip_entry};
-#[cfg(feature = "bugs")]
-#[doc(hidden)]
-pub use rehearsal::restore_in_steps;
 pub use restore::{NewNode, RestoredNode, restore};
 #[cfg(feature = "cli")]
 pub(crate) use restore::{check_directory, restore_dyn};

@@ -62,6 +62,37 @@ pub mod health {
     crate::seeded_bugs!(HealthBug);
 }
 
+/// Bugs of the archive.
+#[cfg(any(feature = "cli", feature = "bugs"))]
+#[doc(hidden)]
+pub mod archive {
+    /// A breach of one of the rules in `docs/internals/archive.md`.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum ArchiveBug {
+        /// A log file counts as restorable by its name.
+        NamesCount,
+        /// A restore stops at its target, before the check that covers it.
+        TargetIsNotProven,
+        /// The archiver does not compare its last entries with those of a node.
+        TailIsNotCompared,
+        /// It takes no backup when another release comes into force.
+        ReleaseChangeIsIgnored,
+        /// It takes the last entry of its source for the last one of the cluster when it stops.
+        StopTrustsSource,
+        /// It stays with a node that lags.
+        StaysWithLaggard,
+        /// Another command prunes an archive by its own retention.
+        RetentionIsIgnored,
+        /// The history with the highest revision is chosen, although it was given up.
+        HighestRevisionWins,
+        /// A time that occurs twice means its first occurrence.
+        FirstReadingCounts,
+    }
+
+    crate::seeded_bugs!(ArchiveBug);
+}
+
 /// Bugs of timers, events and callers.
 pub mod effects {
     /// A bug in what a node does with the effects of commands, or with their callers.

@@ -96,6 +96,9 @@
 //! There are no leader leases: a clock that runs wrong costs elections, never correctness.
 
 mod access;
+#[cfg(any(feature = "cli", feature = "bugs"))]
+#[doc(hidden)]
+pub mod archive;
 pub mod backup;
 pub mod bugs;
 #[cfg(feature = "cli")]
@@ -110,6 +113,8 @@ pub mod node;
 mod outbound;
 #[doc(hidden)]
 pub mod platform;
+#[cfg(any(feature = "cli", feature = "bugs"))]
+mod publish;
 #[doc(hidden)]
 pub mod reflect;
 pub mod replicated;

@@ -14,6 +14,7 @@
 // shells around `DynNode` and `DynLeaderClient`. Keep logic out of the shells, because every user compiles them after
 // each edit.
 
+mod backup_notes;
 mod backup_service;
 mod backups;
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only `serve --keep-quorum` waits"))]

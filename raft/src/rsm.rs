@@ -128,7 +128,7 @@ pub(crate) use state::playback;
 #[cfg(feature = "cli")]
 pub(crate) use state::rerun;
 pub(crate) use state::run::silence_tracing;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "bugs"))]
 pub(crate) use state::upcoming::Upcoming;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
@@ -203,6 +203,7 @@ impl DynRsm {
             problems,
             supported,
             variants: Variants::new((machine_type.variant_names)()),
+            rows: handles.tables.store.clone(),
         });
 
         // These install three callbacks in Raft: one checks that a snapshot from the leader can be read, one produces

@@ -81,13 +81,21 @@ pub struct HttpClient {
     /// `None` if the arguments name no certificates.
     client: Option<reqwest::Client>,
     authorization: Option<HeaderValue>,
+    token_file: TokenFile,
 }
 
 impl HttpClient {
     /// A client that uses the certificates of `tls`, if there are any.
     #[cfg(feature = "tls")]
     pub fn with(tls: Option<&Tls>) -> Self {
-        Self { client: tls.map(Tls::http_client), authorization: None }
+        Self { client: tls.map(Tls::http_client), ..Self::default() }
+    }
+
+    /// Reads the file of the token again, and returns whether that has changed. While the file cannot be used, as in the
+    /// middle of an edit, the old token stays.
+    pub fn reload_token(&mut self) -> bool {
+        let Ok(Some(token)) = self.token_file.header() else { return false };
+        self.authorization.replace(token.clone()) != Some(token)
     }
 
     /// The client, if the arguments name certificates.
@@ -149,8 +157,9 @@ impl FromArgMatches for HttpClient {
         };
         #[cfg(not(feature = "tls"))]
         let http = Self::default();
-        let authorization = TokenFile::from_arg_matches(matches)?.header().map_err(unusable)?;
-        Ok(Self { authorization, ..http })
+        let token_file = TokenFile::from_arg_matches(matches)?;
+        let authorization = token_file.header().map_err(unusable)?;
+        Ok(Self { authorization, token_file, ..http })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

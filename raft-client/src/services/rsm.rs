@@ -1,5 +1,6 @@
 //! The calls of clients to the nodes of a replicated state machine.
 
+mod backups;
 mod batch;
 mod binary;
 mod forward;
@@ -17,6 +18,7 @@ use traitwire::{Code, Executed, RpcError, RpcResult};
 
 use super::raft::{ClusterId, Incarnation, Index, Member, NodeId, Term};
 
+pub use backups::{ArchiveStatus, BackupStatus};
 pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };

@@ -98,9 +98,9 @@ impl Endpoints {
         Ok(Self { lists: vec![List(urls)], ..bound })
     }
 
-    /// The endpoints for other members of a cluster, with the same certificates and token.
-    pub(super) fn for_members(&self, urls: Vec<String>, cluster_id: ClusterId) -> Self {
-        Self { lists: vec![List(urls)], cluster_id: Some(cluster_id), ..self.clone() }
+    /// Reads the file of the token again. Returns whether later clients have another token.
+    pub(super) fn reload_token(&mut self) -> bool {
+        self.http.reload_token()
     }
 
     async fn in_one_cluster(&self) -> Result<Self, Failure> {
@@ -115,12 +115,15 @@ impl Endpoints {
 
     /// Returns a client for each node. Its calls end at the deadline.
     pub(super) fn clients(&self, deadline: Option<Instant>) -> impl Iterator<Item = (String, RpcClient)> {
+        self.urls().map(move |url| (url.clone(), self.client_until(url, deadline)))
+    }
+
+    /// The same for one node.
+    pub(super) fn client_until(&self, url: &str, deadline: Option<Instant>) -> RpcClient {
         // The id tells a proxy which calls belong to one command.
         let id = std::process::id() as usize;
-        self.urls().map(move |url| {
-            let left = deadline.map_or(UNBOUNDED, |deadline| deadline.saturating_duration_since(Instant::now()));
-            (url.clone(), self.client(url).client_id(id).timeout(left).build())
-        })
+        let left = deadline.map_or(UNBOUNDED, |deadline| deadline.saturating_duration_since(Instant::now()));
+        self.client(url).client_id(id).timeout(left).build()
     }
 
     /// The HTTP client that fetches documents.

@@ -3,27 +3,27 @@
 //! | file | its job |
 //! |---|---|
 //! | `sources`, `download`, `save` | which node sends a backup, its transfer, and its file |
-//! | `batches`, `follow` | the stream of a node's log, and the archive that is made from it |
+//! | `series`, `follow` | a directory of backups, and an archive |
 //! | `input`, `verify` | reading a backup or an archive |
 
-pub(super) mod batches;
 mod download;
 mod follow;
 pub(super) mod input;
 mod save;
+mod series;
 pub(super) mod sources;
 mod verify;
 
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use traitwire_raft_client::replicated::Consistency;
 
 pub(super) use self::download::Interrupted;
-use self::save::{Saver, Written, already_exists, prune_series};
-use super::archive::series::{Keep, keep};
+use self::save::{Saver, Written, already_exists};
+use self::series::Series;
+use super::archive::keep::{TypedKeep, keep};
 use super::arguments::Endpoints;
 use super::failure::Failure;
 use super::files::IfExists;
@@ -33,9 +33,6 @@ use super::timeout::Timeout;
 
 /// The file name that means standard output, or standard input for a command that reads a backup.
 pub(super) const STANDARD: &str = "-";
-
-/// What `--follow` keeps by default.
-const ARCHIVER_KEEPS: Keep = Keep::Time(Duration::from_secs(7 * 24 * 60 * 60));
 
 /// Save the state of a running cluster to a file. The cluster stays available meanwhile.
 ///
@@ -62,10 +59,12 @@ pub(super) struct Backup {
     force: bool,
     /// Name the backup after the time in UTC, and then delete older ones with such names: all but a count such as 7, or
     /// all that a time such as 7d does not need. With a count, older ones are deleted early if that makes enough room
-    /// on a full disk. The last intact backup of each cluster always stays.
+    /// on a full disk. The last intact backup of each cluster always stays, and so does what the archiver of the
+    /// directory keeps.
     #[arg(long, value_name = "COUNT|TIME", value_parser = keep)]
-    keep: Option<Keep>,
-    /// Keep an archive: a backup now and then, and the log after it. The default of --keep is then 7d.
+    keep: Option<TypedKeep>,
+    /// Keep an archive: a backup now and then, and the log after it. The default of --keep is then that of the last
+    /// archiver in the directory, or else 7d.
     #[arg(long, conflicts_with_all = ["stale", "json", "timeout"])]
     follow: bool,
     /// Take the state of the node that has come furthest, as it is. This needs no leader and no free disk on any node,
@@ -94,14 +93,19 @@ impl Backup {
         let out = self.out.as_deref().ok_or_else(|| Failure::usage("--out is missing"))?;
         let consistency = if self.stale { Consistency::Stale } else { Consistency::Linearizable };
         let saver = Saver { endpoints: &self.endpoints, consistency, deadline: self.timeout.start() };
+        if self.keep.is_some_and(|typed| typed.has_bare_m) {
+            note("warning: in --keep, `m` means minutes. Write months as days, such as 90d, and minutes as 30min");
+        }
+        let keep = self.keep.map(|typed| typed.keep);
         if self.follow {
             check_directory(out, "--follow")?;
-            follow::run(out, self.keep.unwrap_or(ARCHIVER_KEEPS), &self.endpoints).await?;
-        } else if let Some(keep) = self.keep {
+            follow::run(out, keep, &self.endpoints).await?;
+        } else if let Some(keep) = keep {
             check_directory(out, "--keep")?;
-            let written = saver.add_to_series(out, keep).await?;
+            let series = Series::new(out, keep);
+            let (written, history) = series.add(&saver).await?;
             self.print(&written)?;
-            prune_series(out, &written, keep).await?;
+            series.prune_after(&written, history)?;
         } else if out == Path::new(STANDARD) {
             self.check_standard_output()?;
             note(saver.write_to_standard_output().await?.text());

@@ -11,6 +11,7 @@ use tempfile::NamedTempFile;
 
 pub(super) use self::edit_lock::EditLock;
 use super::failure::Failure;
+pub(super) use crate::publish::{IfExists, directory_of, publish};
 
 /// How many symbolic links may lead to a file. Linux follows as many.
 const LINKS_MAX: usize = 40;
@@ -94,27 +95,6 @@ fn existing_directory_of(file: &Path) -> Result<&Path, Failure> {
     Ok(directory)
 }
 
-/// How the name of a file of an archive begins until it is complete.
-pub(super) const UNFINISHED: &str = ".traitwire-backup-";
-/// The same for one that its writer locks, as earlier releases do not.
-pub(super) const LOCKED_WHILE_UNFINISHED: &str = ".traitwire-backup-locked-";
-
-/// Creates a temporary file for a backup or for entries. It is locked while this process lives, so that others can tell
-/// it from one that a killed process has left.
-pub(super) fn unfinished_file(directory: &Path) -> io::Result<NamedTempFile> {
-    let file = tempfile::Builder::new().prefix(LOCKED_WHILE_UNFINISHED).tempfile_in(directory)?;
-    // On a file system without locks, the others cannot take one either, and go by its age.
-    let _ = file.as_file().lock();
-    Ok(file)
-}
-
-/// What happens if a file with the name of a new one exists.
-#[derive(Clone, Copy)]
-pub(super) enum IfExists {
-    Replace,
-    Fail,
-}
-
 /// Like [`publish`], for the output of a command, which may take the place of an earlier one with its owner and mode.
 /// `target` must not be a symbolic link.
 pub(super) fn publish_output(file: NamedTempFile, target: &Path, if_exists: IfExists) -> io::Result<()> {
@@ -123,25 +103,6 @@ pub(super) fn publish_output(file: NamedTempFile, target: &Path, if_exists: IfEx
         let _ = take_owner_and_mode(file.as_file(), &existing);
     }
     publish(file, target, if_exists)
-}
-
-/// Syncs a complete temporary file, renames it and syncs its directory. So the file at `path` is never incomplete, even
-/// after a crash.
-pub(super) fn publish(file: NamedTempFile, path: &Path, if_exists: IfExists) -> io::Result<()> {
-    file.as_file().sync_all()?;
-    match if_exists {
-        IfExists::Replace => file.persist(path)?,
-        IfExists::Fail => file.persist_noclobber(path)?,
-    };
-    File::open(directory_of(path))?.sync_all()
-}
-
-/// The directory that contains a file. The parent of a bare file name is the empty path, which cannot be opened.
-pub(super) fn directory_of(file: &Path) -> &Path {
-    match file.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        Some(_) | None => Path::new("."),
-    }
 }
 
 pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 
 use self::filter::{Filter, Printer};
 use super::application::Service;
-use super::archive::past::{Scratch, Until, new_playback};
+use super::archive::scratch::{Scratch, new_playback};
 use super::archive::skips::RerunOptions;
+use super::archive::{FromHistory, rerun};
 use super::arguments::{Endpoints, JsonFailures};
 use super::failure::Failure;
 use super::signals::or_signal;
 use super::timeout::Timeout;
-use crate::services::raft::ClusterId;
 
 /// Print the calls of an archive, or those that a running cluster still has, as lines of JSON.
 ///
@@ -33,9 +33,8 @@ pub(super) struct Log {
     archive: Option<PathBuf>,
     #[command(flatten)]
     filter: Filter,
-    /// The id of the cluster, if the directory has the backups of several.
-    #[arg(long, value_name = "ID", requires = "archive")]
-    from_cluster: Option<ClusterId>,
+    #[command(flatten)]
+    history: FromHistory,
     #[command(flatten)]
     rerun: RerunOptions,
     #[command(flatten)]
@@ -49,11 +48,14 @@ pub(super) struct Log {
 impl Log {
     pub(super) async fn run(self, service: &dyn Service) -> Result<u8, Failure> {
         let departures = self.rerun.read()?;
-        let until = Until { until: self.filter.until, from_cluster: self.from_cluster };
+        let until = self.filter.until;
         let mut printer = Printer::new(self.filter)?;
         let Some(directory) = self.archive else {
-            if departures.is_some() {
-                return Err(Failure::usage("--rerun needs an archive: name the directory of `backup --follow`"));
+            if departures.is_some() || self.history.is_given() {
+                let option = if departures.is_some() { "--rerun" } else { "--from-cluster or --from-fork" };
+                return Err(Failure::usage(format!(
+                    "{option} needs an archive: name the directory of `backup --follow`"
+                )));
             }
             self.timeout.start().limit(live::print(&self.endpoints, &mut printer)).await?;
             return printer.finish();
@@ -62,13 +64,13 @@ impl Log {
         let second_machine = service.new_machine();
         let scratch = Scratch::new();
         let printing = scratch.run(move |scratch| {
-            let archive = until.open_archive(&directory)?;
+            let history = self.history.open(&directory, until)?;
             let playback = new_playback(machine, scratch)?;
             if let Some(departures) = departures {
                 let playbacks = [playback, new_playback(second_machine, scratch)?];
-                archive.rerun(until.until, departures, playbacks, |line| printer.print(&line))?;
+                rerun(&history, until, &departures, playbacks, |line| printer.print(&line))?;
             } else {
-                archived::print(&archive, playback, &mut printer)?;
+                archived::print(&history, playback, &mut printer)?;
             }
             printer.finish()
         });

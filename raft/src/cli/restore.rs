@@ -11,8 +11,9 @@ use serde_json::json;
 use self::changes::Changes;
 pub(super) use self::owner::keeping_owner;
 use super::application::Service;
-use super::archive::past::{Scratch, Until, new_playback};
+use super::archive::scratch::{Scratch, new_playback};
 use super::archive::skips::RerunOptions;
+use super::archive::{Until, rerun};
 use super::backup::input::Input;
 use super::credentials::quoted;
 use super::failure::Failure;
@@ -80,13 +81,13 @@ impl Restore {
         // A replay may take long, and should not be in vain.
         check_directory(&self.data).map_err(Failure::new)?;
         let Some(departures) = self.rerun.read()? else {
-            let input = Input::open_moment(&self.file, &self.until, "restoring", machine, scratch)?;
+            let input = Input::open_moment(&self.file, self.until, "restoring", machine, scratch)?;
             return self.create_node(input, machine_type);
         };
-        let archive = self.until.open_archive(&self.file)?;
+        let history = self.until.history.open(&self.file, self.until.until)?;
         let mut changes = Changes::create(&self.changes)?;
         let playbacks = [new_playback(machine, scratch)?, new_playback(second_machine, scratch)?];
-        let past = archive.rerun(self.until.until, departures, playbacks, |line| changes.add(&line))?;
+        let past = rerun(&history, self.until.until, &departures, playbacks, |line| changes.add(&line))?;
         changes.publish_with(|| self.create_node(Input::of_past(&self.file, past)?, machine_type))
     }
 

@@ -1,5 +1,6 @@
 //! `status`: shows the state of each node.
 
+mod backups;
 mod in_force;
 mod survey;
 
@@ -27,8 +28,9 @@ const SLOW_COPY_BYTES: u64 = 16 << 10;
 /// Shows the nodes of --endpoints and all other members of their cluster. If a node needs attention, its line ends with
 /// the reason. A server that has its state in memory belongs to no cluster and has the role `memory`. The last lines,
 /// on standard error, have the release, the binaries in force and the nodes on trial, the version of each service, the
-/// timers of each method, the size of the state, the free disk, and how much idempotency keys take. Admins also see the
-/// callers that hold the most of those. See also `traitwire member list`.
+/// timers of each method, the size of the state, the free disk, the last backup, how far each archive reaches, and how
+/// much idempotency keys take. Admins also see the callers that hold the most of those. See also
+/// `traitwire member list`.
 ///
 /// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
 /// the leader refuses writes for lack of space, or the nodes belong to several clusters; 2 wrong usage. With --json,
@@ -64,6 +66,9 @@ impl Status {
             }
             if let Some(space) = survey.leader().and_then(|leader| leader.space.as_ref()) {
                 note(sizes(space));
+            }
+            for line in backups::lines(survey.nodes().filter_map(|node| node.backups.as_ref())) {
+                note(readable(&line));
             }
             if let Some(space) = survey.leader().and_then(|leader| leader.idempotency_keys)
                 && space.keys > 0
@@ -180,6 +185,9 @@ fn node_json(url: &str, node: &OverviewReply, survey: &Survey) -> Result<serde_j
     if let Some(binary) = &node.binary {
         line["binary"] = json!(binary);
         line["binary"]["on_trial"] = json!(binary.is_on_trial());
+    }
+    if let Some(backups) = &node.backups {
+        line["backups"] = json!(backups);
     }
     if survey.is_outsider(status) {
         line["member"] = json!(false);

@@ -1,21 +1,21 @@
 //! The `backup` methods of a node. `backups.rs` keeps the backups that they read.
 
-use std::sync::atomic::Ordering;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use tokio::time::Instant;
 use traitwire::{RpcResult, RpcStream};
 
+use super::backup_notes::since_1970;
 use super::backups::log_throttled;
 use super::log_stream::LogStream;
 use super::service::NodeService;
 use super::state_service::accepts_stale;
 use crate::access::caller::WatchPermit;
 use crate::backup::{ReadBack, send_chunks};
-use crate::platform;
 use crate::rsm::Frozen;
 use crate::services::backup::{
-    Backup, BackupChunk, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, LogChunk, ReadBackupArgs, ReadLogArgs,
+    ArchiveReport, Backup, BackupChunk, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, LogChunk, LogPosition,
+    ReadBackupArgs, ReadLogArgs,
 };
 
 /// How long a node may take to catch up with everything that was acknowledged before a backup began.
@@ -71,7 +71,7 @@ impl Backup for NodeService {
     }
 
     async fn confirm(&self) -> RpcResult<()> {
-        self.noted.last_backup_time_s.store(since_1970().as_secs(), Ordering::Relaxed);
+        self.noted.backups.lock().note_backup(since_1970());
         Ok(())
     }
 
@@ -81,13 +81,26 @@ impl Backup for NodeService {
     }
 
     async fn confirm_log(&self) -> RpcResult<()> {
-        self.noted.last_archive_time_s.store(since_1970().as_secs(), Ordering::Relaxed);
+        self.noted.backups.lock().note_complete_archive(since_1970());
         Ok(())
     }
-}
 
-fn since_1970() -> Duration {
-    platform::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    async fn position(&self) -> RpcResult<LogPosition> {
+        let read_index = self.leader.read_index().await.ok();
+        let (_, cluster_id) = self.rsm.raft().profile().ids();
+        Ok(LogPosition {
+            cluster_id,
+            applied: self.rsm.applied_index(),
+            read_index,
+            is_leader: self.rsm.raft().is_leader(),
+            is_ready: self.freshness.is_ready(&self.rsm),
+        })
+    }
+
+    async fn report_archive(&self, report: ArchiveReport) -> RpcResult<()> {
+        self.noted.backups.lock().note_report(&report, since_1970());
+        Ok(())
+    }
 }
 
 impl NodeService {

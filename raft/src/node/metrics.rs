@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::time::Instant;
 use traitwire::Reading;
@@ -14,6 +15,7 @@ use traitwire::prometheus_client::registry::Registry;
 use traitwire::sync::Mutex;
 
 use super::DynNode;
+use super::backup_notes::{BackupNotes, since_1970};
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
 use crate::rows::read_ahead::ReadCosts;
@@ -26,10 +28,7 @@ use crate::shared::problems::MachineProblem;
 pub(super) struct Noted {
     /// The voters that do not answer. A new one counts as reachable until a call to it fails.
     pub(super) silent_voters: AtomicU64,
-    /// In seconds since 1970; 0 if no backup was confirmed since the start.
-    pub(super) last_backup_time_s: AtomicU64,
-    /// The same for an archive that had all commands.
-    pub(super) last_archive_time_s: AtomicU64,
+    pub(super) backups: Mutex<BackupNotes>,
     /// The leader, while this node hears from it and cannot call it.
     pub(super) leader_out_of_reach: Mutex<Option<NodeId>>,
 }
@@ -53,12 +52,6 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("voters", "The number of voters in the cluster", |node| count(voters(node)));
     gauge("reachable_voters", "The voters that answer the node, including itself", |node| {
         count(voters(node).saturating_sub(node.noted.silent_voters.load(Ordering::Relaxed)))
-    });
-    gauge("last_backup_time_seconds", "When a saved backup was last reported to the node, or 0", |node| {
-        count(node.noted.last_backup_time_s.load(Ordering::Relaxed))
-    });
-    gauge("last_archive_time_seconds", "When an archive last told the node that it has all commands, or 0", |node| {
-        count(node.noted.last_archive_time_s.load(Ordering::Relaxed))
     });
     gauge("term", "The term of the node", |node| count(node.status().term));
     gauge("log_entries", "Entries in the log after the last snapshot", |node| {
@@ -97,9 +90,52 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     });
     let rsm = node.rsm.clone();
     registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
+    register_backups(node, registry);
     register_sizes(node, registry);
     register_counters(node, registry);
     register_row_reads(node, registry);
+}
+
+/// Adds what the node was told about backups and archives.
+fn register_backups(node: &Arc<DynNode>, registry: &mut Registry) {
+    let mut gauge = |name: &str, help: &str, read: fn(&BackupNotes) -> Duration| {
+        let node = node.clone();
+        registry.register(name, help, Reading::gauge(move || count(read(&node.noted.backups.lock()).as_secs())));
+    };
+    gauge("last_backup_time_seconds", "When the last backup that was reported to the node was taken, or 0", |notes| {
+        notes.last_backup
+    });
+    gauge("last_archive_time_seconds", "When an archive was last known to have all commands, or 0", |notes| {
+        notes.last_complete_archive
+    });
+    gauge("last_archive_gap_time_seconds", "When an archiver last found a gap in its archive, or 0", |notes| {
+        notes.last_gap
+    });
+    gauge("last_archive_fork_time_seconds", "When an archiver last found that the cluster went back, or 0", |notes| {
+        notes.last_fork
+    });
+    registry.register_collector(Box::new(Archives(node.noted.clone())));
+}
+
+/// The time of each archive.
+struct Archives(Arc<Noted>);
+
+impl fmt::Debug for Archives {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Archives").finish_non_exhaustive()
+    }
+}
+
+impl Collector for Archives {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "When each archive last had all commands, or else when its archiver first reported.";
+        let mut family = encoder.encode_descriptor("archive_time_seconds", help, None, MetricType::Gauge)?;
+        let times = self.0.backups.lock().archive_times(since_1970());
+        times.iter().try_for_each(|(name, time)| {
+            let labels = [("archive", name.as_str())];
+            ConstGauge::new(count(time.as_secs())).encode(family.encode_family(&labels)?)
+        })
+    }
 }
 
 /// Adds the sizes of the state and of its parts, and their limits.

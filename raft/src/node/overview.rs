@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 use traitwire::{Code, RpcError, RpcResult};
 
+use super::backup_notes::since_1970;
 use super::others::check_id;
 use super::service::{NodeService, status};
 use crate::core::MEMBERS_MAX;
@@ -41,6 +42,7 @@ impl NodeService {
         overview.is_ready = Some(self.freshness.is_ready(&self.rsm));
         overview.waits_to_stop = self.freshness.waits_to_stop();
         overview.binary = Some(self.rsm.binary_status());
+        overview.backups = Some(self.noted.backups.lock().status(since_1970()));
         overview.copied_bytes = self.rsm.copied_bytes();
         Ok(overview)
     }

@@ -262,6 +262,16 @@ impl ReadAhead {
         add_time(&self.counters.waited_ns, waited.saturating_mul(call_count as u32));
     }
 
+    /// Whether the rows are on a real disk.
+    pub(crate) fn measures_reads(&self) -> bool {
+        self.cache_bytes.is_some()
+    }
+
+    /// How long the last reads of rows have taken on average. Those from the cache count too.
+    pub(crate) fn mean_read_time(&self) -> Duration {
+        self.speed.mean()
+    }
+
     pub(crate) fn costs(&self) -> ReadCosts {
         let Counters { blocking_ns, waited_ns, rows } = &self.counters;
         ReadCosts {

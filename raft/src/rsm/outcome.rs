@@ -1,13 +1,15 @@
 //! What the caller of a command learns once its entry is applied.
 
+use std::borrow::Cow;
+
 use serde_json::value::RawValue;
 use traitwire::RpcError;
 use traitwire_raft_client::replicated::call::write_replay;
 
 use crate::services::rsm::ReplyErr;
 
-/// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any
-/// reply, so that no later copy of the command runs after its caller has learnt that it has no effect.
+/// Begins the stored form of [`CommandOutcome::NotRun`]. Sessions and keys keep that like any reply, so that no later
+/// copy of the command runs after its caller has learnt that it has no effect.
 pub(super) const NOT_RUN: char = '\0';
 
 /// Stands for a stored reply that a node had no memory for. It is not JSON, so an earlier release also tells the caller
@@ -25,8 +27,12 @@ pub(super) struct EntryOutcome {
 
 /// The outcome of a command, as the state machine has left it.
 pub(super) enum CommandOutcome {
-    /// The reply as JSON, or one that begins with [`NOT_RUN`].
+    /// It has run, with this reply in JSON.
     Reply(String),
+    /// An earlier copy has run, and this is its stored reply.
+    Repeated(String),
+    /// It or an earlier copy was aborted, or refused for earlier panics, with this message.
+    NotRun(String),
     Error(ReplyErr),
 }
 
@@ -36,33 +42,47 @@ impl CommandOutcome {
         Self::Reply("null".to_owned())
     }
 
-    /// The stored reply of an idempotency key, marked so that the caller can tell it from a first reply.
-    pub(super) fn replay(reply: String) -> Self {
-        if reply.starts_with(NOT_RUN) || reply == REPLY_DROPPED {
-            return Self::Reply(reply);
+    /// What a session or an idempotency key has stored.
+    pub(super) fn from_stored(stored: String) -> Self {
+        match stored.strip_prefix(NOT_RUN) {
+            Some(message) => Self::NotRun(message.to_owned()),
+            None => Self::Repeated(stored),
         }
-        Self::Reply(write_replay(&reply))
+    }
+
+    /// The same, marked so that the caller can tell it from a first reply.
+    pub(super) fn replay(stored: String) -> Self {
+        match Self::from_stored(stored) {
+            Self::Repeated(reply) if reply != REPLY_DROPPED => Self::Repeated(write_replay(&reply)),
+            outcome => outcome,
+        }
+    }
+
+    /// What sessions and idempotency keys store. They store no error.
+    pub(super) fn to_stored(&self) -> Option<Cow<'_, str>> {
+        match self {
+            Self::Reply(reply) | Self::Repeated(reply) => Some(Cow::Borrowed(reply)),
+            Self::NotRun(message) => Some(Cow::Owned(format!("{NOT_RUN}{message}"))),
+            Self::Error(_) => None,
+        }
     }
 
     /// The length of the reply.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Reply(reply) => reply.len(),
-            Self::Error(_) => 0,
+            Self::Reply(reply) | Self::Repeated(reply) => reply.len(),
+            Self::NotRun(_) | Self::Error(_) => 0,
         }
     }
 
     /// What the caller receives. This parses the reply, so only the node at which a caller waits does it.
     pub(super) fn for_caller(self) -> Outcome {
         match self {
-            // The command was aborted or refused because of a panic. A message follows the marker.
-            Self::Reply(reply) if reply.starts_with(NOT_RUN) => {
-                Err(ReplyErr::Failed(RpcError::internal(&reply[NOT_RUN.len_utf8()..]).not_executed()))
-            }
-            Self::Reply(reply) if reply == REPLY_DROPPED => Err(ReplyErr::Failed(RpcError::internal(
+            Self::NotRun(message) => Err(ReplyErr::Failed(RpcError::internal(message).not_executed())),
+            Self::Repeated(reply) if reply == REPLY_DROPPED => Err(ReplyErr::Failed(RpcError::internal(
                 "the command has run, but the node had no memory to keep its reply",
             ))),
-            Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
+            Self::Reply(reply) | Self::Repeated(reply) => RawValue::from_string(reply).map_err(|error| {
                 let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");
                 // `submitted` tells the caller that the command may have taken effect.
                 ReplyErr::NoAnswer { message, submitted: true, cause: None }

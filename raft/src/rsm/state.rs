@@ -323,7 +323,10 @@ impl AppliedState {
         // This builds the command's context, with the entry's id as its random seed. It does not advance the log time.
         let mut cx = self.enter_entry(index, stamp, id);
         let outcome = self.run_once(&mut cx, request_id.as_ref(), keyed, command);
-        let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
+        let has_run = match &outcome {
+            Ok(outcome) => !matches!(outcome, CommandOutcome::Error(_)),
+            Err(halt) => matches!(halt, Halt::Panicked { .. }),
+        };
         if !has_run && serde_json::from_str::<IgnoredAny>(command).is_err() {
             return Ok(None);
         }

@@ -88,7 +88,8 @@ impl Waiter {
     /// Adds the outcome of the next entry. Once the batch's reply is full, further replies are omitted. Refusals stay:
     /// they are short, and a caller cannot tell from an omission that its command has not run.
     fn add_outcome(&mut self, outcome: CommandOutcome) {
-        let is_omitted = self.bytes >= BATCH_REPLY_BYTES && matches!(outcome, CommandOutcome::Reply(_));
+        let has_run = matches!(outcome, CommandOutcome::Reply(_) | CommandOutcome::Repeated(_));
+        let is_omitted = has_run && self.bytes >= BATCH_REPLY_BYTES;
         let outcome = if is_omitted { BatchOutcome::Omitted } else { outcome.for_caller().into() };
         self.bytes += outcome.bytes();
         self.outcomes.push(outcome);

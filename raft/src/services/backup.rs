@@ -54,6 +54,65 @@ pub trait Backup: Send + Sync {
     async fn confirm_log(&self) -> RpcResult<()> {
         Err(RpcError::unimplemented("this node does not note archives").not_executed())
     }
+
+    /// Says how far this node has come, and how far the cluster has. An archiver chooses its node by that.
+    #[rpc(read_only, timeout = "5s")]
+    async fn position(&self) -> RpcResult<LogPosition> {
+        Err(RpcError::unimplemented("this node does not report its position").not_executed())
+    }
+
+    /// Reports the state of an archive. The node keeps it in memory, for its metrics and its overview.
+    #[rpc(idempotent, timeout = "2s")]
+    async fn report_archive(&self, report: ArchiveReport) -> RpcResult<()> {
+        drop(report);
+        Err(RpcError::unimplemented("this node takes no reports of archives").not_executed())
+    }
+}
+
+/// How far a node and its cluster have come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LogPosition {
+    /// The cluster of the node.
+    pub cluster_id: Option<ClusterId>,
+    /// The last entry that the node has applied.
+    pub applied: Index,
+    /// The log has all that was acknowledged before this call up to here. Null if no quorum has confirmed that.
+    pub read_index: Option<Index>,
+    /// Whether the node leads.
+    pub is_leader: bool,
+    /// Whether it keeps up with its leader, and has a sound disk and the right data.
+    pub is_ready: bool,
+}
+
+/// What an archiver says about its archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ArchiveReport {
+    /// Tells it from other archives of the cluster. It is the path of its directory.
+    pub name: String,
+    /// What it can restore. Null while that is not proven.
+    pub reach: Option<ArchiveReach>,
+    /// When its newest intact backup was taken, in milliseconds since 1970-01-01 00:00 UTC.
+    pub backup_time_ms: Option<u64>,
+    /// How many milliseconds ago this archiver has last found a gap, if it has.
+    pub gap_age_ms: Option<u64>,
+    /// The same for a fork: a cluster that has gone back to an earlier state.
+    pub fork_age_ms: Option<u64>,
+    /// What keeps the archiver from working, if anything does.
+    pub problem: Option<String>,
+    /// Whether the archiver is stopping on request, with all calls saved.
+    pub is_last: bool,
+}
+
+/// The last moment that an archive is known to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ArchiveReach {
+    /// Its revision.
+    pub revision: Index,
+    /// It has all calls that were acknowledged until this many milliseconds ago.
+    pub age_ms: u64,
 }
 
 /// Which entries to read.

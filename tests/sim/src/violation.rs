@@ -48,6 +48,8 @@ pub enum Rule {
     MutualExclusion,
     /// Watchers receive every change once and in order, and those of one revision together.
     Watches,
+    /// An archive restores what it claims, as the cluster had it, and soon has each call.
+    Archive,
     /// A node stops only if it is made to.
     StaysUp,
     /// A scenario ends as it expects, and within its bounds.
@@ -81,6 +83,7 @@ impl Rule {
             Self::NoStorm => "no storm of messages",
             Self::MutualExclusion => "mutual exclusion",
             Self::Watches => "watches are complete",
+            Self::Archive => "an archive restores what it claims",
             Self::StaysUp => "nodes stay up",
             Self::Bar => "the expectation of the scenario",
             Self::NoPanic => "an assertion of the code",

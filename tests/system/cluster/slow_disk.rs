@@ -224,3 +224,36 @@ async fn a_damaged_row_that_was_read_ahead_gives_no_answer_and_is_reported() {
     let (_code, log) = machines.exited(leader).await;
     assert!(log.contains("its rows cannot be read"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_is_far_slower_than_the_others_hands_over() {
+    let mut bank = Bank::open().await;
+    bank.disk.set_delay(Duration::ZERO);
+    let slow = bank.machines.leader().await;
+    let own_disk = Arc::new(SlowDisk::new().await);
+    bank.machines.program = Program::OnSlowDisk(binary("ledger"), 1 << 30, own_disk.clone());
+    bank.machines.kill(slow).await;
+    bank.machines.start(slow, &[]).await;
+    bank.machines.settled().await;
+    let directory = tempfile::tempdir().unwrap();
+    bank.output_of(directory.path(), &format!("member transfer {slow}")).await;
+
+    let ledger = LedgerStub::cluster(bank.machines.urls());
+    let transfer = async |number| {
+        let from = first_account(number);
+        // Some meet the change of the leader.
+        let _ = ledger.transfer(tenant(number), from, from + 50, 1).await;
+    };
+    // The node learns which rows to read ahead. Otherwise it would block on them, and be replaced for its silence.
+    own_disk.set_delay(READ_TIME);
+    stream::iter(0..TENANTS / 4).for_each(transfer).await;
+    own_disk.set_delay(Duration::from_millis(400));
+    let transfers = stream::iter((TENANTS / 4..TENANTS).cycle()).for_each_concurrent(2, transfer);
+    let node = bank.machines.process(slow);
+    tokio::select! {
+        () = transfers => unreachable!("they go on"),
+        _ = node.logged(&["hands the leadership over, because its disk takes"]) => {}
+    }
+    own_disk.set_delay(Duration::ZERO);
+    until(PATIENCE, "another leader", async || (bank.machines.leader().await != slow).then_some(())).await;
+}

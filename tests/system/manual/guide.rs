@@ -25,6 +25,7 @@ const PAGES: &[&str] = &[
     "benchmarks.md",
     "operating/run-nodes.md",
     "operating/state.md",
+    "operating/archive.md",
     "operating/undo-a-mistake.md",
 ];
 /// The pages whose programs and commands make a crate of their own.
@@ -141,6 +142,11 @@ async fn state() {
     let (out, _) = run_script(&(path + &commands + STOP_SERVER), directory.path(), port).await;
     let row = r#"{"number":1,"task":"print the invoices","attempt":1,"worker":null}"#;
     assert_contains(&out, &[row, r#""method":"jobs.add","reply":1"#, "\ntrue\n", r#""arguments":{"seconds":600}"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive() {
+    assert_contains(&run("operating/archive.md").await, &["last backup: ", "has all calls up to"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

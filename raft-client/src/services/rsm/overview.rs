@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire::{Code, RpcResult};
 
-use super::{BinaryStatus, KeySpace, Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
+use super::{BackupStatus, BinaryStatus, KeySpace, Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
 use crate::services::raft::{Index, NodeId};
 
 /// Which node to describe.
@@ -57,6 +57,9 @@ pub struct OverviewReply {
     /// Its binary, and those that are in force. Absent if it does not report that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary: Option<BinaryStatus>,
+    /// What it was told about backups and archives since its start. Absent if it does not report that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupStatus>,
 }
 
 /// How far a node has come with a snapshot.
@@ -123,6 +126,7 @@ impl OverviewReply {
             waits_to_stop: false,
             copied_bytes: None,
             binary: None,
+            backups: None,
         }
     }
 

@@ -1,29 +1,10 @@
 //! A revision or a time, as people type it. What could mean two moments is refused.
 
-use std::fmt;
-
 use time::{Date, Duration, Month, OffsetDateTime, Time, UtcOffset};
 
-use crate::rsm::inspect::date;
-use crate::services::raft::Index;
+use crate::archive::moment::Point;
 
 const FORMS: &str = "write a revision such as 4711, or a time such as 09:41:54Z, '2030-05-17 11:41+02:00' or '10m ago'";
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(in crate::cli) enum Point {
-    Revision(Index),
-    /// In milliseconds since 1970.
-    Date(u64),
-}
-
-impl fmt::Display for Point {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Revision(revision) => write!(f, "revision {revision}"),
-            Self::Date(date_ms) => f.write_str(&date(*date_ms).unwrap_or_default()),
-        }
-    }
-}
 
 /// Parses the value of an option.
 pub(in crate::cli) fn point(text: &str) -> Result<Point, String> {
@@ -197,6 +178,22 @@ mod tests {
             assert_eq!(read(text, false).as_deref(), Ok(expected), "{text}");
         }
         assert_eq!(read("09:40", true).as_deref(), Ok("2030-05-17T09:40:00.000Z"));
+    }
+
+    /// Texts that are made of the parts of times, and of what breaks a careless parser.
+    #[test]
+    fn no_text_panics() {
+        let parts = "0 1 9 12 59 99 255 2030 9999 99999999999999999999 - + : . , _ / t z utc gmt am pm ago today yesterday \
+            m h d years é 𝟗 \u{a0} \0";
+        let parts: Vec<_> = parts.split(' ').chain([" "]).collect();
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut accepted = 0;
+        for _ in 0..crate::test_volume::volume(20_000, 1_000_000) {
+            let start = ["", "2030-05-01 ", "9999-12-31T23:59", "09:41"][random.usize(..4)];
+            let rest: String = (0..random.usize(..8)).map(|_| parts[random.usize(..parts.len())]).collect();
+            accepted += usize::from(read(&format!("{start}{rest}"), random.bool()).is_ok());
+        }
+        assert!(accepted > 100, "{accepted}");
     }
 
     #[test]

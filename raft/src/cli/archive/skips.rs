@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use traitwire::log::Excerpt;
 
-use super::point::{Point, point};
+use super::point::point;
+use crate::archive::moment::Point;
+use crate::archive::rerun::Departures;
 use crate::cli::failure::Failure;
 use crate::services::raft::Index;
 
@@ -26,14 +28,7 @@ pub(in crate::cli) struct RerunOptions {
 }
 
 /// The revisions to leave out, each with its date if its line has one.
-type Skips = BTreeMap<Index, Option<String>>;
-
-/// How a rerun departs from history.
-#[derive(Clone, Default)]
-pub(in crate::cli) struct Departures {
-    pub(in crate::cli) skipped: Skips,
-    pub(in crate::cli) upgrade_at: Option<Index>,
-}
+type Skips = BTreeMap<Index, Option<u64>>;
 
 impl RerunOptions {
     /// `None` without `--rerun`.
@@ -43,26 +38,6 @@ impl RerunOptions {
         }
         let skipped = self.skip.as_deref().map(read_skips).transpose()?.unwrap_or_default();
         Ok(Some(Departures { skipped, upgrade_at: self.upgrade_at }))
-    }
-}
-
-impl Departures {
-    pub(in crate::cli) fn revisions(&self) -> impl Iterator<Item = Index> {
-        self.skipped.keys().copied().chain(self.upgrade_at)
-    }
-
-    /// Fails if the list skips this revision, and means another call. All clusters count from the same revisions.
-    pub(in crate::cli) fn check(&self, revision: Index, is_call: bool, date_ms: Option<u64>) -> Result<(), Failure> {
-        let Some(listed_date) = self.skipped.get(&revision) else { return Ok(()) };
-        let problem = match (listed_date, date_ms.map(Point::Date)) {
-            _ if !is_call => "is not a call".to_owned(),
-            // A tool may have written the date in another way.
-            (Some(listed), Some(own)) if point(listed) != Ok(own) => {
-                format!("has the date {own}, and not {}", Excerpt(listed))
-            }
-            _ => return Ok(()),
-        };
-        Err(Failure::usage(format!("--skip: revision {revision} {problem}: is the list of this archive?")))
     }
 }
 
@@ -99,7 +74,13 @@ fn parse(text: &str) -> Result<Skips, String> {
             format!("line {number} is neither a revision nor a whole line of `log` (`jq -c` keeps those): `{line}`")
         };
         let Line { revision, date } = parsed.ok_or_else(invalid)?;
-        skipped.insert(revision, date);
+        // A tool may have written the date in another way.
+        let date_ms = match date.as_deref().map(point) {
+            None => None,
+            Some(Ok(Point::Date(date_ms))) => Some(date_ms),
+            Some(_) => return Err(format!("line {number} has no date as `log` prints it: `{}`", Excerpt(line))),
+        };
+        skipped.insert(revision, date_ms);
     }
     // A filter that has matched nothing would bring the damage back.
     if skipped.is_empty() {
@@ -113,25 +94,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_another_archive_is_refused_by_its_date() {
-        let skipped = parse(r#"{"revision":7,"date":"1970-01-01 02:00:01+02:00"}"#).unwrap();
-        let departures = Departures { skipped, upgrade_at: None };
-        for (revision, is_call, date_ms, is_accepted) in
-            [(7, true, 1_000, true), (7, true, 1_001, false), (7, false, 1_000, false), (8, false, 0, true)]
-        {
-            assert_eq!(
-                departures.check(revision, is_call, Some(date_ms)).is_ok(),
-                is_accepted,
-                "{revision} at {date_ms}"
-            );
+    fn no_text_panics_or_skips_more_calls_than_it_has_lines() {
+        let parts = [
+            r#"{"revision":7,"date":"2030-05-17T09:41:54.250Z"}"#,
+            r#"{"revision":"#,
+            r#","date":"#,
+            "}",
+            "[",
+            "\"",
+            "7",
+            "18446744073709551616",
+            "-1",
+            "1e999",
+            "null",
+            "#",
+            " ",
+            "\n",
+            "\r",
+            "\u{feff}",
+            "é",
+            "\0",
+        ];
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..crate::test_volume::volume(10_000, 500_000) {
+            let text: String = (0..random.usize(..10)).map(|_| parts[random.usize(..parts.len())]).collect();
+            let lines = text.split(['\n', '\r']).count();
+            assert!(parse(&text).map_or(true, |skipped| (1..=lines).contains(&skipped.len())), "{text:?}");
         }
+        assert!(parse(&format!(r#"{{"revision":7,"arguments":{}"#, "[".repeat(1 << 20))).is_err());
     }
 
     #[test]
     fn each_line_names_one_revision_or_is_refused() {
         let text = "# the worker\r\n{\"revision\":7,\"arguments\":{\"revision\":1}}\r\n\r\n 9 \r7";
         assert_eq!(parse(text), Ok(Skips::from([(7, None), (9, None)])));
+        let dated = parse(r#"{"revision":7,"date":"1970-01-01 02:00:01+02:00"}"#);
+        assert_eq!(dated, Ok(Skips::from([(7, Some(1_000))])));
         for (text, reason) in [
+            (r#"{"revision":7,"date":"soon"}"#, "no date"),
             ("{\n  \"revision\": 7\n}", "line 1"),
             ("7\n{\"revision\":8,\"meth", "line 2"),
             ("[7]", "a JSON array"),

@@ -5,33 +5,24 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
-use traitwire::http::{HeaderValue, header};
-use traitwire::stream::{self, RpcStream, StreamExt as _};
-use traitwire::{Bytes, CallOptions, Code, RpcClient, RpcError, RpcResult};
+use traitwire::{Bytes, Code, RpcClient, RpcError, RpcResult};
 
-use crate::backup::{Reader, Summary, send_chunks};
+use crate::backup::receive::Incoming;
+use crate::backup::{Reader, Summary};
 use crate::cli::failure::Failure;
 use crate::cli::output::write_failure;
 use crate::cli::progress::progress;
 use crate::cli::timeout::Deadline;
-use crate::services::backup::{Backup as _, BackupChunk, BackupReply, BackupStub, EndBackupArgs};
+use crate::services::backup::BackupReply;
 use crate::storage::is_disk_full;
-
-/// How long a node may take to begin a backup, and to send each chunk.
-const BEGIN_TIME: Duration = Duration::from_secs(10);
-const CHUNK_TIME: Duration = Duration::from_secs(30);
 
 /// After a pause of the output that is this long, the node may have given up.
 const LONG_PAUSE: Duration = Duration::from_secs(25);
 
 /// A backup that has begun.
 pub(in crate::cli) struct Download {
-    chunks: RpcStream<BackupChunk>,
+    incoming: Incoming,
     bytes_estimate: Option<u64>,
-    /// The node and its id of the backup, if each chunk is fetched with a call of its own instead of a stream. The node
-    /// then keeps the backup until it is ended.
-    in_pieces: Option<(BackupStub, u64)>,
     deadline: Deadline,
 }
 
@@ -66,30 +57,10 @@ impl From<Failure> for Unsaved {
 
 impl Download {
     /// Asks a node for a backup, and waits for the description in its first chunk.
-    ///
-    /// If the node cannot stream the backup, it is fetched with one call for each piece. `in_pieces` then has the stub
-    /// and the id of the backup, with which `copy_to` tells the node that it has finished.
     pub(super) async fn begin(client: RpcClient, deadline: Deadline) -> RpcResult<(BackupReply, Self)> {
-        let stub = BackupStub::new(client);
-        let (mut chunks, in_pieces) = match stub.with(CallOptions::new().timeout(BEGIN_TIME)).download().await {
-            // The node is of an earlier release, or watchers have taken all of its streams.
-            Err(error) if matches!(error.code(), Code::Unimplemented | Code::ResourceExhausted) => {
-                // Behind a TCP load balancer, all pieces must use one connection.
-                let stub =
-                    stub.with(CallOptions::new().header(header::CONNECTION, HeaderValue::from_static("keep-alive")));
-                // `send_chunks` fetches the pieces with single calls, and turns them into the stream that `download`
-                // would send.
-                let head = stub.begin().await?;
-                let in_pieces = Some((stub.clone(), head.backup));
-                let chunks = stream::generate(|sender| async move { send_chunks(&stub, head, sender).await });
-                (chunks, in_pieces)
-            }
-            chunks => (chunks?, None),
-        };
-        let head = next(&mut chunks).await?.and_then(|first| first.head);
-        let head = head.ok_or_else(|| RpcError::internal("the backup does not begin with its description"))?;
+        let (head, incoming) = Incoming::begin(client).await?;
         let bytes_estimate = head.state_bytes_estimate;
-        Ok((head, Self { chunks, bytes_estimate, in_pieces, deadline }))
+        Ok((head, Self { incoming, bytes_estimate, deadline }))
     }
 
     /// Writes the rest of the backup to `out`, and checks it on the way.
@@ -109,9 +80,9 @@ impl Download {
         progress: ProgressBar,
         read: impl FnOnce(&mut dyn Read) -> T + Send + 'static,
     ) -> Result<T, Interrupted> {
-        let Self { chunks, in_pieces, deadline, .. } = self;
+        let Self { incoming, deadline, .. } = self;
         let mut copy = Tee {
-            chunks,
+            incoming,
             deadline,
             out,
             unread: Bytes::new(),
@@ -123,29 +94,19 @@ impl Download {
         let copied = tokio::task::spawn_blocking(move || {
             let result = read(&mut copy);
             copy.progress.finish_and_clear();
-            match copy.interrupted {
-                Some(interrupted) => Err(interrupted),
-                None => Ok(result),
-            }
+            (result, copy.incoming, copy.interrupted)
         });
-        let copied = copied.await;
-        if let Some((stub, backup)) = in_pieces {
-            // If this fails, the node forgets the backup by itself later.
-            let _ = deadline.limit_call(stub.end(EndBackupArgs { backup })).await;
-        }
-        // The outer error is a panic of the task. The inner result is that of the copy.
-        copied.map_err(|error| Interrupted::Output(Failure::new(error).into()))?
+        // This fails if the task has panicked.
+        let (result, incoming, interrupted) =
+            copied.await.map_err(|error| Interrupted::Output(Failure::new(error).into()))?;
+        let _ = deadline.limit_call(incoming.end()).await;
+        interrupted.map_or(Ok(result), Err)
     }
-}
-
-async fn next(chunks: &mut RpcStream<BackupChunk>) -> RpcResult<Option<BackupChunk>> {
-    let late = |_| RpcError::deadline_exceeded(format!("the node has sent no data for {CHUNK_TIME:?}"));
-    timeout(CHUNK_TIME, chunks.next()).await.map_err(late)?.transpose()
 }
 
 /// Reads the file from its stream, and writes each chunk to the output. It blocks.
 struct Tee<W> {
-    chunks: RpcStream<BackupChunk>,
+    incoming: Incoming,
     deadline: Deadline,
     out: W,
     /// The rest of the last chunk. The output has it already, and the reader that checks the file has not.
@@ -165,11 +126,11 @@ impl<W: Write> Tee<W> {
     fn receive(&mut self) -> Result<(), Interrupted> {
         while self.unread.is_empty() {
             self.longest_pause = self.longest_pause.max(self.received_at.elapsed());
-            let chunk = Handle::current().block_on(self.deadline.limit_call(next(&mut self.chunks))).flatten();
+            let chunk = Handle::current().block_on(self.deadline.limit_call(self.incoming.next())).flatten();
             self.received_at = Instant::now();
             // A node gives up if it is not read for long. So after a long pause, the error counts against the output.
             let Some(chunk) = chunk.map_err(|error| blame(error, self.longest_pause))? else { break };
-            self.unread = chunk.data.0;
+            self.unread = chunk;
             self.progress.inc(self.unread.len() as u64);
             self.out.write_all(&self.unread).map_err(output_failed)?;
             self.out.flush().map_err(output_failed)?;

@@ -1,16 +1,18 @@
 //! Opens the state that a command reads: a file, standard input, or a moment of an archive.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use super::STANDARD;
+use crate::archive::restore::{Past, load};
 use crate::backup::{BackupError, Reader};
-use crate::cli::archive::Archive;
-use crate::cli::archive::past::{Past, Until, load, new_playback};
+use crate::cli::archive::scratch::new_playback;
+use crate::cli::archive::{FromHistory, Until, on_disk};
 use crate::cli::failure::Failure;
+use crate::cli::files::directory_of;
 use crate::cli::output::note;
+use crate::cli::progress::Bars;
 use crate::rsm::DynMachine;
 use crate::rsm::playback::Playback;
 
@@ -41,39 +43,55 @@ impl Input {
         if !path.is_dir() {
             return Self::open_file(path.to_owned());
         }
-        let archive = Archive::open(path, None)?;
-        let newest = archive.backups.last().expect("an open archive has a backup");
-        // Nothing says what a backup without a header has held, so an older one must not pass for it.
-        let later = archive.unreadable.iter().rev().find(|unreadable| unreadable.path > newest.path);
-        let path = later.map_or(&newest.path, |unreadable| &unreadable.path);
-        note(format_args!("{verb} {}", path.display()));
-        Self::open_file(path.clone())
+        let history = FromHistory::default().open(path, None)?;
+        let newest = history.newest_backup().expect("a history is chosen only with a backup");
+        note(format_args!("{verb} {}", newest.display()));
+        Self::open_file(newest.to_owned())
+    }
+
+    /// A single backup whose state is wanted. One in an archive is rarely what an operator means.
+    fn open_single(path: &Path, verb: &str) -> Result<Self, Failure> {
+        let input = Self::open(path, verb)?;
+        let backup = input.regular_file.as_ref().and_then(|_| Reader::open(File::open(path).ok()?).ok());
+        let directory = directory_of(path);
+        if let Some(header) = backup.as_ref().map(Reader::header)
+            && let Some(end) = on_disk(directory).log_end(header.membership.cluster_id)
+            && end > header.revision
+        {
+            note(format_args!(
+                "warning: this file has revision {}, and the log beside it goes on to {end}: name the directory {} to \
+                 get those calls too",
+                header.revision,
+                directory.display()
+            ));
+        }
+        Ok(input)
     }
 
     /// The same, but from an archive it takes the state of a moment, in the form of a backup. If that needs the log,
     /// `machine` applies it, with its rows in `scratch`.
     pub(in crate::cli) fn open_moment(
         path: &Path,
-        until: &Until,
+        until: Until,
         verb: &str,
         machine: Box<dyn DynMachine>,
         scratch: &Path,
     ) -> Result<Self, Failure> {
-        let Some(archive) = until.open(path)? else { return Self::open(path, verb) };
-        let route = archive.route(until.until)?;
-        if route.target.revision == route.base.revision() {
+        let Some((history, route)) = until.route(path)? else { return Self::open_single(path, verb) };
+        if route.target().revision == route.base.revision() {
             note(format_args!("{verb} {}", route.base.path.display()));
             return Self::open_file(route.base.path.clone());
         }
-        note(format_args!("{verb} {} and the log up to {}", route.base.path.display(), route.target));
-        Self::of_past(path, archive.restore(route, new_playback(machine, scratch)?)?)
+        note(format_args!("{verb} {} and the log up to {}", route.base.path.display(), route.target()));
+        Self::of_past(path, until.restore(&history, &route, new_playback(machine, scratch)?)?)
     }
 
     pub(in crate::cli) fn of_past(archive: &Path, past: Past) -> Result<Self, Failure> {
         if let Some(pauses) = past.playback.pauses() {
             note(format_args!("at that moment, {pauses}"));
         }
-        Ok(Self { name: archive.display().to_string(), regular_file: None, reader: Box::new(past.into_backup()?) })
+        let reader = Box::new(past.into_backup().map_err(Failure::new)?);
+        Ok(Self { name: archive.display().to_string(), regular_file: None, reader })
     }
 
     fn open_file(path: PathBuf) -> Result<Self, Failure> {
@@ -97,16 +115,15 @@ impl Input {
 }
 
 /// Restores a backup, or a moment of an archive, to a playback.
-pub(in crate::cli) fn load_moment(path: &Path, until: &Until, mut playback: Playback) -> Result<Playback, Failure> {
-    if let Some(archive) = until.open(path)? {
-        let route = archive.route(until.until)?;
-        note(format_args!("reading {}", route.target));
-        return Ok(archive.restore(route, playback)?.playback);
+pub(in crate::cli) fn load_moment(path: &Path, until: Until, mut playback: Playback) -> Result<Playback, Failure> {
+    if let Some((history, route)) = until.route(path)? {
+        note(format_args!("reading {}", route.target()));
+        return Ok(until.restore(&history, &route, playback)?.playback);
     }
-    let input = Input::open(path, "reading")?;
+    let input = Input::open_single(path, "reading")?;
     let bytes = input.bytes();
     let backup = Reader::open(BufReader::new(input.reader)).map_err(|error| unreadable(&input.name, &error))?;
-    load(&mut playback, &input.name, backup, bytes, BTreeSet::new())?;
+    load(&mut playback, &input.name, backup, bytes, &Bars::new())?;
     Ok(playback)
 }
 

@@ -1,24 +1,22 @@
-//! Saves one backup: to standard output, to a file, or as the next of a series.
+//! Saves one backup: to standard output, or to a file.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde_json::json;
 use tempfile::NamedTempFile;
 use traitwire::log::Excerpt;
-use traitwire::{CallOptions, RpcClient};
+use traitwire::{CallOptions, RpcClient, RpcResult};
 use traitwire_raft_client::replicated::Consistency;
 
 use super::download::{Interrupted, Unsaved};
 use super::sources::{Begun, Sources, failed};
+use crate::archive::disk::{create_directory, unfinished_file};
 use crate::backup::Summary;
-use crate::cli::archive::backups;
-use crate::cli::archive::series::{self, Keep};
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::Failure;
-use crate::cli::files::{IfExists, cannot_write, directory_of, publish_output, unfinished_file};
-use crate::cli::output::note;
+use crate::cli::files::{IfExists, cannot_write, directory_of, publish_output};
 use crate::cli::timeout::Deadline;
 use crate::services::backup::{Backup as _, BackupHeader, BackupStub};
 
@@ -53,21 +51,32 @@ enum Retry {
 
 impl Saver<'_> {
     pub(super) async fn write_to_standard_output(&self) -> Result<Written, Failure> {
-        let written = self.save(Retry::Never, || Ok(io::stdout())).await.map_err(|unsaved| unsaved.failure)?;
+        let written = self.save(Retry::Never, async |_| Ok(io::stdout())).await.map_err(|unsaved| unsaved.failure)?;
         written.confirm().await;
         Ok(written)
     }
 
     /// Writes a temporary file, which gets its name once it is complete.
     pub(super) async fn write_to_file(&self, path: &Path, if_exists: IfExists) -> Result<Written, Unsaved> {
+        let (written, file) = self.write_unfinished(path, async |_| Ok(Ok(()))).await?;
+        written.publish(file, path, if_exists).await
+    }
+
+    /// Writes a temporary file beside `path`. `admit` may refuse the backup of a node once that has begun, or fail.
+    pub(super) async fn write_unfinished(
+        &self,
+        path: &Path,
+        mut admit: impl AsyncFnMut(&Begun) -> Result<RpcResult<()>, Failure>,
+    ) -> Result<(Written, NamedTempFile), Unsaved> {
         let cannot = |error: io::Error| Unsaved::caused_by(&error, cannot_write(path, &error));
         // The closure runs for each attempt, and leaves its temporary file here. `save` writes through a second handle.
         let mut file: Option<NamedTempFile> = None;
-        let create_file = || {
+        let create_file = async |begun: &Begun| {
+            admit(begun).await.map_err(|failure| Interrupted::Output(failure.into()))?.map_err(Interrupted::Node)?;
             // Removes the file of a failed attempt.
             drop(file.take());
-            let created = unfinished_file(directory_of(path)).map_err(cannot)?;
-            let out = created.reopen().map_err(cannot)?;
+            let created = unfinished_file(directory_of(path)).and_then(|created| Ok((created.reopen()?, created)));
+            let (out, created) = created.map_err(|error| Interrupted::Output(cannot(error)))?;
             file = Some(created);
             Ok(out)
         };
@@ -75,52 +84,13 @@ impl Saver<'_> {
         let metadata = file.as_ref().and_then(|file| file.as_file().metadata().ok());
         let fitting_bytes = metadata.map_or(0, |metadata| metadata.len());
         let written = written.map_err(|unsaved| Unsaved { fitting_bytes, ..unsaved })?;
-        let file = file.ok_or_else(|| Failure::new("no backup was written"))?;
-        publish_output(file, path, if_exists).map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => already_exists(path).into(),
-            _ => cannot(error),
-        })?;
-        written.confirm().await;
-        Ok(Written { file: Some(path.to_owned()), ..written })
+        Ok((written, file.ok_or_else(|| Failure::new("no backup was written"))?))
     }
 
-    /// Writes a backup that is named after the time. On a full disk it deletes older ones, if that makes enough room.
-    pub(super) async fn add_to_series(&self, directory: &Path, keep: Keep) -> Result<Written, Failure> {
-        if let Err(error) = series::remove_abandoned(directory) {
-            note(format_args!("traitwire: unfinished backups cannot be deleted: {error}"));
-        }
-        let path = directory.join(backups::name(SystemTime::now()));
-        loop {
-            let unsaved = match self.write_to_file(&path, IfExists::Fail).await {
-                Ok(written) => return Ok(written),
-                Err(unsaved) => unsaved,
-            };
-            // A kept time is a promise about moments, and each backup is needed for some of them.
-            if !unsaved.is_disk_full || matches!(keep, Keep::Time(_)) {
-                return Err(unsaved.failure);
-            }
-            self.make_room(directory, unsaved).await?;
-        }
-    }
-
-    async fn make_room(&self, directory: &Path, unsaved: Unsaved) -> Result<(), Failure> {
-        let Unsaved { failure, fitting_bytes, .. } = unsaved;
-        // Only a whole backup shows its size.
-        let measured = self.save(Retry::AtNextNode, || Ok(io::sink())).await.map_err(|unsaved| unsaved.failure)?;
-        let missing_bytes = measured.summary.file_bytes.saturating_sub(fitting_bytes).max(1);
-        match series::make_room(directory, missing_bytes) {
-            Ok(Some(deleted)) => {
-                for file in deleted {
-                    note(format_args!("the disk is full: deleted {} early", file.display()));
-                }
-                Ok(())
-            }
-            Ok(None) => Err(Failure::new(format!(
-                "{failure}; it lacks {missing_bytes} bytes, and older backups would not free that much, so they stay: \
-                 add space"
-            ))),
-            Err(error) => Err(Failure::new(format!("{failure}; no older one can be deleted: {error}"))),
-        }
+    /// The size of a backup. Only a whole one shows it.
+    pub(super) async fn measure(&self) -> Result<u64, Failure> {
+        let measured = self.save(Retry::AtNextNode, async |_| Ok(io::sink())).await;
+        Ok(measured.map_err(|unsaved| unsaved.failure)?.summary.file_bytes)
     }
 
     /// Tries the nodes one after the other until one has delivered a whole backup. Each attempt gets a new output.
@@ -128,13 +98,19 @@ impl Saver<'_> {
     async fn save<W: Write + Send + 'static>(
         &self,
         retry: Retry,
-        mut output: impl FnMut() -> Result<W, Unsaved>,
+        mut output: impl AsyncFnMut(&Begun) -> Result<W, Interrupted>,
     ) -> Result<Written, Unsaved> {
         let is_stale = self.consistency == Consistency::Stale;
         let mut sources = Sources::find(self.endpoints, self.consistency, self.deadline).await?;
         loop {
-            let Begun { url, client, head, download } = sources.begin_at_next().await?;
-            match download.copy_to(output()?).await {
+            let begun = sources.begin_at_next().await?;
+            let out = output(&begun).await;
+            let Begun { url, client, head, download } = begun;
+            let copied = match out {
+                Ok(out) => download.copy_to(out).await,
+                Err(interrupted) => Err(interrupted),
+            };
+            match copied {
                 Ok(summary) => return Ok(Written { file: None, url, client, header: head.header, summary, is_stale }),
                 // A write error is final, since it is not the node's fault.
                 Err(Interrupted::Output(unsaved)) => return Err(unsaved),
@@ -145,27 +121,22 @@ impl Saver<'_> {
     }
 }
 
-/// Deletes the files of a series that `keep` does not cover, now that it has a new backup.
-pub(super) async fn prune_series(directory: &Path, latest: &Written, keep: Keep) -> Result<(), Failure> {
-    let Some(latest) = latest.file.clone() else { return Ok(()) };
-    let directory = directory.to_owned();
-    // This reads whole backups, and an archiver's stream goes on meanwhile.
-    let pruned = tokio::task::spawn_blocking(move || series::prune(&directory, &latest, keep)).await;
-    let spared = pruned
-        .map_err(Failure::new)?
-        .map_err(|error| Failure::new(format!("the backup is complete, but older ones cannot be deleted: {error}")))?;
-    for file in spared {
-        let file = file.display();
-        note(format_args!("{file} stays, as the last backup of another cluster: delete it if nobody needs it"));
-    }
-    Ok(())
-}
-
 pub(super) fn already_exists(path: &Path) -> Failure {
     Failure::new(format!("{} already exists: choose another name, or use --force to replace it", path.display()))
 }
 
 impl Written {
+    /// Gives the file of this backup its name.
+    pub(super) async fn publish(self, file: NamedTempFile, path: &Path, if_exists: IfExists) -> Result<Self, Unsaved> {
+        let published = create_directory(directory_of(path)).and_then(|()| publish_output(file, path, if_exists));
+        published.map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => already_exists(path).into(),
+            _ => Unsaved::caused_by(&error, cannot_write(path, &error)),
+        })?;
+        self.confirm().await;
+        Ok(Self { file: Some(path.to_owned()), ..self })
+    }
+
     /// Tells the node that the backup is safe, for the alert about missing backups. An earlier release refuses that.
     async fn confirm(&self) {
         // A stale backup may be older than the last good one.

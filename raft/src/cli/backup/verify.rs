@@ -6,16 +6,15 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::input::{Input, unreadable};
+use crate::archive::moment::{Moment, Revisions};
+use crate::archive::route::Report;
 use crate::backup::Reader;
-use crate::cli::archive::Archive;
-use crate::cli::archive::backups::{BackupFile, Unreadable};
-use crate::cli::archive::moments::{Moment, moment_of};
+use crate::cli::archive::FromHistory;
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
-use crate::cli::progress::progress;
+use crate::cli::progress::{Bars, progress};
 use crate::rsm::inspect::date;
-use crate::rsm::inspect::facts::Dates;
-use crate::services::raft::{ClusterId, Index};
+use crate::rsm::inspect::facts::SavedClocks;
 
 /// The exit code for an archive whose log has gaps.
 const HAS_GAPS: u8 = 3;
@@ -30,125 +29,68 @@ const HAS_GAPS: u8 = 3;
 pub(super) struct Verify {
     /// A backup, `-` for standard input, or a directory of `backup --keep` or `backup --follow`.
     path: PathBuf,
-    /// The id of the cluster, if the directory has the backups of several.
-    #[arg(long, value_name = "ID")]
-    from_cluster: Option<ClusterId>,
+    #[command(flatten)]
+    history: FromHistory,
     /// Print a JSON object.
     #[arg(long)]
     json: bool,
 }
 
-/// Moments that can all be restored.
-struct Span {
-    first: Moment,
-    last: Moment,
-}
-
-#[derive(Default)]
-struct Findings {
-    spans: Vec<Span>,
-    /// The first and the last revision of each. A series without a log has none.
-    gaps: Vec<(Index, Index)>,
-    damaged: Vec<Unreadable>,
-}
-
 impl Verify {
     pub(super) fn run(&self) -> Result<u8, Failure> {
-        let findings = if self.path.is_dir() {
-            check_archive(&Archive::open(&self.path, self.from_cluster)?)
+        let report = if self.path.is_dir() {
+            self.history.open(&self.path, None)?.verify(&Bars::new())?
         } else {
             check_backup(Input::open(&self.path, "checking")?)?
         };
-        if self.json { print_line(findings.json()) } else { print_line(findings.text()) }?;
-        if !findings.damaged.is_empty() {
+        if self.json { print_line(as_json(&report)) } else { print_line(as_text(&report)) }?;
+        if !report.damaged.is_empty() || report.spans.is_empty() {
             return Ok(1);
         }
-        Ok(if findings.gaps.is_empty() { 0 } else { HAS_GAPS })
+        Ok(if report.gaps.is_empty() { 0 } else { HAS_GAPS })
     }
 }
 
-fn check_backup(input: Input) -> Result<Findings, Failure> {
+fn check_backup(input: Input) -> Result<Report, Failure> {
     let progress = progress(input.bytes());
     let damaged = |error| unreadable(&input.name, &error);
     let mut backup = Reader::open(BufReader::new(progress.wrap_read(input.reader))).map_err(damaged)?;
-    let date_ms = Dates::after_snapshot(&mut backup).ok().and_then(|dates| dates.last_ms);
+    let date_ms = SavedClocks::read(&mut backup).ok().and_then(|clocks| clocks.dates().last_ms);
     let moment = Moment { revision: backup.header().revision, date_ms: date_ms.or(Some(backup.header().time_ms)) };
     backup.finish().map_err(damaged)?;
     progress.finish_and_clear();
-    Ok(Findings { spans: vec![Span { first: moment, last: moment }], ..Findings::default() })
+    Ok(Report { spans: vec![(moment, moment)], gaps: Vec::new(), damaged: Vec::new(), uncompared: Vec::new() })
 }
 
-fn check_archive(archive: &Archive) -> Findings {
-    let mut findings = Findings { damaged: archive.unreadable.clone(), ..Findings::default() };
-    let progress = progress(None);
-    for file in &archive.log {
-        match file.read() {
-            Ok(records) => progress.inc(records.len() as u64),
-            Err(damaged) => findings.damaged.push(damaged),
+fn as_text(report: &Report) -> String {
+    let mut lines = Vec::new();
+    for (first, last) in &report.spans {
+        if first.revision == last.revision {
+            lines.push(format!("restores {first}"));
+        } else {
+            lines.push(format!("restores every moment from {first} to {last}"));
         }
     }
-    for backup in &archive.backups {
-        if let Err(damaged) = backup.check().and_then(|()| findings.add_span(archive, backup)) {
-            findings.damaged.push(damaged);
-        }
-        progress.inc(backup.bytes);
+    if report.spans.is_empty() {
+        lines.push("restores nothing".to_owned());
     }
-    progress.finish_and_clear();
-    // The entries after the last gap wait for their backup.
-    if let Some(span) = findings.spans.last()
-        && let Some(run) = archive.last_run()
-        && run.after > span.last.revision
-    {
-        findings.gaps.push((span.last.revision + 1, run.last));
-    }
-    findings
+    lines.extend(report.uncompared.iter().map(|revisions| format!("not compared by a check: {revisions}")));
+    lines.extend(report.gaps.iter().map(|revisions| format!("gap: {revisions}")));
+    lines.extend(report.damaged.iter().map(|damaged| format!("damaged: {damaged}")));
+    lines.join("\n")
 }
 
-impl Findings {
-    /// Adds the moments that an intact backup leads to, unless an earlier one leads past it.
-    fn add_span(&mut self, archive: &Archive, backup: &BackupFile) -> Result<(), Unreadable> {
-        let covered = self.spans.last().map(|span| span.last.revision);
-        if covered.is_some_and(|covered| covered >= backup.revision()) {
-            return Ok(());
-        }
-        let last = archive.survey(backup, None)?.settled;
-        match self.spans.last_mut() {
-            Some(span) if span.last.revision + 1 == backup.revision() => span.last = last,
-            Some(_) | None => {
-                if let Some(covered) = covered
-                    && archive.log.first().is_some_and(|file| file.first <= backup.revision())
-                {
-                    self.gaps.push((covered + 1, backup.revision() - 1));
-                }
-                self.spans.push(Span { first: moment_of(backup), last });
-            }
-        }
-        Ok(())
-    }
-
-    fn text(&self) -> String {
-        let mut lines = Vec::new();
-        for Span { first, last } in &self.spans {
-            if first.revision == last.revision {
-                lines.push(format!("restores {first}"));
-            } else {
-                lines.push(format!("restores every moment from {first} to {last}"));
-            }
-        }
-        if self.spans.is_empty() {
-            lines.push("restores nothing".to_owned());
-        }
-        lines.extend(self.gaps.iter().map(|(first, last)| format!("gap: the revisions {first} to {last}")));
-        lines.extend(self.damaged.iter().map(|damaged| format!("damaged: {damaged}")));
-        lines.join("\n")
-    }
-
-    fn json(&self) -> serde_json::Value {
-        let moment = |moment: &Moment| json!({ "revision": moment.revision, "date": moment.date_ms.and_then(date) });
-        let spans = self.spans.iter().map(|span| json!({ "first": moment(&span.first), "last": moment(&span.last) }));
-        let gaps = self.gaps.iter().map(|(first, last)| json!({ "first": first, "last": last }));
-        let damaged =
-            self.damaged.iter().map(|file| json!({ "file": file.path.display().to_string(), "error": file.reason }));
-        json!({ "spans": Vec::from_iter(spans), "gaps": Vec::from_iter(gaps), "damaged": Vec::from_iter(damaged) })
-    }
+fn as_json(report: &Report) -> serde_json::Value {
+    let moment = |moment: &Moment| json!({ "revision": moment.revision, "date": moment.date_ms.and_then(date) });
+    let range = |revisions: &Revisions| json!({ "first": revisions.first, "last": revisions.last });
+    let spans = report.spans.iter().map(|(first, last)| json!({ "first": moment(first), "last": moment(last) }));
+    let damaged = report.damaged.iter();
+    let damaged =
+        damaged.map(|file| json!({ "file": file.path.display().to_string(), "error": file.flaw.to_string() }));
+    json!({
+        "spans": Vec::from_iter(spans),
+        "uncompared": Vec::from_iter(report.uncompared.iter().map(range)),
+        "gaps": Vec::from_iter(report.gaps.iter().map(range)),
+        "damaged": Vec::from_iter(damaged),
+    })
 }

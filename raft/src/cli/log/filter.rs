@@ -1,8 +1,9 @@
 //! Which calls `log` prints.
 
+use crate::archive::lines::CallLine;
+use crate::archive::moment::Point;
 use crate::cli::application::application;
-use crate::cli::archive::lines::CallLine;
-use crate::cli::archive::point::{Point, point};
+use crate::cli::archive::point::point;
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
 use crate::services::raft::Index;

@@ -3,10 +3,10 @@
 use traitwire::{RpcClient, RpcResult};
 
 use super::filter::Printer;
-use crate::cli::archive::lines::{CallLine, describe};
-use crate::cli::archive::point::Point;
+use crate::archive::batches::{Batch, Batches};
+use crate::archive::lines::{CallLine, describe};
+use crate::archive::moment::Point;
 use crate::cli::arguments::Endpoints;
-use crate::cli::backup::batches::{Batch, Batches};
 use crate::cli::backup::sources::failed;
 use crate::cli::failure::Failure;
 use crate::cli::node_order::Wanted;

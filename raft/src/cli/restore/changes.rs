@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 
-use crate::cli::archive::lines::CallLine;
+use crate::archive::lines::CallLine;
 use crate::cli::failure::Failure;
 use crate::cli::files::{IfExists, cannot_write, directory_of, publish};
 use crate::cli::output::{escaped, note};

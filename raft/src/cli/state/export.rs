@@ -12,7 +12,8 @@ use traitwire_raft_client::replicated::Consistency;
 use self::lines::{Exported, Lines};
 use crate::backup::{BackupError, StateFile};
 use crate::cli::application::Service;
-use crate::cli::archive::past::{Scratch, Until};
+use crate::cli::archive::Until;
+use crate::cli::archive::scratch::Scratch;
 use crate::cli::arguments::{Endpoints, JsonFailures};
 use crate::cli::backup::input::{Input, unreadable};
 use crate::cli::backup::sources::{Begun, Sources, failed};
@@ -137,7 +138,7 @@ impl Export {
 
     async fn read(&self, service: &dyn Service, job: Job) -> Result<Exported, Failure> {
         match &self.backup {
-            Some(path) => read_file(path.clone(), self.until.clone(), service.new_machine(), job).await,
+            Some(path) => read_file(path.clone(), self.until, service.new_machine(), job).await,
             None if self.stale => read_cluster(&self.endpoints, Consistency::Stale, self.timeout.start(), job).await,
             None => read_cluster(&self.endpoints, Consistency::Linearizable, self.timeout.start(), job).await,
         }
@@ -147,7 +148,7 @@ impl Export {
 /// `machine` replays the log of an archive.
 async fn read_file(path: PathBuf, until: Until, machine: Box<dyn DynMachine>, job: Job) -> Result<Exported, Failure> {
     let work = move |scratch: &Path| {
-        let input = Input::open_moment(&path, &until, "exporting", machine, scratch)?;
+        let input = Input::open_moment(&path, until, "exporting", machine, scratch)?;
         let name = input.name.clone();
         let progress = job.progress(input.bytes());
         let exported = input.into_state_file().map_err(Stopped::Input).and_then(|file| job.run(file, &progress));

@@ -8,7 +8,8 @@ use traitwire::{CallOptions, Code, RpcResult};
 use traitwire_raft_client::replicated::Consistency;
 
 use crate::cli::application::Service;
-use crate::cli::archive::past::{Scratch, Until, new_playback};
+use crate::cli::archive::Until;
+use crate::cli::archive::scratch::{Scratch, new_playback};
 use crate::cli::arguments::Endpoints;
 use crate::cli::backup::input::load_moment;
 use crate::cli::failure::Failure;
@@ -50,10 +51,10 @@ impl Source {
     pub(super) async fn connect(&self, service: &dyn Service) -> Result<Reader, Failure> {
         if let Some(path) = self.backup.clone() {
             let machine = service.new_machine();
-            let until = self.until.clone();
+            let until = self.until;
             let scratch = Scratch::new();
             let playback =
-                scratch.run(move |scratch| load_moment(&path, &until, new_playback(machine, scratch)?)).await?;
+                scratch.run(move |scratch| load_moment(&path, until, new_playback(machine, scratch)?)).await?;
             return Ok(Reader::Past { state: Box::new(PastState::new(playback)), _scratch: scratch });
         }
         if self.until.is_given() {

@@ -40,6 +40,10 @@ impl ReadSpeed {
         self.is_slow.load(Ordering::Relaxed)
     }
 
+    pub(super) fn mean(&self) -> Duration {
+        Duration::from_nanos(self.read_ns.load(Ordering::Relaxed))
+    }
+
     /// Runs a read, and returns its result with the time that it took.
     pub(super) fn time<T>(&self, read: impl FnOnce() -> T) -> (T, Duration) {
         let began = Instant::now();

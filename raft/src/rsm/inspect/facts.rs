@@ -1,10 +1,12 @@
 //! What the reader of an archive must know of each entry, without applying it. It asks for millions of them.
 
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 
+use serde::Deserialize;
+
+use crate::rsm::log::calendar::CalendarSetting;
 use crate::rsm::log::decision::{Comparison, Decision};
 use crate::rsm::log::entry::{self, Action, RunEntry};
-use crate::rsm::state::header::SnapshotHeader;
 use crate::services::raft::{Entry, Index, Payload};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -24,11 +26,26 @@ pub(crate) enum Kind {
     Raise,
     /// It aborts the call or the upgrade at this index.
     Abort(Index),
+    /// A quorum has run the call at this index without a panic.
+    Ran(Index),
     BeginCheck,
     /// A quorum has agreed about the replies up to the check that began at this index. So none is aborted later.
     Agreement(Index),
+    /// The nodes have come to the check that began at this index, with different replies.
+    Dispute(Index),
+    /// Other binaries come into force.
+    InForce,
+    /// An operator pauses or resumes a command.
+    Pause,
     #[default]
     Other,
+}
+
+impl Kind {
+    /// Whether later entries may follow other rules than earlier ones.
+    pub(crate) fn changes_release(self) -> bool {
+        matches!(self, Self::Raise | Self::InForce)
+    }
 }
 
 impl Facts {
@@ -57,7 +74,37 @@ fn kind_of(decision: &Decision) -> Kind {
         Decision::EndCheck(result) if matches!(result.replies, Comparison::Agreed { .. }) => {
             Kind::Agreement(result.check)
         }
+        Decision::EndCheck(result) => Kind::Dispute(result.check),
+        Decision::Ran { index } => Kind::Ran(*index),
+        Decision::InForce { .. } => Kind::InForce,
+        Decision::Pause { .. } => Kind::Pause,
         _ => Kind::Other,
+    }
+}
+
+/// The clocks in the header of a snapshot.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct SavedClocks {
+    /// The log time. It runs only while a node leads, and never jumps.
+    #[serde(default)]
+    pub(crate) time_ms: u64,
+    #[serde(default)]
+    calendar: CalendarSetting,
+}
+
+impl SavedClocks {
+    /// Passes over the rest of the header, whose stored replies would take more memory than an archiver has.
+    pub(crate) fn read(mut snapshot: impl Read) -> io::Result<Self> {
+        let mut length = [0; 8];
+        snapshot.read_exact(&mut length)?;
+        let header = BufReader::new(snapshot.take(u64::from_le_bytes(length)));
+        Ok(serde_json::from_reader(header)?)
+    }
+
+    /// What dates the entries after the snapshot.
+    pub(crate) fn dates(self) -> Dates {
+        let offset_ms = self.calendar.known_offset_ms();
+        Dates { offset_ms, last_ms: offset_ms.map(|offset_ms| offset_ms.saturating_add(self.time_ms)) }
     }
 }
 
@@ -71,13 +118,6 @@ pub(crate) struct Dates {
 }
 
 impl Dates {
-    /// Continues after the last entry of a snapshot.
-    pub(crate) fn after_snapshot(snapshot: impl Read) -> io::Result<Self> {
-        let header = SnapshotHeader::read(snapshot)?;
-        let offset_ms = header.calendar.known_offset_ms();
-        Ok(Self { offset_ms, last_ms: offset_ms.map(|offset_ms| offset_ms.saturating_add(header.time_ms)) })
-    }
-
     /// The date of the next entry. One without a log time has that of the entry before it.
     pub(crate) fn next(&mut self, facts: &Facts) -> Option<u64> {
         let Some(at_ms) = facts.at_ms else { return self.last_ms };

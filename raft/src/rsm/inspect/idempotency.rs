@@ -52,7 +52,7 @@ pub(super) fn find_uses(state: &AppliedState, args: &StateKeyArgs) -> RpcResult<
 /// Describes the stored outcome of a command, whose key expires at a date.
 fn describe(caller: Option<String>, expiry_ms: u64, stored: String) -> StateKeyUse {
     let method = method_of_outcome(&stored);
-    let outcome = CommandOutcome::Reply(stored).for_caller().map_err(RpcError::from).and_then(read_outcome);
+    let outcome = CommandOutcome::from_stored(stored).for_caller().map_err(RpcError::from).and_then(read_outcome);
     let (reply, error) = match outcome {
         Ok(reply) => (raw_json(on_one_line(&String::from_utf8_lossy(&reply))), None),
         Err(error) => (Box::<RawValue>::default(), Some(error.to_string())),

@@ -26,6 +26,17 @@ const DISK_FAULT_SEARCH_TIME: Duration = Duration::from_secs(2);
 /// less, nodes that are all nearly full would hand over back and forth.
 const ROOM_GAIN_BYTES_MIN: u64 = 64 << 20;
 
+/// A leader whose reads of rows take this long on average looks for a faster node. Healthy network disks take a few
+/// milliseconds, and a cluster on slower ones should keep its leader.
+const SLOW_READ_TIME: Duration = Duration::from_millis(30);
+
+/// Its calls must also have waited for rows in so many looks in a row, so that one hiccup costs no change of the leader.
+const SLOW_LOOKS_MIN: u32 = 3;
+const SLOW_LOOK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How many times faster its successor must read.
+const READ_SPEED_GAIN_MIN: u32 = 10;
+
 impl LeaderTasks {
     /// Hands the leadership over, if possible to a healthy voter that has applied the log. Otherwise Raft chooses one.
     pub(in crate::rsm) async fn hand_over(&self) {
@@ -53,7 +64,7 @@ impl LeaderTasks {
 
     /// Hands over whenever another voter would serve better. Never returns.
     pub(super) async fn hand_over_while_unfit(&self) {
-        tokio::join!(self.hand_over_while_behind(), self.hand_over_while_disk_fails());
+        tokio::join!(self.hand_over_while_behind(), self.hand_over_while_disk_fails(), self.hand_over_while_slow());
     }
 
     /// Keeps trying to hand over while this node's disk has a fault, or is full. Only a healthy voter with more room
@@ -76,6 +87,41 @@ impl LeaderTasks {
             if let Some(successor) = self.find_voter(is_better, DISK_FAULT_SEARCH_TIME).await {
                 let reason = if has_fault { "has a fault" } else { "is full" };
                 tracing::warn!(to = successor, "hands the leadership over, because its disk {reason}");
+                self.raft.transfer(Some(successor)).await;
+            }
+        }
+    }
+
+    /// Keeps trying to hand over while calls wait for a disk that is far slower than that of another voter. A node
+    /// remembers its own slow reads, so the leadership does not return to it. Never returns.
+    async fn hand_over_while_slow(&self) {
+        let read_ahead = &self.handles.tables.store.read_ahead;
+        if !read_ahead.measures_reads() {
+            return std::future::pending().await;
+        }
+        let time_waited = || {
+            let costs = read_ahead.costs();
+            costs.blocking + costs.waited
+        };
+        let mut slow_looks = 0;
+        loop {
+            let waited_before = time_waited();
+            let committed = self.raft.status().commit_index;
+            sleep(SLOW_LOOK_INTERVAL).await;
+            let own = read_ahead.mean_read_time();
+            let is_slow = own >= SLOW_READ_TIME && time_waited() - waited_before >= SLOW_READ_TIME;
+            slow_looks = if is_slow { slow_looks + 1 } else { 0 };
+            if slow_looks < SLOW_LOOKS_MIN {
+                continue;
+            }
+            let is_better = |report: &NodeReport| {
+                can_stand_in(report, committed) && !report.is_in_doubt && reads_far_faster(report.row_read_ms, own)
+            };
+            if let Some(successor) = self.find_voter(is_better, DISK_FAULT_SEARCH_TIME).await {
+                tracing::warn!(
+                    to = successor,
+                    "hands the leadership over, because its disk takes {own:.0?} for a read"
+                );
                 self.raft.transfer(Some(successor)).await;
             }
         }
@@ -165,6 +211,10 @@ pub(in crate::rsm) fn can_stand_in(report: &NodeReport, index: Index) -> bool {
     report.applied >= index && !report.has_disk_fault
 }
 
+fn reads_far_faster(other_ms: Option<u32>, own: Duration) -> bool {
+    other_ms.is_some_and(|other_ms| Duration::from_millis(other_ms.into()) * READ_SPEED_GAIN_MIN <= own)
+}
+
 /// Whether a node is known to have clearly more room on its disk than this one.
 fn has_more_room(other: Option<u64>, own: Option<u64>) -> bool {
     let (Some(other), Some(own)) = (other, own) else { return false };
@@ -179,6 +229,13 @@ mod tests {
     fn a_full_leader_makes_way_only_for_clearly_more_room() {
         for (other_mib, expected) in [(Some(66), true), (Some(65), false), (Some(0), false), (None, false)] {
             assert_eq!(has_more_room(other_mib.map(|mib: u64| mib << 20), Some(2 << 20)), expected, "{other_mib:?}");
+        }
+    }
+
+    #[test]
+    fn a_slow_leader_makes_way_only_for_a_node_that_is_known_to_be_far_faster() {
+        for (other_ms, expected) in [(Some(0), true), (Some(40), true), (Some(41), false), (None, false)] {
+            assert_eq!(reads_far_faster(other_ms, Duration::from_millis(400)), expected, "{other_ms:?}");
         }
     }
 

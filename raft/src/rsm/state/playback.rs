@@ -1,5 +1,7 @@
 //! Applies the entries of an archive to a backup, as a node did, and compares the results with the checks among them.
 
+mod comparisons;
+
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::Path;
@@ -7,32 +9,64 @@ use std::sync::Arc;
 
 use traitwire::log::Excerpt;
 
+use self::comparisons::{Comparisons, EndedCheck};
 use super::dyn_machine::DynMachine;
 use super::halt::Halt;
 use super::run::silence_tracing;
-use super::{AppliedState, PreparedEntry};
+use super::{AppliedState, Lookahead, PreparedEntry};
 use crate::rows::{Backend, RowStore};
-use crate::rsm::ApplyContext;
 use crate::rsm::checks::rows::RowSums;
+use crate::rsm::checks::tracker::DigestTracker;
 use crate::rsm::effects::Timer;
 use crate::rsm::guard::Guard;
-use crate::rsm::log::decision::Decision;
+use crate::rsm::guard::binary::binary_id;
+use crate::rsm::log::decision::{CheckResult, Comparison, Decision};
 use crate::rsm::log::entry::{self, Action, Stamp};
+use crate::rsm::machine::digest::{Sums, differences};
 use crate::rsm::machine::version::is_service;
 use crate::rsm::memory::memory_limit;
-use crate::rsm::outcome::{CommandOutcome, NOT_RUN};
+use crate::rsm::outcome::CommandOutcome;
 use crate::rsm::space::shares::table_cache_bytes;
+use crate::rsm::{ApplyContext, Digest};
 use crate::services::raft::{Entry, Index, Payload, Term};
 
 /// A state that no node runs.
 pub(crate) struct Playback {
     pub(in crate::rsm) state: AppliedState,
-    /// Whether a check has ended since the backup. That has no digests of unconfirmed replies, so the first check
-    /// covers more than was played.
-    has_passed_first_check: bool,
-    /// The first and the last call that no check has confirmed.
-    unconfirmed: Option<(Index, Index)>,
-    compared_checks: u64,
+    comparisons: Comparisons,
+    /// The names of the fields whose data the checks have compared.
+    checked_fields: BTreeSet<String>,
+}
+
+/// The digest of a whole state, with its rows.
+pub(crate) struct Fingerprint {
+    sums: Sums,
+    may_have_new_fields: bool,
+}
+
+/// The next entry, with what the log after it says.
+#[derive(Clone, Copy)]
+pub(crate) struct Step<'a> {
+    pub(crate) index: Index,
+    /// The entry, and some that follow it. If the disk is slow, their rows are read side by side.
+    pub(crate) entries: &'a [Entry],
+    /// Whether a later entry aborts it.
+    pub(crate) is_aborted: bool,
+}
+
+impl<'a> Step<'a> {
+    pub(crate) fn entry(&self) -> &'a Entry {
+        &self.entries[0]
+    }
+}
+
+/// What a playback does with the checks in the log.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Mode {
+    /// It fails at one that has other results.
+    Compare,
+    /// It neither hashes its state for them nor fails.
+    Ignore,
 }
 
 /// What an entry has run.
@@ -57,7 +91,7 @@ pub(crate) enum Outcome {
 
 /// Why a playback cannot go on.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PlaybackError {
+pub enum PlaybackError {
     /// The state is whole, and differs from the cluster's.
     #[error("this binary {0}")]
     Differs(String),
@@ -84,13 +118,13 @@ impl From<Halt> for PlaybackError {
     }
 }
 
-impl Outcome {
-    /// `has_run` says whether the method was called for this reply.
-    pub(super) fn new(reply: String, has_run: bool) -> Self {
-        match reply.strip_prefix(NOT_RUN) {
-            Some(message) => Self::NotExecuted(message.to_owned()),
-            None if has_run => Self::Ran(reply),
-            None => Self::Repeat,
+impl From<CommandOutcome> for Outcome {
+    fn from(outcome: CommandOutcome) -> Self {
+        match outcome {
+            CommandOutcome::Reply(reply) => Self::Ran(reply),
+            CommandOutcome::Repeated(_) => Self::Repeat,
+            CommandOutcome::NotRun(message) => Self::NotExecuted(message),
+            CommandOutcome::Error(error) => Self::NotExecuted(error.to_string()),
         }
     }
 }
@@ -102,68 +136,46 @@ impl Playback {
         let backend =
             directory.map_or(Backend::Memory, |path| Backend::Directory { path: path.to_owned(), cache_bytes });
         let state = AppliedState::new(machine, BTreeSet::new(), RowStore::new(backend));
-        Self { state, has_passed_first_check: false, unconfirmed: None, compared_checks: 0 }
+        Self { state, comparisons: Comparisons::after(0), checked_fields: BTreeSet::new() }
     }
 
-    /// Replaces the state by that in a backup. `aborted` has the later calls that the log aborts.
-    pub(crate) fn restore(
-        &mut self,
-        revision: Index,
-        term: Term,
-        state: impl Read,
-        aborted: BTreeSet<Index>,
-    ) -> io::Result<()> {
+    /// Replaces the state by that in a backup, also after a panic.
+    pub(crate) fn restore(&mut self, revision: Index, term: Term, state: impl Read) -> io::Result<()> {
         self.state.guard = Guard::default();
-        self.state.lookahead.aborted = aborted;
-        self.has_passed_first_check = false;
-        self.unconfirmed = None;
+        self.state.digests = DigestTracker::default();
+        self.comparisons = Comparisons::after(revision);
         self.state.restore(revision, term, io::BufReader::new(state))
     }
 
-    /// Reads the rows of the next entries side by side, if the disk is slow. `upcoming` begins at the index `first`.
-    pub(crate) fn read_rows_ahead(&mut self, first: Index, upcoming: &[Entry]) {
-        self.state.read_rows_ahead(first, upcoming);
-    }
-
     /// Applies the next entry. Returns `None` unless it has a command, or a timer was due.
-    pub(crate) fn apply(&mut self, index: Index, entry: &Entry) -> Result<Option<Played>, PlaybackError> {
-        let was_outvoted = self.state.guard.differences().outvoted_field().is_some();
-        let played = self.apply_comparing(index, entry, self.has_passed_first_check)?;
-        if !was_outvoted && let Some(field) = self.state.guard.differences().outvoted_field() {
-            let field = Excerpt(field);
-            return Err(PlaybackError::Differs(format!("stores something else in `{field}` before revision {index}")));
-        }
-        Ok(played)
-    }
-
-    /// The same, whatever the checks say.
-    pub(crate) fn apply_unchecked(&mut self, index: Index, entry: &Entry) -> Result<Option<Played>, PlaybackError> {
-        // No state is hashed for an entry that counts as replayed.
-        self.state.lookahead.history_end = index;
-        let played = self.apply_comparing(index, entry, false);
-        self.state.lookahead.history_end = 0;
-        played
-    }
-
-    fn apply_comparing(
-        &mut self,
-        index: Index,
-        entry: &Entry,
-        compares: bool,
-    ) -> Result<Option<Played>, PlaybackError> {
+    pub(crate) fn apply(&mut self, step: Step<'_>, mode: Mode) -> Result<Option<Played>, PlaybackError> {
         let _silence = silence_tracing();
-        self.state.lookahead.accepted_replies_end = if compares { 0 } else { index };
-        let confirmed_before = self.state.digests.confirmed_check;
-        let played = self.run_entry(index, entry)?;
-        if played.is_some() {
-            self.unconfirmed = Some((self.unconfirmed.map_or(index, |(first, _)| first), index));
-        }
-        let check = self.state.digests.confirmed_check;
-        if check != confirmed_before {
-            self.note_confirmed(check, compares);
-        }
+        self.prepare(step, mode);
+        let played = self.run_entry(step.index, step.entry())?;
         self.flush_if_due()?;
-        Ok(played)
+        if played.is_some() {
+            self.comparisons.note_call(step.index);
+            return Ok(played);
+        }
+        match Decision::peek(step.entry()) {
+            Some(Decision::Raise { .. }) => self.comparisons.note_call(step.index),
+            Some(Decision::BeginCheck { .. }) => self.comparisons.begin_check(),
+            Some(Decision::EndCheck(result)) if mode == Mode::Compare => self.end_check(&result)?,
+            Some(_) | None => {}
+        }
+        Ok(None)
+    }
+
+    /// Tells the state what a node would know about the next entry. Nothing of the last one remains.
+    pub(super) fn prepare(&mut self, step: Step<'_>, mode: Mode) {
+        let compares_replies = mode == Mode::Compare && self.comparisons.has_all_replies();
+        self.state.lookahead = Lookahead {
+            aborted: if step.is_aborted { BTreeSet::from([step.index]) } else { BTreeSet::new() },
+            history_end: if mode == Mode::Ignore { step.index } else { 0 },
+            accepted_replies_end: if compares_replies { 0 } else { step.index },
+            ..Lookahead::default()
+        };
+        self.state.read_rows_ahead(step.index, step.entries);
     }
 
     fn run_entry(&mut self, index: Index, entry: &Entry) -> Result<Option<Played>, Halt> {
@@ -176,15 +188,33 @@ impl Playback {
             }
             is_command = true;
         }
-        let changes_before = self.state.position.change_count;
-        let applied = self.state.apply(index, prepared)?;
-        let has_run = self.state.position.change_count > changes_before;
-        let outcome = match applied.map(|applied| applied.outcome) {
-            Some(CommandOutcome::Reply(reply)) if is_command => Outcome::new(reply, has_run),
-            Some(CommandOutcome::Error(error)) if is_command => Outcome::NotExecuted(error.to_string()),
-            Some(_) | None => return Ok(None),
-        };
-        Ok(Some(Played { timer: None, outcome }))
+        let applied = self.state.apply(index, prepared)?.filter(|_| is_command);
+        Ok(applied.map(|applied| Played { timer: None, outcome: applied.outcome.into() }))
+    }
+
+    /// Fails if a check has outvoted this state, as it would a node.
+    fn end_check(&mut self, result: &CheckResult) -> Result<(), PlaybackError> {
+        let check = result.check;
+        for comparison in [&result.state, &result.rows] {
+            if let Some(Comparison::Agreed { sums, .. }) = comparison {
+                self.checked_fields.extend(sums.keys().map(|path| field_name(path).to_owned()));
+            }
+        }
+        let AppliedState { guard, digests, .. } = &self.state;
+        if let Some(field) = guard.differences().outvoted_field() {
+            let difference = format!("stores something else in `{}` before revision {check}", Excerpt(field));
+            return Err(PlaybackError::Differs(difference));
+        }
+        if self.comparisons.has_all_replies() && guard.standing().is_outvoted() {
+            let difference = format!("gives other replies than the release in force before revision {check}");
+            return Err(PlaybackError::Differs(difference));
+        }
+        self.comparisons.end_check(EndedCheck {
+            check,
+            confirms_replies: digests.confirmed_check == check,
+            has_equal_data: digests.compared_at == check && guard.differences().is_empty(),
+        });
+        Ok(())
     }
 
     /// Moves the state to the revision and the time of a call, and returns its context.
@@ -199,16 +229,7 @@ impl Playback {
 
     pub(super) fn run_first_timer(&mut self, cx: &mut ApplyContext) -> Result<Option<Played>, Halt> {
         let ran = self.state.run_timer(cx)?;
-        Ok(ran.map(|(timer, reply)| Played { timer: Some(timer), outcome: Outcome::new(reply, true) }))
-    }
-
-    fn note_confirmed(&mut self, check: Index, was_compared: bool) {
-        self.has_passed_first_check = true;
-        let Some((first, last)) = self.unconfirmed else { return };
-        if first < check {
-            self.compared_checks += u64::from(was_compared);
-            self.unconfirmed = if last > check { Some((check + 1, last)) } else { None };
-        }
+        Ok(ran.map(|(timer, outcome)| Played { timer: Some(timer), outcome: outcome.into() }))
     }
 
     /// Keeps the changed rows within their memory. Nothing will start from these files, so no checkpoint is saved.
@@ -226,10 +247,10 @@ impl Playback {
     /// Returns each service with the version that it has reached, in order.
     pub(crate) fn upgrade(&mut self, revision: Index) -> Result<Vec<(String, u32)>, PlaybackError> {
         let _silence = silence_tracing();
+        self.state.lookahead = Lookahead::default();
         let mut raised = Vec::new();
         for (name, newest) in self.state.supported.newest().iter().filter(|(name, _)| is_service(name)) {
             for to in self.state.versions.get(name) + 1..=newest {
-                self.state.lookahead.aborted.remove(&revision);
                 self.state.raise(revision, name, to, BTreeSet::new())?;
                 raised.push((name.to_owned(), to));
             }
@@ -237,14 +258,47 @@ impl Playback {
         Ok(raised)
     }
 
-    /// How many checks with calls have found the same results, since this was created.
-    pub(crate) fn compared_checks(&self) -> u64 {
-        self.compared_checks
+    /// What the checks have compared since the backup.
+    pub(crate) fn comparisons(&self) -> Comparisons {
+        self.comparisons
     }
 
-    /// The first call that no check has confirmed yet.
-    pub(crate) fn first_unconfirmed(&self) -> Option<Index> {
-        self.unconfirmed.map(|(first, _)| first)
+    /// What a backup of this revision must equal. This reads every row.
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
+        let has_played_calls = self.comparisons.last_call > 0;
+        let is_in_force = self.binaries_in_force().contains(&self.binary());
+        Fingerprint { sums: self.whole_sums(), may_have_new_fields: has_played_calls && !is_in_force }
+    }
+
+    /// A field in which this state differs from another one. This reads every row.
+    pub(crate) fn difference_from(&self, other: &Fingerprint) -> Option<String> {
+        // A later release may fill a field that the nodes did not have. Their checks name those that they had.
+        let had_field = |path: &&str| !other.may_have_new_fields || self.checked_fields.contains(field_name(path));
+        differences(&self.whole_sums(), &other.sums).find(had_field).map(|path| Excerpt(path).to_string())
+    }
+
+    fn whole_sums(&self) -> Sums {
+        let mut digest = Digest::default();
+        self.state.machine.add_to_digest(&mut digest);
+        let effects = &self.state.handles.effects;
+        digest.add("the timers", &[effects.timer_count(), effects.failed_count()]);
+        digest.sums()
+    }
+
+    /// The checksum of this binary.
+    pub(crate) fn binary(&self) -> u64 {
+        binary_id((self.state.machine.machine_type().name)())
+    }
+
+    /// The checksums of the binaries in force. It is empty if the log names none.
+    pub(crate) fn binaries_in_force(&self) -> Vec<u64> {
+        self.state.in_force.iter().flat_map(|binaries| binaries.iter().copied()).collect()
+    }
+
+    /// The state machine, which must be of this type.
+    #[cfg(feature = "bugs")]
+    pub(crate) fn machine<M: std::any::Any>(&self) -> &M {
+        self.state.machine.downcast()
     }
 
     pub(crate) fn revision(&self) -> Index {
@@ -288,6 +342,11 @@ impl<R: Read> Read for Snapshot<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.bytes.read(buffer)
     }
+}
+
+/// The last name in the path of a sum, such as `cents` in `accounts/{}/cents`. Paths of rows begin otherwise in a check.
+fn field_name(path: &str) -> &str {
+    path.rsplit('/').find(|part| part.contains(char::is_alphanumeric)).unwrap_or(path)
 }
 
 /// Parses an entry that runs a command or a timer. `None` for any other.

@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 
 use super::halt::Halt;
-use super::playback::{Outcome, Playback, PlaybackError, Played, parse_call};
+use super::playback::{Mode, Outcome, Playback, PlaybackError, Played, Step, parse_call};
 use super::run::{KeyedCommand, silence_tracing};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::Timer;
 use crate::rsm::log::entry::Action;
 use crate::rsm::machine::digest::mix;
-use crate::rsm::runner::Step;
-use crate::services::raft::{Entry, Index};
+use crate::rsm::runner;
+use crate::services::raft::Index;
 
 pub(crate) struct Rerun {
     original: Playback,
@@ -36,61 +36,49 @@ pub(crate) struct Compared {
 }
 
 impl Rerun {
-    /// Both playbacks have restored the same backup. Only `original` knows the calls that the log aborts.
+    /// Both playbacks have restored the same backup.
     pub(crate) fn new(original: Playback, new: Playback, skipped: BTreeSet<Index>, upgrade_at: Option<Index>) -> Self {
         Self { original, new, skipped, upgrade_at, doubt: None }
     }
 
-    pub(crate) fn apply(&mut self, index: Index, entry: &Entry) -> Result<Compared, PlaybackError> {
+    pub(crate) fn apply(&mut self, step: Step<'_>) -> Result<Compared, PlaybackError> {
         let _silence = silence_tracing();
+        let index = step.index;
         if self.upgrade_at == Some(index) && self.new.upgrade(index)?.is_empty() {
             let reason = "this binary has no newer version to upgrade to: use the fixed release".to_owned();
             return Err(PlaybackError::Stopped { revision: index, reason });
         }
-        let Some(call) = parse_call(entry) else { return self.apply_other(index, entry) };
-        let mut cx = self.new.enter(index, entry.term, &call);
-        let own_timers = self.run_own_timers(index)?;
-        let before = self.apply_to_original(index, entry)?;
+        let Some(call) = parse_call(step.entry()) else { return self.apply_other(step) };
+        let mut cx = self.new.enter(index, step.entry().term, &call);
+        let own_timers = self.run_own_timers(step)?;
+        let before = self.apply_to_original(step)?;
         let after = match (&before, call.action) {
             (Some(played), _) if self.skipped.contains(&index) => Some(self.skip(played)),
             (Some(Played { outcome: Outcome::Ran(_), .. }), Action::Run { command, key, frees_space, .. }) => {
-                let reply = self.new.state.run(&mut cx, Step::Command, command.get())?;
+                let outcome = self.new.state.run(&mut cx, runner::Step::Command, command.get())?;
                 if let Some(key) = key {
-                    self.new.state.keep_reply(&cx, KeyedCommand { key, frees_space }, &reply);
+                    self.new.state.keep_reply(&cx, KeyedCommand { key, frees_space }, &outcome);
                 }
-                Some(Played { timer: None, outcome: Outcome::new(reply, true) })
+                Some(Played { timer: None, outcome: outcome.into() })
             }
-            (_, Action::Timer) => self.run_timer_of_entry(&mut cx, before.as_ref())?,
+            (_, Action::Timer) => self.run_timer_of_entry(step, &mut cx, before.as_ref())?,
             _ => before.clone(),
         };
         self.new.flush_if_due()?;
         Ok(Compared { before, after, own_timers })
     }
 
-    /// Reads the rows of the next entries side by side in both states, if the disk is slow.
-    pub(crate) fn read_rows_ahead(&mut self, first: Index, upcoming: &[Entry]) {
-        self.original.read_rows_ahead(first, upcoming);
-        self.new.read_rows_ahead(first, upcoming);
-    }
-
-    /// Applies an entry that runs no call.
-    fn apply_other(&mut self, index: Index, entry: &Entry) -> Result<Compared, PlaybackError> {
-        // An upgrade that the cluster has aborted stays aborted.
-        if self.original.state.lookahead.aborted.contains(&index) {
-            self.new.state.lookahead.aborted.insert(index);
-        }
-        self.new.apply_unchecked(index, entry)?;
-        self.new.state.lookahead.aborted.clear();
-        let own_timers = self.run_own_timers(index)?;
-        self.apply_to_original(index, entry)?;
+    /// Applies an entry that runs no call. An upgrade that the cluster has aborted stays aborted.
+    fn apply_other(&mut self, step: Step<'_>) -> Result<Compared, PlaybackError> {
+        self.new.apply(step, Mode::Ignore)?;
+        let own_timers = self.run_own_timers(step)?;
+        self.apply_to_original(step)?;
         Ok(Compared { own_timers, ..Compared::default() })
     }
 
-    fn apply_to_original(&mut self, index: Index, entry: &Entry) -> Result<Option<Played>, PlaybackError> {
-        if self.doubt.is_some() {
-            return self.original.apply_unchecked(index, entry);
-        }
-        match self.original.apply(index, entry) {
+    fn apply_to_original(&mut self, step: Step<'_>) -> Result<Option<Played>, PlaybackError> {
+        let mode = if self.doubt.is_some() { Mode::Ignore } else { Mode::Compare };
+        match self.original.apply(step, mode) {
             // Only the result of a check finds that, and it runs no call.
             Err(error @ PlaybackError::Differs(_)) => {
                 self.doubt = Some(error.to_string());
@@ -109,21 +97,29 @@ impl Rerun {
     }
 
     /// Runs the first timer, as the entry did. If the cluster has aborted that very timer, it is aborted again.
-    fn run_timer_of_entry(&mut self, cx: &mut ApplyContext, before: Option<&Played>) -> Result<Option<Played>, Halt> {
+    fn run_timer_of_entry(
+        &mut self,
+        step: Step<'_>,
+        cx: &mut ApplyContext,
+        before: Option<&Played>,
+    ) -> Result<Option<Played>, Halt> {
         let first = self.new.state.handles.effects.first_due(cx.time_ms());
-        if let Some(Played { timer: Some(timer), outcome: Outcome::NotExecuted(_) }) = before
-            && first.is_some_and(|first| first.key() == timer.key())
-        {
-            self.new.state.lookahead.aborted.insert(cx.revision());
-        }
-        let played = self.new.run_first_timer(cx);
-        self.new.state.lookahead.aborted.clear();
-        played
+        let is_aborted = match before {
+            Some(Played { timer: Some(timer), outcome: Outcome::NotExecuted(_) }) => {
+                first.is_some_and(|first| first.key() == timer.key())
+            }
+            Some(_) | None => false,
+        };
+        self.new.prepare(Step { is_aborted, ..step }, Mode::Ignore);
+        self.new.run_first_timer(cx)
     }
 
     /// Runs the due timers for which the log has no entries, at the revision of the entry that is next. One that the
     /// original state has too waits for its entry, so that equal histories stay equal.
-    fn run_own_timers(&mut self, index: Index) -> Result<Vec<Played>, PlaybackError> {
+    fn run_own_timers(&mut self, step: Step<'_>) -> Result<Vec<Played>, PlaybackError> {
+        let index = step.index;
+        // The log aborts only the call of the entry itself.
+        self.new.prepare(Step { is_aborted: false, ..step }, Mode::Ignore);
         let effects = self.new.state.handles.effects.clone();
         let now_ms = self.new.state.handles.clock.applied_ms();
         let is_own = |original: &Playback| effects.first_due(now_ms).is_some_and(|first| !original.has_timer(&first));

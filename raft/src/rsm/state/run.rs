@@ -21,7 +21,7 @@ use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Queue, Timer};
 use crate::rsm::idempotency::{LoggedKey, limit_for};
 use crate::rsm::log::calendar::system_ms;
-use crate::rsm::outcome::{CommandOutcome, NOT_RUN, Outcome};
+use crate::rsm::outcome::{CommandOutcome, Outcome};
 use crate::rsm::runner::{Ran, Rules, Step};
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
@@ -76,11 +76,11 @@ impl AppliedState {
         }
 
         let outcome = self.run_in_session(cx, request_id, command)?;
-        if let CommandOutcome::Reply(reply) = &outcome {
-            self.note_footprint(command, reply.len(), timers);
-            if let Some(keyed) = keyed {
-                self.keep_reply(cx, keyed, reply);
-            }
+        if let Some(stored) = outcome.to_stored() {
+            self.note_footprint(command, stored.len(), timers);
+        }
+        if let Some(keyed) = keyed {
+            self.keep_reply(cx, keyed, &outcome);
         }
         Ok(outcome)
     }
@@ -95,7 +95,7 @@ impl AppliedState {
         let (reason, outcome) = match self.dedup.keys.find(key, key_time_ms(cx)).transpose()? {
             // A follower has forwarded the same call again. Its caller has not seen a reply, so this is not a replay.
             Ok(reply) if request_id.is_some_and(|id| self.dedup.sessions.has_reply(id)) => {
-                ("copy", CommandOutcome::Reply(reply))
+                ("copy", CommandOutcome::from_stored(reply))
             }
             Ok(reply) => ("replay", CommandOutcome::replay(reply)),
             Err(error) => ("key taken", CommandOutcome::Error(error)),
@@ -108,10 +108,13 @@ impl AppliedState {
         &mut self,
         cx: &ApplyContext,
         KeyedCommand { key, frees_space }: KeyedCommand,
-        reply: &str,
+        outcome: &CommandOutcome,
     ) {
+        let Some(stored) = outcome.to_stored() else { return };
+        let reply = &*stored;
         // A refusal for the panics of others passes, so it must not be the answer to every retry. An abort stays.
-        let is_refused = reply.starts_with(NOT_RUN) && !self.lookahead.aborted.contains(&cx.revision());
+        let is_refused =
+            matches!(outcome, CommandOutcome::NotRun(_)) && !self.lookahead.aborted.contains(&cx.revision());
         if is_refused && self.versions.rsm().frees_keys_of_refused_commands() {
             return;
         }
@@ -145,21 +148,21 @@ impl AppliedState {
         request_id: Option<&Ticket>,
         command: &str,
     ) -> Result<CommandOutcome, Halt> {
-        let Some(request_id) = request_id else {
-            return self.run(cx, Step::Command, command).map(CommandOutcome::Reply);
-        };
+        let Some(request_id) = request_id else { return self.run(cx, Step::Command, command) };
         // The revision is the entry's index. `reason` is the word that enters the digest if the command does not run.
         let limit = self.reply_limit();
         let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command, limit) {
             SessionCheck::Run => {
-                let reply = self.run(cx, Step::Command, command)?;
-                self.dedup.sessions.keep(request_id, command, &reply, limit);
-                return Ok(CommandOutcome::Reply(reply));
+                let outcome = self.run(cx, Step::Command, command)?;
+                if let Some(stored) = outcome.to_stored() {
+                    self.dedup.sessions.keep(request_id, command, &stored, limit);
+                }
+                return Ok(outcome);
             }
             SessionCheck::Done(_) if RsmBug::TicketRunsTwice.is_seeded() => {
-                return self.run(cx, Step::Command, command).map(CommandOutcome::Reply);
+                return self.run(cx, Step::Command, command);
             }
-            SessionCheck::Done(reply) => ("copy", CommandOutcome::Reply(reply)),
+            SessionCheck::Done(reply) => ("copy", CommandOutcome::from_stored(reply)),
             SessionCheck::NoSession => ("no session", CommandOutcome::Error(ReplyErr::NoSession)),
             SessionCheck::TooManyUnanswered => {
                 self.digests.note_refusal(cx.revision());
@@ -184,8 +187,8 @@ impl AppliedState {
 
     /// Removes the first timer and runs it, if it is due. If its method is refused for its panics, the timer is
     /// postponed until that ends. If the log aborts it, it is kept as failed, from version 4 of `rsm` on.
-    /// Returns the timer and its reply, unless none was due or it is postponed.
-    pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<Option<(Arc<Timer>, String)>, Halt> {
+    /// Returns the timer and its outcome, unless none was due or it is postponed.
+    pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<Option<(Arc<Timer>, CommandOutcome)>, Halt> {
         let index = cx.revision();
         let now_ms = cx.time_ms();
         // The timer for which the entry was written may have been cancelled, and the next one may not be due.
@@ -206,8 +209,8 @@ impl AppliedState {
 
         // This timer no longer holds the time back, even if it is aborted.
         self.runner.set_command_time(self.versions.rsm(), cx);
-        let reply = self.run(cx, Step::Timer(&timer), timer.call())?;
-        let is_aborted = reply.starts_with(NOT_RUN);
+        let outcome = self.run(cx, Step::Timer(&timer), timer.call())?;
+        let is_aborted = matches!(outcome, CommandOutcome::NotRun(_));
         self.note_left_behind(TIMERS, 0, timers);
         if is_aborted && !self.lookahead.is_replayed(index) {
             tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
@@ -219,7 +222,7 @@ impl AppliedState {
                 self.panics.note_success(timer.call());
             }
         }
-        Ok(Some((timer, reply)))
+        Ok(Some((timer, outcome)))
     }
 
     /// What a panic of a command counts against, beside its method: the caller, or without one the arguments.
@@ -233,17 +236,16 @@ impl AppliedState {
     /// Calls the state machine, adds the reply to the digests, carries out the timers and events that the command has
     /// recorded, and returns the reply.
     ///
-    /// If the log aborts the command, or its method is refused for earlier panics, it does not run. The reply is then
-    /// [`NOT_RUN`] and a message.
+    /// If the log aborts the command, or its method is refused for earlier panics, it does not run.
     ///
     /// # Errors
     /// If the command panics, is not understood, or cannot read a row, or if this binary lacks the rules of the log.
-    pub(super) fn run(&mut self, cx: &mut ApplyContext, step: Step<'_>, command: &str) -> Result<String, Halt> {
+    pub(super) fn run(&mut self, cx: &mut ApplyContext, step: Step<'_>, command: &str) -> Result<CommandOutcome, Halt> {
         let index = cx.revision();
         self.mark_as_used(index)?;
         if let Some(message) = self.reason_not_to_run(cx, command) {
             self.digest_own_step(index, &"not run");
-            return Ok(format!("{NOT_RUN}{message}"));
+            return Ok(CommandOutcome::NotRun(message));
         }
         // A retry with neither a request id nor a key can later ask whether its command may have run.
         self.dedup.recent.note(command, cx.time_ms());
@@ -269,7 +271,7 @@ impl AppliedState {
         // The first release compares a CRC-32 of the replies instead. This does nothing once no member can run it.
         self.digest_in_first_format(&reply);
         self.position.change_count += 1;
-        Ok(reply)
+        Ok(CommandOutcome::Reply(reply))
     }
 
     /// The rules under the versions in the log.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::ApplyStatus;
+use crate::rows::RowStore;
 use crate::rsm::guard::release::AFTER_EVERY_DATE;
 use crate::rsm::log::variants::Variants;
 use crate::rsm::machine::supported::SupportedVersions;
@@ -18,6 +19,7 @@ pub(in crate::rsm) struct Reporter {
     pub(in crate::rsm) problems: Arc<Problems>,
     pub(in crate::rsm) supported: SupportedVersions,
     pub(in crate::rsm) variants: Variants,
+    pub(in crate::rsm) rows: Arc<RowStore>,
 }
 
 impl Reporter {
@@ -31,6 +33,7 @@ impl Reporter {
         let offers = if self.status.holds_version() { summary.state.versions } else { self.supported.newest() };
         let space = self.budget.allowance().own_limits;
         let state_bytes = self.budget.allowance().status.state_bytes;
+        let row_read_ms = u32::try_from(self.rows.read_ahead.mean_read_time().as_millis()).unwrap_or(u32::MAX);
         NodeReport {
             applied,
             offers: offers.into(),
@@ -48,6 +51,7 @@ impl Reporter {
             standing: Some(summary.checks.standing.reported()),
             variants: self.variants.checksum(),
             wants_state_check,
+            row_read_ms: self.rows.read_ahead.measures_reads().then_some(row_read_ms),
         }
     }
 }

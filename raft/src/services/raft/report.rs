@@ -58,6 +58,9 @@ pub struct NodeReport {
     /// What the consistency checks have found about it. Only release 0.1.5 and earlier ones leave this out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<NodeStanding>,
+    /// How many milliseconds its last reads of rows have taken on average. Absent if it does not report that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub row_read_ms: Option<u32>,
 }
 
 impl NodeReport {

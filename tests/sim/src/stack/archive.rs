@@ -1,18 +1,32 @@
-//! Keeps the log of a simulated cluster as `backup --follow` does, so that a run can restore from it.
+//! Keeps the whole log of a simulated cluster in an archive, so that a run can restore each revision.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use fastrand::Rng;
 use tokio::time::sleep;
 use traitwire::stream::StreamExt as _;
 use traitwire::{RpcClient, RpcResult};
+use traitwire_raft::archive::choice::Wanted;
+use traitwire_raft::archive::error::ArchiveError;
+use traitwire_raft::archive::history;
+use traitwire_raft::archive::memory::MemoryStore;
+use traitwire_raft::archive::moment::Point;
+use traitwire_raft::rsm::RawStateMachine;
 use traitwire_raft::services::backup::{Backup as _, BackupStub, ReadLogArgs};
-use traitwire_raft::services::raft::Index;
+use traitwire_raft::services::raft::{ClusterId, Index};
 
 use super::program::Program;
 
 /// The pause before a node is asked again.
 const PAUSE: Duration = Duration::from_millis(1);
+
+/// A restore goes at most this far from its backup.
+const ENTRIES_PER_RESTORE_MAX: u64 = 40;
+
+/// Nodes with fixed members have no id of a cluster, and the files need one.
+const CLUSTER_ID: ClusterId = ClusterId(1);
 
 /// The records of all entries from the first one on.
 #[derive(Clone, Default)]
@@ -20,7 +34,8 @@ pub(super) struct Archive(Arc<Mutex<Saved>>);
 
 #[derive(Default)]
 struct Saved {
-    records: Vec<u8>,
+    /// The last entry and the records of each.
+    batches: Vec<(Index, Vec<u8>)>,
     last: Index,
 }
 
@@ -67,7 +82,9 @@ impl Archive {
             if chunk.after != saved.last {
                 break;
             }
-            saved.records.append(&mut records);
+            if chunk.last > chunk.after {
+                saved.batches.push((chunk.last, std::mem::take(&mut records)));
+            }
             saved.last = chunk.last;
         }
         Ok(())
@@ -77,8 +94,27 @@ impl Archive {
         self.saved().last
     }
 
-    pub(super) fn records(&self) -> Vec<u8> {
-        self.saved().records.clone()
+    /// Restores random revisions up to `last`, each from a backup of the one before.
+    pub(super) fn restore_in_steps<M: RawStateMachine>(
+        &self,
+        new_machine: impl Fn() -> M,
+        last: Index,
+        mut random: Rng,
+    ) -> Result<(), ArchiveError> {
+        let files = history::Archive::new(Arc::new(MemoryStore::new(|| UNIX_EPOCH)), Path::new("archive"));
+        files.add_initial_backup(CLUSTER_ID, new_machine())?;
+        let mut after = 0;
+        for (batch_last, records) in &self.saved().batches {
+            files.add_log(CLUSTER_ID, after, *batch_last, records)?;
+            after = *batch_last;
+        }
+        let mut revision = 0;
+        while revision < last {
+            revision = last.min(revision + random.u64(1..=ENTRIES_PER_RESTORE_MAX));
+            let wanted = Wanted { until: Some(Point::Revision(revision)), ..Wanted::default() };
+            files.add_backup(files.restore(wanted, new_machine())?)?;
+        }
+        Ok(())
     }
 
     fn saved(&self) -> MutexGuard<'_, Saved> {

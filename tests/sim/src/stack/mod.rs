@@ -11,7 +11,8 @@
 //! - `run.rs` runs a plan of the key-value store and its lock, and checks the results. `load.rs` contains their
 //!   clients, and `history.rs` records the calls. `watchers.rs` contains clients that watch.
 //! - [`timing`] measures how long callers wait while a cluster fails and recovers.
-//! - [`unwell`] opens nodes from their folders, and damages, fills, removes and restores them.
+//! - `site.rs` opens nodes from their folders. [`unwell`] damages, fills, removes and restores those, and [`archived`]
+//!   runs the archiver beside them.
 //! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see,
 //!   which `watched.rs` reports to it. `saved.rs` compares states, and `alike.rs` the replies of two programs.
 //!   `archive.rs` keeps the log, to restore from it.
@@ -21,6 +22,7 @@
 
 mod alike;
 mod archive;
+pub mod archived;
 mod effects;
 mod history;
 mod host;
@@ -36,6 +38,7 @@ mod run;
 mod saved;
 pub mod scripts;
 mod simulate;
+mod site;
 pub mod timing;
 pub mod unwell;
 mod watched;

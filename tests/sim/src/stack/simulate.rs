@@ -9,7 +9,6 @@ use fastrand::Rng;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
 use traitwire::{Invariants, RpcClient, RpcResult};
-use traitwire_raft::backup::restore_in_steps;
 use traitwire_raft::replicated::{Leading, Machine, Replicated};
 use traitwire_raft::rsm::MACHINERY;
 use traitwire_raft::services::rsm::VersionInfo;
@@ -44,9 +43,6 @@ const RAISE_MAX: Duration = Duration::from_secs(30);
 
 /// A node that restarts must still have the entries that it had not sent to the archive yet.
 const TRAILING_FOR_ARCHIVE: u64 = 1_000;
-
-/// On average, a new restore from the log starts after this many entries.
-const ENTRIES_PER_RESTORE: u32 = 20;
 
 /// What to do about an upgrade in which the programs disagree.
 const UPGRADE_ADVICE: &str = "If only the upgrade fails, the new binary cannot take over from the old one. To \
@@ -361,9 +357,7 @@ impl<R: Replicated> Simulation<R> {
             let state = WatchedState { state: (self.first)(), node: RESTORED, witness: witness.clone(), invariants };
             Machine::<Watched<R>>::new(state)
         };
-        let mut random = Rng::with_seed(seed);
-        let restored =
-            restore_in_steps(new_machine, &archive.records(), last, || random.u32(..ENTRIES_PER_RESTORE) == 0);
+        let restored = archive.restore_in_steps(new_machine, last, Rng::with_seed(seed));
         restored.map_err(|error| Violation::new(Rule::EqualReplicas, format!("in a restore, {error}")))?;
         witness.check_restore(last)
     }

@@ -9,12 +9,11 @@
 //! - Damage on a minority is repaired, and loses nothing (`ailments.rs`).
 //! - Deletes commit while a disk stays full and a minority stays away (`space.rs`).
 //!
-//! `site.rs` opens the nodes, and `operator.rs` does what an operator would.
+//! `operator.rs` does what an operator would.
 
 mod ailments;
 mod locks;
-mod operator;
-mod site;
+pub(super) mod operator;
 mod space;
 mod streams;
 
@@ -23,15 +22,18 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use traitwire_kv::bugs::health::LockBug;
+use traitwire_kv::kv_raft::server::{self, NodeState};
 use traitwire_raft::bugs::health::HealthBug;
 
 use self::ailments::Ailments;
 use self::locks::Tokens;
-use self::site::Site;
+use self::streams::Beats;
 use super::history::RunHistory;
 use super::log::RunLog;
 use super::plan::StackPlan;
+use super::program::running;
 use super::run::{Outcome, begin_work, cluster_client, drain, in_virtual_time, last_client, read_all, work};
+use super::site::{Open, Site};
 use super::watchers::Watchers;
 use super::world::{FaultKind, World};
 use crate::network::{Profile, Span};
@@ -72,7 +74,8 @@ pub fn run(seed: u64, bug: Option<Bug>, with_lines: bool) -> Outcome {
     }
     let outcome = in_virtual_time(seed, async {
         let log = RunLog::new(if with_lines { Trace::readable() } else { Trace::brief() });
-        let mut run = Run { log: log.clone(), tokens: Tokens::new(log.clone()), counts: [0; 3], rpcs: 0 };
+        let tokens = Tokens::new(log.clone());
+        let mut run = Run { log: log.clone(), beats: Beats::new(log.clone()), tokens, counts: [0; 3], rpcs: 0 };
         let late = |_| Err(Violation::new(Rule::Liveness, format!("the run has not ended after {RUN_MAX:?}")));
         let result = tokio::time::timeout(RUN_MAX, run.whole(plan(seed))).await.unwrap_or_else(late);
         let ([calls, maybes, unknown], (trace, lines)) = (run.counts, log.trace());
@@ -115,6 +118,7 @@ fn plan(seed: u64) -> StackPlan {
 /// What lasts from one cluster to the one that is restored from it.
 struct Run {
     log: Arc<RunLog>,
+    beats: Arc<Beats>,
     tokens: Arc<Tokens>,
     /// See [`RunHistory::counts`].
     counts: [u64; 3],
@@ -124,7 +128,14 @@ struct Run {
 impl Run {
     async fn whole(&mut self, plan: StackPlan) -> Result<(), Violation> {
         let mut random = fastrand::Rng::with_seed(!plan.seed);
-        let (mut world, site) = World::booting(plan, self.log.clone(), |net| Site::new(net.clone(), self.log.clone()))?;
+        let beats = self.beats.clone();
+        let open: Open = Box::new(move |config, disk| {
+            let node = server::start(config)?;
+            tokio::spawn(beats.clone().follow(NodeState::new(&node), config.id, disk.clone()));
+            Ok(running(node))
+        });
+        let boot = |net: &Arc<_>| Site::new(Arc::clone(net), self.log.clone(), open);
+        let (mut world, site) = World::booting(plan, self.log.clone(), boot)?;
         let result = self.clusters(&mut world, &site, &mut random).await;
         self.rpcs = world.net.calls();
         result
@@ -134,20 +145,20 @@ impl Run {
         operator::wait_for_voters(world).await?;
         let after = Duration::from_micros(random.u64(..world.plan.busy_us));
         let backup = tokio::spawn(operator::back_up(world.net.clone(), last_client(world), after));
-        self.cluster(world, site, random).await?;
+        self.cluster(world, random).await?;
         if random.u8(..4) > 0 {
             return space::deletes_commit(world, random).await;
         }
         let backup = backup.await.map_err(|panic| Violation::new(Rule::NoPanic, panic.to_string()))?;
         operator::begin_again(world, site, random.bool().then_some(backup)).await?;
         world.plan.busy_us /= 2;
-        self.cluster(world, site, random).await
+        self.cluster(world, random).await
     }
 
     /// The life of one cluster, whose store is empty at first.
-    async fn cluster(&mut self, world: &mut World, site: &Site, random: &mut fastrand::Rng) -> Result<(), Violation> {
+    async fn cluster(&mut self, world: &mut World, random: &mut fastrand::Rng) -> Result<(), Violation> {
         let history = RunHistory::new(self.log.clone());
-        let result = self.live(world, site, &history, random).await;
+        let result = self.live(world, &history, random).await;
         self.counts.iter_mut().zip(history.counts()).for_each(|(sum, count)| *sum += count);
         history.check(true).and(result)
     }
@@ -155,7 +166,6 @@ impl Run {
     async fn live(
         &self,
         world: &mut World,
-        site: &Site,
         history: &Arc<RunHistory>,
         random: &mut fastrand::Rng,
     ) -> Result<(), Violation> {
@@ -165,7 +175,7 @@ impl Run {
         for _ in 0..3 {
             working.spawn(self.tokens.clone().contend(cluster_client(world, last), work.end));
         }
-        let beating = site.beats.begin(cluster_client(world, last));
+        let beating = self.beats.begin(cluster_client(world, last));
         let mut ailments = Ailments::new(world, random.fork());
         world.begin_faults();
         while Instant::now() < work.end {

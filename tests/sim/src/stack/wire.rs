@@ -142,7 +142,7 @@ impl Net {
         self.state().calls
     }
 
-    fn served(&self, id: NodeId) -> Option<Served> {
+    pub(super) fn served(&self, id: NodeId) -> Option<Served> {
         self.state().servers.get(&id).cloned()
     }
 

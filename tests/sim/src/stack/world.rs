@@ -138,7 +138,7 @@ impl World {
         &mut self.hosts[at(id)]
     }
 
-    fn start(&mut self, id: NodeId) -> Result<(), Violation> {
+    pub(super) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let (plan, boot, net) = (self.plan.clone(), self.boot.clone(), self.net.clone());
         let host = self.host(id);
         if host.life.is_some() {

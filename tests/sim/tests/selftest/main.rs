@@ -4,6 +4,7 @@
 #[path = "../volume.rs"]
 mod volume;
 
+mod archived;
 mod bank;
 mod guard;
 mod seeds;

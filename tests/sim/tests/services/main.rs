@@ -2,7 +2,11 @@
 //! these tests run only if they are named: `cargo deep --test services`.
 #![allow(clippy::unwrap_used)]
 
+#[path = "../volume.rs"]
+mod volume;
+
 mod archive;
+mod archiver;
 mod atomic;
 mod bounds;
 mod careless;

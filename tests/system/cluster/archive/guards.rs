@@ -1,6 +1,7 @@
 //! What stops or prevents damage: a paused command, a viewer, and commands that get past a frozen node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use traitwire::http::{HeaderValue, header};
@@ -11,7 +12,10 @@ use super::Site;
 use crate::common::credentials::Credentials;
 use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program};
-use crate::common::wait::until;
+use crate::common::wait::{until, within};
+
+/// A call to a frozen node fails after 30 s. A command that waits for that succeeds too, but later than this.
+const BEFORE_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_command_is_refused_with_the_reason_until_it_is_resumed() {
@@ -45,6 +49,7 @@ async fn commands_get_past_a_frozen_node_that_is_listed_first() {
     let mut urls = site.machines.urls();
     urls.swap(0, usize::try_from(frozen - 1).unwrap());
     site.variables = vec![("JOBS_ENDPOINTS", urls.join(","))];
+    let other = (1..=3).rfind(|id| *id != frozen).unwrap();
     site.machines.process(frozen).signal("STOP").await;
     for line in [
         "state get added",
@@ -54,10 +59,12 @@ async fn commands_get_past_a_frozen_node_that_is_listed_first() {
         "member list",
         "method pause jobs.take",
         r#"call jobs.add {"task":"second"}"#,
+        &format!("member transfer {other}"),
     ] {
-        site.out(line).await;
+        within(BEFORE_TIMEOUT, line, site.out(line)).await;
     }
-    site.follow().await;
+    within(BEFORE_TIMEOUT, "the archiver", site.follow()).await;
+    within(BEFORE_TIMEOUT, "member remove", site.out(&format!("member remove {frozen}"))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 mod archiver;
 mod guards;
 mod past;
+mod proofs;
 
 use std::path::PathBuf;
 use std::process::Stdio;

@@ -1,6 +1,7 @@
 //! Checks the values of options. None admits a character that has a meaning within YAML's double quotes.
 
-use crate::cli::archive::series::{Keep, keep};
+use crate::archive::record::Keep;
+use crate::cli::archive::keep::keep;
 
 /// The longest label of a DNS name.
 const LABEL_BYTES_MAX: usize = 63;
@@ -111,7 +112,7 @@ pub(super) fn memory(text: &str) -> Result<String, &'static str> {
 /// A time that `backup --keep` takes.
 pub(super) fn kept_time(text: &str) -> Result<String, String> {
     let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric());
-    match keep(text) {
+    match keep(text).map(|typed| typed.keep) {
         Ok(Keep::Time(_)) if is_plain => Ok(text.to_owned()),
         Ok(_) | Err(_) => Err("write a time such as 7d or 36h".to_owned()),
     }

@@ -1,7 +1,37 @@
 
-// Downloads a backup. The browser holds it until it is complete, so an incomplete one never becomes a file.
+// Shows the last backup and the archives, and downloads a backup.
+// The browser holds it until it is complete, so an incomplete one never becomes a file.
 
 const BACKUP_BYTES_MAX = 2 ** 30;
+/** An archiver reports every 5 s, so one that is further behind has a fault. */
+const ARCHIVE_LAG_S_MAX = 60;
+
+/**
+ * @typedef {{ name: string, revision: ?number, lag_s: number, is_stopped: boolean, problem: ?string }} ArchiveStatus
+ * @typedef {{ backup_age_s: ?number, archives: ArchiveStatus[] }} BackupStatus
+ */
+
+/** @param {number} seconds @returns {string} The time in its largest unit. */
+function roughly(seconds) {
+  const [unit, length] = [["day", 86400], ["hour", 3600], ["minute", 60]].find(([, size]) => seconds >= size) ?? ["second", 1];
+  return counted(Math.floor(seconds / length), unit);
+}
+
+/** @param {ArchiveStatus} archive @returns {string} */
+function describeArchive({ name, revision, lag_s: lag, is_stopped: isStopped, problem }) {
+  const reach = revision === null ? "has never had all calls" : `has all calls up to ${roughly(lag)} ago`;
+  const stopped = isStopped ? ", when its archiver was stopped" : "";
+  return `The archive ${name} ${reach}${stopped}${problem ? `: ${escapeHidden(problem)}` : ""}.`;
+}
+
+/** @param {BackupStatus | undefined} status What the chosen node was told. A node of an earlier release has none. */
+function showBackups(status) {
+  if (!status) return announce($("#backups"), "quiet", "");
+  const { backup_age_s: age, archives } = status;
+  const backup = age === null ? "This node knows of no backup since its start." : `The last backup was taken ${roughly(age)} ago.`;
+  const isBehind = archives.some((archive) => !archive.is_stopped && archive.lag_s > ARCHIVE_LAG_S_MAX);
+  announce($("#backups"), isBehind ? "quiet bad" : "quiet", [backup, ...archives.map(describeArchive)].join(" "));
+}
 
 function fromBase64(text) {
   const letters = atob(text);

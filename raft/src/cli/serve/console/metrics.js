@@ -147,8 +147,9 @@ function showNode() {
 async function showSpace() {
   const id = chosenId();
   if (cluster === null || id === 0) return;
-  const { space, versions, message = "" } = await call("rsm.overview", { id }).catch((error) => error);
+  const { space, versions, backups, message = "" } = await call("rsm.overview", { id }).catch((error) => error);
   if (id !== chosenId()) return;
+  showBackups(backups);
   const { state_bytes: state, quota_bytes: quota, disk_free_bytes: free, tables } = space ?? {};
   $("#space").textContent = !space || !versions ? message : `Release ${versions.release}.`
     + (typeof free === "number" ? ` The disk has ${size(free)} free.` : "")

@@ -13,9 +13,9 @@ use traitwire_raft::services::backup::{Backup as _, BackupStub, ReadBackupArgs};
 use traitwire_raft::services::member::{AddMemberArgs, MemberErr, MemberIdArgs, Members as _, MembersStub};
 use traitwire_raft::services::raft::NodeId;
 
-use super::site::{Site, folder, url};
 use crate::stack::host::CLUSTER;
 use crate::stack::run::{cluster_client, last_client};
+use crate::stack::site::{Site, folder, url};
 use crate::stack::wire::{End, Net};
 use crate::stack::world::World;
 use crate::violation::{Rule, Violation, ensure};
@@ -69,7 +69,7 @@ async fn read_backup(stub: BackupStub) -> RpcResult<Vec<u8>> {
 }
 
 /// Waits until all members run, and vote with the folders that they have now.
-pub(super) async fn wait_for_voters(world: &mut World) -> Result<(), Violation> {
+pub(in crate::stack) async fn wait_for_voters(world: &mut World) -> Result<(), Violation> {
     let end = Instant::now() + RECOVERY_MAX;
     loop {
         let members = world.members();

@@ -1,0 +1,68 @@
+//! Tells the nodes what the archive is proven to restore, for their metrics and for `status`.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+use traitwire::Code;
+
+use super::shared::Archiver;
+use super::stock::Stock;
+use crate::archive::coverage::Reading;
+use crate::services::backup::{ArchiveReach, ArchiveReport, Backup as _, BackupStub};
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A node of release 0.1.5 takes a report for the present, so it gets only those that are about that.
+const CURRENT_AGE_MS_MAX: u64 = 10_000;
+
+fn age_ms(time: Instant) -> u64 {
+    u64::try_from(time.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Archiver<'_> {
+    pub(super) async fn keep_reporting(&self) -> Infallible {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let report = match self.take_stock(Reading::Changed).await {
+                Ok(stock) => self.report(stock.as_ref()),
+                Err(error) => ArchiveReport { problem: Some(error.to_string()), ..self.report(None) },
+            };
+            self.send(&report).await;
+        }
+    }
+
+    pub(super) fn report(&self, stock: Option<&Stock>) -> ArchiveReport {
+        let proof = stock.and_then(Stock::proof);
+        let reach = proof.map(|(revision, mark)| ArchiveReach { revision, age_ms: age_ms(mark.asked_at) });
+        // The log counts as failing until its next file, which an idle cluster does not need.
+        let log_problem =
+            self.log_problem.borrow().clone().filter(|_| reach.is_none_or(|it| it.age_ms > CURRENT_AGE_MS_MAX));
+        ArchiveReport {
+            name: self.name.clone(),
+            reach,
+            backup_time_ms: stock.and_then(|stock| stock.base).map(|base| base.time_ms),
+            gap_age_ms: self.last_gap.get().map(age_ms),
+            fork_age_ms: self.last_fork.get().map(age_ms),
+            problem: log_problem.or_else(|| self.backup_problem.borrow().clone()),
+            is_last: false,
+        }
+    }
+
+    /// Each node gets it, so that it outlasts the restart of one. A failure is left to the next report.
+    pub(super) async fn send(&self, report: &ArchiveReport) {
+        let is_current = report.reach.is_some_and(|reach| reach.age_ms <= CURRENT_AGE_MS_MAX);
+        let send_to = async |url: String| {
+            let node = BackupStub::new(self.nodes.client(&url));
+            let sent = node.report_archive(report.clone()).await;
+            if is_current
+                && sent.is_err_and(|error| matches!(error.code(), Code::Unimplemented | Code::PermissionDenied))
+            {
+                let _ = node.confirm_log().await;
+            }
+        };
+        let urls = self.nodes.answering(self.with_followed(|followed| followed.cluster_id));
+        join_all(urls.into_iter().map(send_to)).await;
+    }
+}

@@ -1,0 +1,106 @@
+//! What the loops of an archiver share. No borrow lasts across an `await`.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, Notify};
+use tokio::time::Instant;
+
+use super::followed::Followed;
+use super::nodes::{Connector, Nodes};
+use super::trouble::Trouble;
+use crate::archive::coverage::Inventory;
+use crate::archive::error::ArchiveError;
+use crate::archive::history::Archive;
+use crate::archive::moment::HistoryId;
+use crate::archive::record::{DEFAULT_KEEP, Keep};
+use crate::archive::store::unblocked;
+
+pub struct Settings {
+    pub archive: Archive,
+    /// By default, what the archive has recorded, or else a week.
+    pub keep: Option<Keep>,
+    /// What the nodes call the archive.
+    pub name: String,
+}
+
+pub(super) struct Archiver<'a> {
+    pub(super) archive: Archive,
+    /// `None` if only a record that cannot be read would say. Nothing is pruned then.
+    pub(super) keep: Option<Keep>,
+    pub(super) name: String,
+    pub(super) nodes: Nodes<'a>,
+    /// `None` until a node has sent its log.
+    pub(super) followed: RefCell<Option<Followed>>,
+    /// The history that this archiver, or the one before, has followed last.
+    pub(super) last_history: Cell<Option<HistoryId>>,
+    pub(super) inventory: Arc<Inventory>,
+    /// Held while stock is taken, so that no file is read twice at once.
+    pub(super) stocktaking: Mutex<()>,
+    pub(super) last_gap: Cell<Option<Instant>>,
+    pub(super) last_fork: Cell<Option<Instant>>,
+    /// Why the log or a backup cannot be saved, until that has worked again.
+    pub(super) log_problem: RefCell<Option<String>>,
+    pub(super) backup_problem: RefCell<Option<String>>,
+    pub(super) backup_may_be_due: Notify,
+    pub(super) tidy_now: Notify,
+}
+
+impl<'a> Archiver<'a> {
+    pub(super) fn new(Settings { archive, keep, name }: Settings, connector: &'a dyn Connector) -> Self {
+        let record = archive.record();
+        let keep = match &record {
+            Ok(Some(record)) if keep.is_some_and(|keep| keep != record.keep) => {
+                tracing::warn!("the archive has kept {}, and now keeps {}", record.keep, keep.unwrap_or(record.keep));
+                keep
+            }
+            Ok(record) => Some(keep.or(record.map(|record| record.keep)).unwrap_or(DEFAULT_KEEP)),
+            Err(unreadable) if keep.is_none() => {
+                tracing::error!("{unreadable}. Nothing is pruned until the archiver is told what to keep");
+                None
+            }
+            Err(_) => keep,
+        };
+        let followed = record.ok().flatten().and_then(|record| record.followed);
+        Self {
+            archive,
+            keep,
+            name,
+            nodes: Nodes::new(connector),
+            followed: RefCell::new(None),
+            last_history: Cell::new(followed.map(|followed| followed.history)),
+            inventory: Arc::default(),
+            stocktaking: Mutex::new(()),
+            last_gap: Cell::new(None),
+            last_fork: Cell::new(None),
+            log_problem: RefCell::new(None),
+            backup_problem: RefCell::new(None),
+            backup_may_be_due: Notify::new(),
+            tidy_now: Notify::new(),
+        }
+    }
+
+    /// `None` until a node has sent its log.
+    pub(super) fn with_followed<T>(&self, change: impl FnOnce(&mut Followed) -> T) -> Option<T> {
+        self.followed.borrow_mut().as_mut().map(change)
+    }
+
+    /// Writes the entries that have no file yet. If that fails, the stream no longer fits them, and must be opened again.
+    pub(super) fn save_entries(&self) -> Result<(), Trouble> {
+        let saved = self.with_followed(Followed::save_entries).unwrap_or(Ok(()));
+        if saved.as_ref().is_err_and(ArchiveError::is_disk_full) {
+            self.tidy_now.notify_one();
+        }
+        Ok(saved?)
+    }
+
+    /// Runs work on the files while the other loops go on.
+    pub(super) async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Archive) -> Result<T, ArchiveError> + Send + 'static,
+    ) -> Result<T, ArchiveError> {
+        let archive = self.archive.clone();
+        let done = unblocked(&*self.archive.store, move || work(&archive)).await;
+        done.map_err(ArchiveError::reading(&self.archive.root))?
+    }
+}

@@ -1,0 +1,205 @@
+//! What an archiver has heard of the nodes, and which of them it should read.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::bugs::archive::ArchiveBug;
+use crate::services::backup::LogPosition;
+use crate::services::raft::{ClusterId, Index};
+
+/// A node lags if it lacks what the cluster had this long ago. With the wait for a file, that stays below 5 s.
+const LAG_MAX: Duration = Duration::from_millis(1_500);
+
+/// An older answer says nothing about a node, and an older mark nothing about its lag.
+const NEWS_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// A node that has failed the archiver comes after other healthy ones for this long.
+const DISTRUST_TIME: Duration = Duration::from_secs(30);
+
+/// An archiver that is further behind than this many marks proves nothing.
+const MARKS_MAX: usize = 1_024;
+
+/// A read index: the log of the cluster has all that was acknowledged before `asked_at` up to there.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mark {
+    pub(super) cluster_id: ClusterId,
+    pub(super) index: Index,
+    pub(super) asked_at: Instant,
+    pub(super) answered_at: Instant,
+}
+
+/// How well a node suits, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    /// This spares the leader.
+    Follower,
+    Leader,
+    HasFailed,
+    /// It lags, or has a problem.
+    Unready,
+    NoQuorum,
+    Silent,
+}
+
+impl Rank {
+    pub(super) fn is_fit(self) -> bool {
+        self <= Self::HasFailed
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Sources {
+    /// By URL.
+    answers: BTreeMap<String, (Instant, LogPosition)>,
+    failures: BTreeMap<String, Instant>,
+    /// In the order of their answers.
+    marks: VecDeque<Mark>,
+}
+
+impl Sources {
+    /// `None` stands for a node that has not answered.
+    pub(super) fn note_answer(&mut self, url: &str, position: Option<LogPosition>, asked_at: Instant, now: Instant) {
+        self.answers.retain(|other, (at, _)| other != url && now - *at <= NEWS_AGE_MAX);
+        let Some(position) = position else { return };
+        self.answers.insert(url.to_owned(), (now, position));
+        if let Some((cluster_id, index)) = position.cluster_id.zip(position.read_index) {
+            if self.marks.len() == MARKS_MAX {
+                self.marks.pop_front();
+            }
+            self.marks.push_back(Mark { cluster_id, index, asked_at, answered_at: now });
+        }
+    }
+
+    pub(super) fn note_failure(&mut self, url: &str, now: Instant) {
+        self.failures.retain(|_, at| now - *at < DISTRUST_TIME);
+        self.failures.insert(url.to_owned(), now);
+    }
+
+    /// Those from before a fork are of another log.
+    pub(super) fn forget_marks(&mut self) {
+        self.marks.clear();
+    }
+
+    /// The newest first.
+    pub(super) fn marks(&self, cluster_id: ClusterId) -> impl Iterator<Item = &Mark> {
+        self.marks.iter().rev().filter(move |mark| mark.cluster_id == cluster_id)
+    }
+
+    fn answer(&self, url: &str, now: Instant) -> Option<&(Instant, LogPosition)> {
+        self.answers.get(url).filter(|(at, _)| now - *at <= NEWS_AGE_MAX)
+    }
+
+    /// The cluster of a node that has just answered.
+    pub(super) fn cluster_at(&self, url: &str, now: Instant) -> Option<ClusterId> {
+        self.answer(url, now).and_then(|(_, position)| position.cluster_id)
+    }
+
+    /// Whether a node with this applied index was lagging at that time.
+    fn lags(&self, cluster_id: ClusterId, applied: Index, at: Instant) -> bool {
+        let is_due = |mark: &&Mark| (LAG_MAX..=LAG_MAX + NEWS_AGE_MAX).contains(&(at - mark.answered_at));
+        self.marks(cluster_id).find(is_due).is_some_and(|mark| mark.index > applied)
+    }
+
+    pub(super) fn rank(&self, url: &str, now: Instant) -> Rank {
+        let Some((at, position)) = self.answer(url, now) else { return Rank::Silent };
+        let Some(cluster_id) = position.cluster_id.filter(|_| position.read_index.is_some()) else {
+            return Rank::NoQuorum;
+        };
+        if !position.is_ready || self.lags(cluster_id, position.applied, *at) {
+            Rank::Unready
+        } else if self.failures.get(url).is_some_and(|at| now - *at < DISTRUST_TIME) {
+            Rank::HasFailed
+        } else if position.is_leader {
+            Rank::Leader
+        } else {
+            Rank::Follower
+        }
+    }
+
+    /// Whether the archiver may go from its cluster to the one at this URL. That must serve, and its own must not.
+    pub(super) fn may_replace(&self, followed: ClusterId, url: &str, now: Instant) -> bool {
+        let serves = |url: &str| self.rank(url, now) < Rank::NoQuorum;
+        let own_serves =
+            self.answers.keys().any(|other| self.cluster_at(other, now) == Some(followed) && serves(other));
+        serves(url) && !own_serves
+    }
+
+    /// Why the archiver should leave the node whose stream says that it has come this far. It stays unless some node is
+    /// fit. Behind a load balancer, that may answer at the same URL.
+    pub(super) fn reason_to_leave(
+        &self,
+        url: &str,
+        cluster_id: ClusterId,
+        applied: Index,
+        now: Instant,
+    ) -> Option<&'static str> {
+        let reason = match self.rank(url, now) {
+            _ if ArchiveBug::StaysWithLaggard.is_seeded() => return None,
+            _ if self.lags(cluster_id, applied, now) => "it lags behind its cluster",
+            Rank::Follower | Rank::Leader | Rank::HasFailed => return None,
+            Rank::Unready => "it is not ready",
+            Rank::NoQuorum => "it reaches no quorum",
+            Rank::Silent => "it does not answer",
+        };
+        let is_better =
+            |other: &String| self.rank(other, now).is_fit() && self.cluster_at(other, now) == Some(cluster_id);
+        if self.answers.keys().any(is_better) { Some(reason) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLUSTER: ClusterId = ClusterId(1);
+    const HEALTHY: LogPosition =
+        LogPosition { cluster_id: Some(CLUSTER), applied: 50, read_index: Some(50), is_leader: false, is_ready: true };
+
+    /// Two seconds ago, the cluster had come to revision 40.
+    fn heard(answers: &[(&str, LogPosition)]) -> (Sources, Instant) {
+        let earlier = Instant::now();
+        let now = earlier + Duration::from_secs(2);
+        let mut sources = Sources::default();
+        sources.note_answer(answers[0].0, Some(LogPosition { read_index: Some(40), ..HEALTHY }), earlier, earlier);
+        for (url, position) in answers {
+            sources.note_answer(url, Some(*position), now, now);
+        }
+        (sources, now)
+    }
+
+    #[test]
+    fn a_node_that_lags_or_has_failed_comes_after_the_leader() {
+        let (mut sources, now) = heard(&[
+            ("follower", LogPosition { applied: 40, ..HEALTHY }),
+            ("leader", LogPosition { is_leader: true, ..HEALTHY }),
+            ("failed", HEALTHY),
+            ("lagging", LogPosition { applied: 39, ..HEALTHY }),
+            ("unready", LogPosition { is_ready: false, ..HEALTHY }),
+            ("cut off", LogPosition { read_index: None, ..HEALTHY }),
+        ]);
+        sources.note_failure("failed", now);
+        let urls = ["follower", "leader", "failed", "lagging", "unready", "cut off", "dead"];
+        use Rank::{Follower, HasFailed, Leader, NoQuorum, Silent, Unready};
+        let expected = [Follower, Leader, HasFailed, Unready, Unready, NoQuorum, Silent];
+        assert_eq!(urls.map(|url| sources.rank(url, now)), expected);
+        assert_eq!(sources.rank("follower", now + 2 * NEWS_AGE_MAX), Silent);
+    }
+
+    #[test]
+    fn the_archiver_leaves_a_node_only_for_a_fit_one_of_its_cluster() {
+        let unready = LogPosition { is_ready: false, ..HEALTHY };
+        let foreign = LogPosition { cluster_id: Some(ClusterId(2)), ..HEALTHY };
+        for (case, answers, applied, leaves) in [
+            ("all is well", &[("source", HEALTHY), ("other", HEALTHY)][..], 40, false),
+            ("a load balancer hides the lag", &[("source", HEALTHY)], 39, true),
+            ("the source is unready", &[("source", unready), ("other", HEALTHY)], 50, true),
+            ("all are", &[("source", unready), ("other", unready)], 39, false),
+            ("the other is of another cluster", &[("source", unready), ("other", foreign)], 50, false),
+        ] {
+            let (sources, now) = heard(answers);
+            assert_eq!(sources.reason_to_leave("source", CLUSTER, applied, now).is_some(), leaves, "{case}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Ends an archiver. An operator who is about to restore relies on its exit code, so that must be proven.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::followed::Run;
+use super::shared::Archiver;
+use super::sources::Mark;
+use super::trouble::{Lack, Trouble};
+use crate::archive::coverage::Reading;
+use crate::archive::record::Followed;
+use crate::bugs::archive::ArchiveBug;
+use crate::services::backup::{ArchiveReach, ArchiveReport};
+
+/// How long the last calls may take to arrive, and then a backup if the files need one.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How long the check of the last calls is waited for. A restore can do without it, but then warns.
+const CHECK_WAIT_MAX: Duration = Duration::from_secs(3);
+
+const PAUSE: Duration = Duration::from_millis(100);
+
+impl Archiver<'_> {
+    /// Waits for a signal, and then until the calls up to then can be restored.
+    pub(super) async fn stop_after(&self, mut signal: impl AsyncFnMut()) -> Result<(), Trouble> {
+        signal().await;
+        let proven = tokio::select! {
+            biased;
+            () = signal() => Err(Trouble::Unproven(Lack::Time)),
+            proven = self.prove_last_calls() => proven,
+        };
+        // What has come since the signal is saved too.
+        let saved = self.save_entries();
+        proven.map_err(|trouble| saved.err().unwrap_or(trouble))
+    }
+
+    async fn prove_last_calls(&self) -> Result<(), Trouble> {
+        let saved = timeout(WAIT_MAX, self.save_calls_up_to(Instant::now())).await;
+        let (run, mark) = saved.map_err(|_| Trouble::Unproven(Lack::LastEntries))??;
+        self.await_check().await;
+        self.save_entries()?;
+
+        let mut reading = Reading::Again;
+        let mut end = None;
+        loop {
+            let stock = self.take_stock(reading).await?.filter(|stock| stock.run == run);
+            let stock = stock.ok_or(Trouble::Unproven(Lack::LastEntries))?;
+            if let Ok(base) = stock.sound_base() {
+                // The calls are safe even if this fails.
+                if let Err(error) = self.record(Some(Followed { history: run.history, revision: base.reach })) {
+                    tracing::warn!("{error}");
+                }
+                let reach = ArchiveReach { revision: base.reach, age_ms: mark.asked_at.elapsed().as_millis() as u64 };
+                self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
+                tracing::info!("the archive restores all calls up to revision {}", base.reach);
+                return Ok(());
+            }
+            if Instant::now() >= *end.get_or_insert(Instant::now() + WAIT_MAX) {
+                return Err(Trouble::Unproven(Lack::Files));
+            }
+            self.backup_may_be_due.notify_one();
+            reading = Reading::Changed;
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Saves entries until the files have reached a read index from after this time.
+    async fn save_calls_up_to(&self, time: Instant) -> Result<(Run, Mark), Trouble> {
+        loop {
+            self.nodes.ask_now.notify_one();
+            sleep(PAUSE).await;
+            // The stream reports a failure, and opens again.
+            let _ = self.save_entries();
+            let reached =
+                self.with_followed(|followed| (followed.run, followed.reached_mark(&self.nodes.sources.borrow())));
+            if let Some((run, Some(mark))) = reached
+                && (mark.asked_at >= time || ArchiveBug::StopTrustsSource.is_seeded())
+            {
+                return Ok((run, mark));
+            }
+        }
+    }
+
+    async fn await_check(&self) {
+        let Some(call) = self.with_followed(|followed| followed.unsaved.unchecked_call()).flatten() else { return };
+        let end = Instant::now() + CHECK_WAIT_MAX;
+        while Instant::now() < end && self.with_followed(|followed| followed.unsaved.is_checked(call)) == Some(false) {
+            sleep(PAUSE).await;
+        }
+    }
+}

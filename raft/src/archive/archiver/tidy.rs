@@ -1,0 +1,132 @@
+//! The chores of an archiver: it prunes, merges, reads its files again, and keeps its record.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::shared::Archiver;
+use crate::archive::coverage::Reading;
+use crate::archive::error::ArchiveError;
+use crate::archive::merge::COPY_TIME_MAX;
+use crate::archive::moment::HistoryId;
+use crate::archive::record::{Followed, Record};
+use crate::services::raft::Index;
+
+/// The time between two rounds. A backup, another history or a full disk shortens it to the second.
+const ROUND_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// Reading the files again takes at most one part in so many of the time.
+const READING_PART: u32 = 100;
+
+/// How far the files had come in earlier rounds.
+#[derive(Default)]
+struct Reached(VecDeque<(Instant, HistoryId, Index)>);
+
+impl Reached {
+    /// A revision that even a slow copy has, whose record is newer than its list of files. 0 if none is known.
+    fn long_ago(&mut self, history: HistoryId, saved: Index, now: Instant) -> Index {
+        self.0.retain(|(_, own, _)| *own == history);
+        if self.0.back().is_none_or(|(at, ..)| now - *at >= ROUND_INTERVAL / 2) {
+            self.0.push_back((now, history, saved));
+        }
+        let mut revision = 0;
+        while let Some((_, _, saved)) = self.0.front().filter(|(at, ..)| now - *at >= COPY_TIME_MAX) {
+            revision = *saved;
+            self.0.pop_front();
+        }
+        revision
+    }
+}
+
+impl Archiver<'_> {
+    pub(super) async fn keep_tidy(&self) -> Infallible {
+        let mut reached = Reached::default();
+        let mut read_at = Instant::now() + ROUND_INTERVAL;
+        loop {
+            // Pruning comes first, since the rest may need its room.
+            let pruned = self.prune().await;
+            let recorded = self.keep_record(&mut reached).await;
+            let merged = self.merge().await;
+            if let Err(error) = pruned.and(recorded).and(merged) {
+                tracing::warn!("{error}");
+            }
+            let began = Instant::now();
+            if began >= read_at {
+                // The other loops find the new verdicts in the inventory.
+                let _ = self.take_stock(Reading::Again).await;
+                read_at = began + ROUND_INTERVAL.max(began.elapsed() * READING_PART);
+            }
+            sleep(ROUND_INTERVAL_MIN).await;
+            let _ = timeout(ROUND_INTERVAL, self.tidy_now.notified()).await;
+        }
+    }
+
+    async fn prune(&self) -> Result<(), ArchiveError> {
+        let keeps = Vec::from_iter(self.keep);
+        let current = self.last_history.get();
+        let inventory = self.inventory.clone();
+        let prune = self.with_files(move |archive| {
+            archive.remove_abandoned()?;
+            inventory.forget_deleted_files(&*archive.store);
+            archive.prune(&keeps, current, None)
+        });
+        let pruned = prune.await?;
+        for path in &pruned.backups {
+            tracing::info!("deleted {}, with the log up to the next backup", path.display());
+        }
+        for path in &pruned.spared {
+            tracing::info!("{} stays, as the last backup of another history", path.display());
+        }
+        Ok(())
+    }
+
+    async fn merge(&self) -> Result<(), ArchiveError> {
+        self.with_files(|archive| archive.histories()?.iter().try_for_each(|history| history.merge())).await
+    }
+
+    async fn keep_record(&self, reached: &mut Reached) -> Result<(), ArchiveError> {
+        let stock = self.take_stock(Reading::Changed).await?;
+        let followed = stock.map(|stock| {
+            let reach = stock.base.map_or(0, |base| base.reach);
+            Followed {
+                history: stock.run.history,
+                revision: reached.long_ago(stock.run.history, reach, Instant::now()),
+            }
+        });
+        self.record(followed)
+    }
+
+    /// Writes the record, unless it says all this already.
+    pub(super) fn record(&self, followed: Option<Followed>) -> Result<(), ArchiveError> {
+        let Some(keep) = self.keep else { return Ok(()) };
+        let old = self.archive.record().ok().flatten();
+        let followed = match (old.and_then(|old| old.followed), followed) {
+            (Some(old), Some(new)) if old.history == new.history && old.revision > new.revision => Some(old),
+            (old, new) => new.or(old),
+        };
+        let record = Record::new(keep, followed);
+        if old == Some(record) {
+            return Ok(());
+        }
+        record.write(&*self.archive.store, &self.archive.root).map_err(ArchiveError::writing(&self.archive.root))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_lags_behind_the_files_by_the_time_of_a_copy() {
+        let history = HistoryId { cluster_id: None, fork: 0 };
+        let start = Instant::now();
+        let mut reached = Reached::default();
+        let recorded =
+            [1, 2, 3, 4, 5].map(|round| reached.long_ago(history, round.into(), start + ROUND_INTERVAL * round));
+        assert_eq!(recorded, [0, 0, 0, 1, 2]);
+        assert_eq!(reached.long_ago(HistoryId { fork: 1, ..history }, 6, start + ROUND_INTERVAL * 6), 0);
+    }
+}

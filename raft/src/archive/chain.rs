@@ -1,0 +1,210 @@
+//! Whether the log of a node continues a history.
+//!
+//! Terms repeat once a cluster has gone back to an earlier copy of its disks. So a reader asks for its own last entries
+//! again, and compares them. That needs nothing of the node, and so works with those of release 0.1.5.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use traitwire::{Code, RpcClient, RpcError, RpcResult};
+
+use super::batches::{Batch, Batches};
+use super::history::History;
+use crate::backup::records::write_record;
+use crate::bugs::archive::ArchiveBug;
+use crate::services::backup::{Backup as _, BackupStub, LogPosition, ReadLogArgs};
+use crate::services::raft::{ClusterId, Entry, Index};
+use crate::services::rsm::{NodeRole, OverviewReply, RsmStub};
+use crate::services::state::{StateReader as _, StateReaderStub};
+
+/// How many entries are compared. One alone may be equal by chance, as the first entry of a term is.
+const TAIL_ENTRIES: u64 = 16;
+
+/// How many of the last files are tried. The entries of a damaged one are fetched again.
+const TAIL_FILES_MAX: usize = 8;
+
+/// How long a node may take to say where it is.
+const POSITION_TIME: Duration = Duration::from_secs(5);
+
+/// The end of a history.
+#[derive(Default)]
+pub(super) struct Tail {
+    /// The revision after which the log goes on. `None` if it may begin anywhere.
+    last: Option<Index>,
+    /// Those of the entries up to there.
+    checksums: Vec<u32>,
+    has_log: bool,
+    /// See [`History::end`].
+    end: Index,
+}
+
+/// What a stream has to do with a history.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Link {
+    /// The node has the same last entries.
+    Compared,
+    /// It has none of them any more, or the history has more than its log. Only a new backup vouches for the rest.
+    Uncompared,
+    /// The node has dropped the entries after this one too.
+    Gap { after: Index },
+}
+
+/// The entries of a node after a history.
+pub(super) struct Chain {
+    pub(super) link: Link,
+    /// The entry before the first one that comes.
+    pub(super) after: Index,
+    /// How far the node had come when it was asked.
+    pub(super) applied: Index,
+    batches: Batches,
+    /// The rest of the batch that ended the comparison.
+    begun: Option<Batch>,
+}
+
+pub(super) enum Opened {
+    Chain(Box<Chain>),
+    /// A quorum has confirmed a log that lacks entries of the history.
+    Fork,
+}
+
+fn checksum(entry: &Entry) -> u32 {
+    let mut record = Vec::new();
+    write_record(entry, &mut record);
+    crc32fast::hash(&record)
+}
+
+impl History {
+    pub(super) fn tail(&self) -> Tail {
+        let end = self.end();
+        let mut files = self.log_files.clone();
+        files.sort_unstable_by_key(|file| file.last);
+        for file in files.iter().rev().take(TAIL_FILES_MAX) {
+            // The files before it may be damaged or gone.
+            for after in [file.last.saturating_sub(TAIL_ENTRIES), file.first - 1] {
+                let count = (file.last - after).min(TAIL_ENTRIES);
+                let entries = self.entries_after(file.last - count).take(count as usize);
+                let checksums: Vec<_> = entries.map(|(_, entry)| checksum(&entry)).collect();
+                if checksums.len() as u64 == count {
+                    return Tail { last: Some(file.last), checksums, has_log: true, end };
+                }
+            }
+        }
+        let newest_backup = self.backups.last().map(|backup| backup.revision());
+        Tail { last: newest_backup, checksums: Vec::new(), has_log: false, end }
+    }
+}
+
+impl Tail {
+    /// The link to a stream whose first entry follows `after`, provided that the entries of both are equal.
+    fn link(&self, after: Index) -> Link {
+        match self.last {
+            Some(last) if after > last && self.has_log => Link::Gap { after: last },
+            Some(last) if after < last && last == self.end => Link::Compared,
+            Some(_) | None => Link::Uncompared,
+        }
+    }
+
+    /// Whether the tail has this entry, or none with its index.
+    fn agrees_with(&self, index: Index, entry: &Entry) -> bool {
+        let from_end = self.last.and_then(|last| last.checked_sub(index));
+        let own = from_end.and_then(|from_end| self.checksums.iter().nth_back(usize::try_from(from_end).ok()?));
+        own.is_none_or(|own| *own == checksum(entry)) || ArchiveBug::TailIsNotCompared.is_seeded()
+    }
+
+    /// Opens the log of a node of this cluster, which has applied at least the entries up to `applied`.
+    ///
+    /// # Errors
+    /// If the node fails or is behind the history. Also if it has another log, but no quorum.
+    pub(super) async fn open(&self, client: &RpcClient, cluster_id: ClusterId, applied: Index) -> RpcResult<Opened> {
+        // An empty history begins with one old entry, so that it has a tail at once.
+        let last = self.last.unwrap_or(applied.saturating_sub(1));
+        let args = ReadLogArgs { after: last - self.checksums.len() as u64, follow: true };
+        let (mut batches, first) = Batches::open(client, args).await?;
+        if first.cluster_id != Some(cluster_id) {
+            return Err(RpcError::unavailable("the node is of another cluster"));
+        }
+        if first.applied < self.end {
+            let read_index = confirmed_index(client, cluster_id).await?;
+            let behind = || RpcError::unavailable("the node is behind the archive");
+            return if read_index < self.end { Ok(Opened::Fork) } else { Err(behind()) };
+        }
+        let mut compared = first.after;
+        let mut begun = None;
+        while compared < last {
+            let batch = batches.next().await?.filter(|batch| batch.after == compared);
+            let mut batch = batch.ok_or_else(|| RpcError::unavailable("the node has dropped entries meanwhile"))?;
+            if !batch.entries()?.iter().all(|(index, entry)| self.agrees_with(*index, entry)) {
+                return confirmed_index(client, cluster_id).await.map(|_| Opened::Fork);
+            }
+            compared = batch.last.min(last);
+            batch.drop_up_to(compared);
+            begun = Some(batch);
+        }
+        let chain = Chain { link: self.link(first.after), after: compared, applied: first.applied, batches, begun };
+        Ok(Opened::Chain(Box::new(chain)))
+    }
+}
+
+impl Chain {
+    pub(super) async fn next(&mut self) -> RpcResult<Batch> {
+        if let Some(batch) = self.begun.take() {
+            return Ok(batch);
+        }
+        self.batches.next().await?.ok_or_else(|| RpcError::unavailable("it has stopped"))
+    }
+}
+
+/// An index that a quorum of this cluster has confirmed to the node just now.
+async fn confirmed_index(client: &RpcClient, cluster_id: ClusterId) -> RpcResult<Index> {
+    let position = position(client).await?;
+    let read_index = position.read_index.filter(|_| position.cluster_id == Some(cluster_id));
+    read_index.ok_or_else(|| RpcError::unavailable("the node lacks entries of the archive, and has no quorum"))
+}
+
+/// Asks a node how far it has come, and how far its cluster has.
+pub(super) async fn position(client: &RpcClient) -> RpcResult<LogPosition> {
+    let ask = async {
+        match BackupStub::new(client.clone()).position().await {
+            // A node of release 0.1.5 lets no viewer call a method that it does not know.
+            Err(error) if matches!(error.code(), Code::Unimplemented | Code::PermissionDenied) => {
+                position_of_earlier_release(client).await
+            }
+            answer => answer,
+        }
+    };
+    let late = |_| Err(RpcError::deadline_exceeded(format!("the node has not answered in {POSITION_TIME:?}")));
+    timeout(POSITION_TIME, ask).await.unwrap_or_else(late)
+}
+
+/// Any such node answers a read of its state only once it has applied a read index.
+async fn position_of_earlier_release(client: &RpcClient) -> RpcResult<LogPosition> {
+    let read = StateReaderStub::new(client.clone()).tables().await;
+    let OverviewReply { status, is_ready, .. } = OverviewReply::fetch(&RsmStub::new(client.clone()), None).await?;
+    Ok(LogPosition {
+        cluster_id: status.cluster_id,
+        applied: status.applied_index,
+        read_index: read.ok().map(|tables| tables.revision),
+        is_leader: status.role == NodeRole::Leader,
+        is_ready: is_ready.unwrap_or(true),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stream_that_repeats_the_end_of_a_history_is_compared() {
+        use Link::{Compared, Gap, Uncompared};
+        for (case, last, has_log, end, after, expected) in [
+            ("the node has the last entry", Some(20), true, 20, 19, Compared),
+            ("it has only the next one", Some(20), true, 20, 20, Uncompared),
+            ("it lacks that too", Some(20), true, 20, 21, Gap { after: 20 }),
+            ("a backup comes after the log", Some(20), true, 25, 4, Uncompared),
+            ("a series", Some(20), false, 20, 90, Uncompared),
+            ("no files", None, false, 0, 90, Uncompared),
+        ] {
+            assert_eq!(Tail { last, checksums: Vec::new(), has_log, end }.link(after), expected, "{case}");
+        }
+    }
+}

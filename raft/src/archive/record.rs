@@ -1,0 +1,115 @@
+//! `archive.json`, in which an archiver tells other commands what it keeps and whom it follows.
+
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::{Flaw, Unreadable};
+use super::moment::HistoryId;
+use super::store::Store;
+use crate::publish::IfExists;
+use crate::services::raft::Index;
+use crate::storage::format;
+
+const NAME: &str = "archive.json";
+const FORMAT: u32 = 1;
+const BYTES_MAX: u64 = 4 << 10;
+
+/// What an archiver keeps unless it is told otherwise, now and in release 0.1.5.
+pub(crate) const DEFAULT_KEEP: Keep = Keep::Time(Duration::from_secs(7 * 24 * 60 * 60));
+
+/// The retention of a series or an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Keep {
+    #[serde(rename = "backups")]
+    Count(NonZeroUsize),
+    #[serde(rename = "time")]
+    Time(Duration),
+}
+
+impl fmt::Display for Keep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Count(count) => write!(f, "its last {count} backups"),
+            Self::Time(time) => write!(f, "its last {}", humantime::format_duration(*time)),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    format: u32,
+    pub(super) keep: Keep,
+    pub(super) followed: Option<Followed>,
+}
+
+/// The history that the archiver has followed last.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Followed {
+    pub(super) history: HistoryId,
+    /// Its files have reached this revision, so some are missing if they end earlier.
+    pub(super) revision: Index,
+}
+
+impl Record {
+    pub(super) fn new(keep: Keep, followed: Option<Followed>) -> Self {
+        Self { format: FORMAT, keep, followed }
+    }
+
+    /// `None` for a plain series, and for an archive of release 0.1.5.
+    pub(super) fn read(store: &dyn Store, directory: &Path) -> Result<Option<Self>, Unreadable> {
+        let path = directory.join(NAME);
+        let mut json = Vec::new();
+        let read = store.open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut json));
+        match read.map_err(|error| Unreadable::from_io(&path, &error)) {
+            Ok(_) => {}
+            Err(Unreadable { flaw: Flaw::Gone, .. }) => return Ok(None),
+            Err(unreadable) => return Err(unreadable),
+        }
+        format::read(&json, FORMAT).map(Some).map_err(|error| Unreadable::damaged(&path, format_args!("it {error}")))
+    }
+
+    pub(super) fn write(&self, store: &dyn Store, directory: &Path) -> io::Result<()> {
+        let mut file = store.create(directory)?;
+        file.write_all(format!("{}\n", serde_json::to_string(self)?).as_bytes())?;
+        file.publish(&directory.join(NAME), IfExists::Replace)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+    use crate::archive::memory::MemoryStore;
+    use crate::services::raft::ClusterId;
+
+    #[test]
+    fn format_1_keeps_its_names_and_a_newer_one_is_refused_by_its_number() {
+        let store = MemoryStore::new(|| UNIX_EPOCH);
+        let directory = Path::new("archive");
+        let path = directory.join(NAME);
+        assert_eq!(Record::read(&store, directory), Ok(None));
+        let followed = Followed { history: HistoryId { cluster_id: Some(ClusterId(7)), fork: 1 }, revision: 9 };
+        let history = format!(r#"{{"cluster_id":"{}","fork":1}}"#, ClusterId(7));
+        for (record, stored) in [
+            (Record::new(Keep::Count(NonZeroUsize::MIN), None), r#""keep":{"backups":1},"followed":null"#.to_owned()),
+            (
+                Record::new(DEFAULT_KEEP, Some(followed)),
+                format!(
+                    r#""keep":{{"time":{{"secs":604800,"nanos":0}}}},"followed":{{"history":{history},"revision":9}}"#
+                ),
+            ),
+        ] {
+            record.write(&store, directory).unwrap();
+            assert_eq!(String::from_utf8(store.read(&path).unwrap()).unwrap(), format!("{{\"format\":1,{stored}}}\n"));
+            assert_eq!(Record::read(&store, directory), Ok(Some(record)));
+        }
+        store.write(&path, br#"{"format":2}"#.to_vec());
+        assert!(Record::read(&store, directory).unwrap_err().to_string().contains("has format 2"));
+    }
+}

@@ -1,0 +1,94 @@
+//! Tries a binary on all that a history has, and holds each backup against the log before it.
+
+use super::backup_file::BackupFile;
+use super::error::ArchiveError;
+use super::history::History;
+use super::moment::Point;
+use super::progress::Progress;
+use super::restore::{blame_binary, load_file};
+use super::route::Route;
+use crate::rsm::playback::{Mode, Playback};
+use crate::services::raft::Index;
+
+/// What was found equal.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Replayed {
+    pub calls: u64,
+    /// Those that have compared replies.
+    pub checks: u64,
+    pub backups: u64,
+}
+
+impl History {
+    /// The revision from which the log must be read, to see all calls from a point on.
+    pub(super) fn start_for(&self, since: Option<Point>) -> Index {
+        match since {
+            None => 0,
+            Some(Point::Revision(since)) => {
+                self.backups.iter().map(BackupFile::revision).rfind(|backup| *backup < since).unwrap_or(0)
+            }
+            Some(Point::Date(since_ms)) => self.start_for_date(since_ms),
+        }
+    }
+
+    /// Plays each segment from its own backup, and leaves the playback in the last state.
+    pub(crate) fn replay(
+        &self,
+        since: Option<Point>,
+        playback: &mut Playback,
+        progress: &dyn Progress,
+    ) -> Result<Replayed, ArchiveError> {
+        let start = self.start_for(since);
+        let mut segments = self.segments();
+        segments.retain(|segment| segment.after >= start && self.backup_at(segment.after).is_some());
+        let mut replayed = Replayed::default();
+        let mut played_up_to = None;
+        for (place, segment) in segments.iter().enumerate() {
+            let Some(base) = self.backup_at(segment.after) else { continue };
+            let follows_log = played_up_to == Some(segment.after);
+            let is_newest = place + 1 == segments.len();
+            if segment.last == segment.after && !follows_log && !is_newest {
+                continue;
+            }
+            let by_log = if follows_log { Some(playback.fingerprint()) } else { None };
+            load_file(playback, base, progress)?;
+            if let Some(field) = by_log.as_ref().and_then(|by_log| playback.difference_from(by_log)) {
+                return Err(ArchiveError::BackupDiffers { backup: base.path.clone(), field });
+            }
+            replayed.backups += u64::from(follows_log);
+            let survey = self.survey(segment.after, base.dates(), segment.last);
+            if let Some(obstacle) = survey.obstacle {
+                return Err(obstacle.into());
+            }
+            let route = Route { base: base.clone(), wanted: None, survey, warnings: Vec::new() };
+            replayed.calls += self.play_segment(&route, playback, progress)?;
+            replayed.checks += playback.comparisons().check_count;
+            played_up_to = Some(playback.revision());
+        }
+        Ok(replayed)
+    }
+
+    /// Returns the number of calls. It ends before one that may have panicked on the nodes too.
+    fn play_segment(
+        &self,
+        route: &Route,
+        playback: &mut Playback,
+        progress: &dyn Progress,
+    ) -> Result<u64, ArchiveError> {
+        let mut last = route.target().revision;
+        loop {
+            let mut steps = self.steps(&route.survey, progress);
+            let mut calls = 0;
+            let error = loop {
+                let Some((step, _)) = steps.next_up_to(last)? else { return Ok(calls) };
+                match playback.apply(step, Mode::Compare) {
+                    Ok(played) => calls += u64::from(played.is_some()),
+                    Err(error) => break ArchiveError::Playback(error),
+                }
+            };
+            let Some(panic) = route.undecided_panic(&error) else { return Err(blame_binary(error, playback)) };
+            last = panic - 1;
+            load_file(playback, &route.base, progress)?;
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Runs a history again, without some calls or by the rules of a newer version.
+
+use std::collections::BTreeMap;
+
+use super::error::ArchiveError;
+use super::history::History;
+use super::lines::CallLine;
+use super::moment::{Moment, Point};
+use super::progress::{Progress, Unwatched};
+use super::restore::{Past, load_file};
+use super::route::Route;
+use crate::rsm::playback::Playback;
+use crate::rsm::rerun::Rerun;
+use crate::services::raft::Index;
+
+/// How a rerun departs from history.
+#[derive(Clone, Default)]
+pub(crate) struct Departures {
+    /// The revisions to leave out, each with its date if the operator's list has one.
+    pub(crate) skipped: BTreeMap<Index, Option<u64>>,
+    pub(crate) upgrade_at: Option<Index>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RerunError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error("revision {revision} comes after {target}, where the rerun ends")]
+    AfterTarget { revision: Index, target: Moment },
+    #[error("cannot run again from revision {0}: the archive has no intact backup before it")]
+    NoBase(Index),
+    #[error("cannot run again from revision {first}: the log leads only to {reached} ({obstacle})")]
+    Gap { first: Index, reached: Moment, obstacle: String },
+    #[error("revision {0} is not a call")]
+    NoCall(Index),
+    /// All clusters count from the same revisions, so only its date shows that a list is of another one.
+    #[error("revision {revision} has the date {own}, and not {listed}")]
+    OtherDate { revision: Index, own: Point, listed: Point },
+}
+
+/// The result of a rerun.
+pub(crate) struct NewHistory {
+    pub(crate) past: Past,
+    /// How this binary has failed to repeat the original history. The list of changes is incomplete then.
+    pub(crate) doubt: Option<String>,
+}
+
+impl Departures {
+    fn revisions(&self) -> impl Iterator<Item = Index> {
+        self.skipped.keys().copied().chain(self.upgrade_at)
+    }
+
+    /// Fails if the list skips this revision, and means another call.
+    fn check(&self, revision: Index, is_call: bool, date_ms: Option<u64>) -> Result<(), RerunError> {
+        let Some(listed_ms) = self.skipped.get(&revision) else { return Ok(()) };
+        if !is_call {
+            return Err(RerunError::NoCall(revision));
+        }
+        match listed_ms.zip(date_ms) {
+            Some((listed, own)) if listed != own => {
+                Err(RerunError::OtherDate { revision, own: Point::Date(own), listed: Point::Date(listed) })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+impl History {
+    /// A rerun begins at the last backup before it departs from history, or else as early as the log allows.
+    pub(crate) fn route_for_rerun(
+        &self,
+        until: Option<Point>,
+        departures: &Departures,
+        progress: &dyn Progress,
+    ) -> Result<Route, RerunError> {
+        let plain = self.route(until, progress)?;
+        let target = plain.target();
+        if let Some(revision) = departures.revisions().find(|revision| *revision > target.revision) {
+            return Err(RerunError::AfterTarget { revision, target });
+        }
+        let Some(first) = departures.revisions().min() else {
+            let earlier = self.backups.iter().filter(|backup| backup.revision() < plain.base.revision());
+            for base in earlier.filter(|backup| backup.check(&Unwatched).is_ok()) {
+                let survey = self.survey(base.revision(), base.dates(), target.revision);
+                if survey.obstacle.is_none() {
+                    return Ok(Route { base: base.clone(), survey, ..plain });
+                }
+            }
+            return Ok(plain);
+        };
+        let base = self.backups.iter().rfind(|backup| backup.revision() < first && backup.check(&Unwatched).is_ok());
+        let base = base.ok_or(RerunError::NoBase(first))?;
+        let survey = self.survey(base.revision(), base.dates(), target.revision);
+        if let Some(obstacle) = &survey.obstacle {
+            return Err(RerunError::Gap { first, reached: survey.reached, obstacle: obstacle.to_string() });
+        }
+        Ok(Route { base: base.clone(), survey, ..plain })
+    }
+
+    /// Follows a route, and passes each call that goes differently to `report`.
+    pub(crate) fn rerun<E: From<RerunError> + From<ArchiveError>>(
+        &self,
+        route: &Route,
+        departures: &Departures,
+        [mut original, mut new]: [Playback; 2],
+        progress: &dyn Progress,
+        mut report: impl FnMut(CallLine) -> Result<(), E>,
+    ) -> Result<NewHistory, E> {
+        load_file(&mut original, &route.base, progress)?;
+        load_file(&mut new, &route.base, progress)?;
+        let mut rerun = Rerun::new(original, new, departures.skipped.keys().copied().collect(), departures.upgrade_at);
+        let mut steps = self.steps(&route.survey, progress);
+        while let Some((step, date_ms)) = steps.next_up_to(route.target().revision).map_err(ArchiveError::from)? {
+            let compared = rerun.apply(step).map_err(ArchiveError::from)?;
+            departures.check(step.index, compared.before.is_some(), date_ms)?;
+            CallLine::changes(step.index, date_ms, step.entry(), compared).into_iter().try_for_each(&mut report)?;
+        }
+        let doubt = rerun.doubt().map(str::to_owned);
+        let header = route.base.header.clone();
+        let past = Past { playback: rerun.into_new(), moment: route.target(), header, warnings: Vec::new() };
+        Ok(NewHistory { past, doubt })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_of_another_archive_is_refused_by_its_date() {
+        let departures = Departures { skipped: [(7, Some(1_000))].into(), upgrade_at: None };
+        for (revision, is_call, date_ms, is_accepted) in
+            [(7, true, 1_000, true), (7, true, 1_001, false), (7, false, 1_000, false), (8, false, 0, true)]
+        {
+            let checked = departures.check(revision, is_call, Some(date_ms));
+            assert_eq!(checked.is_ok(), is_accepted, "{revision} at {date_ms}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! What the archiver's exit code, `status` and a restore claim is true, or they refuse. The simulator has far more
+//! cases.
+
+use std::fs;
+
+use super::Site;
+use crate::alerts::gauge;
+use crate::common::credentials::Credentials;
+use crate::common::exit;
+use crate::common::machines::{Machines, PATIENCE, Program, copy_directory};
+use crate::common::process::Process;
+use crate::common::wait::until;
+
+impl Site {
+    async fn add_jobs(&self, count: usize) {
+        let jobs = self.jobs();
+        for number in 0..count {
+            jobs.add(format!("task {number}")).await.unwrap();
+        }
+    }
+
+    /// How many jobs the last moment of the archive has. `options` begin with a space.
+    async fn archived_jobs(&self, options: &str) -> usize {
+        self.out(&format!("state get added --backup archive{options}")).await.trim().parse().unwrap()
+    }
+
+    async fn wait_for_status(&self, part: &str) {
+        until(2 * PATIENCE, part, async || self.run("status").await.error.contains(part).then_some(())).await;
+    }
+
+    async fn replace_data(&mut self, with: &str) {
+        self.machines.kill(1).await;
+        self.machines.wipe(1);
+        copy_directory(&self.path(with), &self.machines.data(1));
+        self.machines.start(1, &[]).await;
+        self.machines.settled().await;
+    }
+
+    async fn copy_data(&mut self, to: &str) {
+        self.machines.kill(1).await;
+        copy_directory(&self.machines.data(1), &self.path(to));
+        self.machines.start(1, &[]).await;
+        self.machines.settled().await;
+    }
+}
+
+async fn stop(mut archiver: Process) {
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::SUCCESS));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archiver_whose_source_has_frozen_fetches_the_last_calls_elsewhere_before_it_exits() {
+    let site = Site::start(3, &[]).await;
+    let mut archiver = site.start_archiver();
+    let following = archiver.logged(&["following cluster"]).await;
+    let source = site.machines.ids().into_iter().find(|id| following.contains(&site.machines.url(*id))).unwrap();
+    archiver.logged(&["saved revision"]).await;
+    site.add_jobs(10).await;
+    site.machines.process(source).signal("STOP").await;
+    site.add_jobs(30).await;
+    stop(archiver).await;
+    assert_eq!(site.archived_jobs("").await, 40);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
+    let mut site = Site::start(1, &[]).await;
+    let mut archiver = site.follow().await;
+    site.add_jobs(5).await;
+    site.copy_data("copy").await;
+    site.add_jobs(20).await;
+    site.archived().await;
+    site.replace_data("copy").await;
+    archiver.logged(&["the cluster has gone back", "fork-1"]).await;
+    archiver.logged(&["saved revision", "fork-1"]).await;
+    site.assert_fails("restore archive --data restored", exit::FAILED, &["--from-fork 0", "--from-fork 1"]).await;
+
+    site.add_jobs(50).await;
+    let has_alert = async || gauge(&site.machines.url(1), "last_archive_fork_time_seconds").await > 0.0;
+    until(PATIENCE, "a report of the fork", async || has_alert().await.then_some(())).await;
+    stop(archiver).await;
+    assert_eq!([site.archived_jobs("").await, site.archived_jobs(" --from-fork 0").await], [55, 25]);
+    site.out("backup verify archive").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restore_that_was_given_up_a_command_must_name_its_cluster() {
+    let mut site = Site::start(1, &[]).await;
+    let mut archiver = site.follow().await;
+    let before_restore = site.add_archived("first").await;
+    site.copy_data("old").await;
+    let old = site.lines("restore archive --data restored --json").await[0]["from_cluster_id"].clone();
+    let old = old.as_str().unwrap();
+    site.replace_data("restored").await;
+    archiver.logged(&["saved revision"]).await;
+    site.add_archived("in the restored cluster").await;
+    site.replace_data("old").await;
+    archiver.logged(&["following cluster", old]).await;
+    site.add_jobs(20).await;
+    stop(archiver).await;
+
+    for line in
+        ["restore archive --data again", "log archive", "backup verify archive", "state export --backup archive"]
+    {
+        site.assert_fails(line, exit::FAILED, &["lacks the latest calls", &format!("--from-cluster {old}")]).await;
+    }
+    assert_eq!(site.archived_jobs(&format!(" --from-cluster {old}")).await, 21);
+    assert_eq!(site.archived_jobs(&format!(" --until {before_restore}")).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_outlasts_a_short_series_and_a_damaged_file_and_misses_its_last_files() {
+    let site = Site::start(1, &[]).await;
+    let mut archiver = site.follow().await;
+    let first = site.add_archived("first").await;
+    let series = site.run("backup --out archive --keep 1").await;
+    assert!(series.code == exit::SUCCESS && series.error.contains("keeps its last 7days"), "{series:?}");
+    assert_eq!(site.archived_jobs(&format!(" --until {first}")).await, 1);
+
+    let log_files = || {
+        let mut paths: Vec<_> = fs::read_dir(site.path("archive/log")).unwrap().map(|it| it.unwrap().path()).collect();
+        paths.retain(|path| path.extension().is_some());
+        paths.sort();
+        paths
+    };
+    site.add_archived("second").await;
+    let damaged = log_files().pop().unwrap();
+    site.add_archived("third").await;
+    fs::write(damaged, "lost").unwrap();
+    archiver.logged(&["taking a backup", "damaged or gone"]).await;
+    archiver.logged(&["saved revision"]).await;
+    site.add_jobs(2).await;
+    stop(archiver).await;
+    assert_eq!(site.archived_jobs("").await, 5);
+
+    fs::remove_file(log_files().pop().unwrap()).unwrap();
+    site.assert_fails("restore archive --data restored", exit::FAILED, &["are missing", "The nearest moment"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archiver_takes_a_new_token_and_status_shows_how_far_it_has_come() {
+    let credentials = Credentials::create(1).await;
+    let token_file = credentials.file("archiver.token");
+    fs::write(&token_file, credentials.token(&["add", "first", "--viewer"]).await).unwrap();
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await.with_certificates();
+    machines.start_together(&[1], |id| credentials.arguments(id)).await;
+    let mut site = Site::beside(machines);
+    site.variables.push(("JOBS_CA", credentials.file("ca.pem").display().to_string()));
+    site.variables.push(("JOBS_TOKEN_FILE", token_file.display().to_string()));
+    site.wait_for_status("last backup: none").await;
+    let mut archiver = site.follow().await;
+    site.wait_for_status("archive has all calls up to").await;
+
+    let second = credentials.token(&["add", "second", "--viewer"]).await;
+    credentials.token(&["remove", "first"]).await;
+    archiver.logged(&["unauthenticated", "trying again"]).await;
+    fs::write(&token_file, second).unwrap();
+    archiver.logged(&["following cluster"]).await;
+    stop(archiver).await;
+    site.wait_for_status("when its archiver was stopped").await;
+    assert!(!site.run("status").await.error.contains("last backup: none"));
+}
