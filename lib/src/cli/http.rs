@@ -91,8 +91,8 @@ impl HttpClient {
         Self { client: tls.map(Tls::http_client), ..Self::default() }
     }
 
-    /// Reads the file of the token again, and returns whether that has changed. While the file cannot be used, as in the
-    /// middle of an edit, the old token stays.
+    /// Reads the file of the token again, and returns whether that has changed. While the file cannot be used, as in
+    /// the middle of an edit, the old token stays.
     pub fn reload_token(&mut self) -> bool {
         let Ok(Some(token)) = self.token_file.header() else { return false };
         self.authorization.replace(token.clone()) != Some(token)

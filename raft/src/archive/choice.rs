@@ -145,8 +145,8 @@ fn choose(outlines: &[Outline], followed: Option<HistoryId>) -> Result<HistoryId
 mod tests {
     use super::*;
 
-    /// A history such as `a0:5`: fork 0 of cluster `a`, last used and seen at 5. Cluster `r` is a restored one. With `*`
-    /// it has the wanted moment, with `-` no backup, and with `>` the archiver has followed it last.
+    /// A history such as `a0:5`: fork 0 of cluster `a`, last used and seen at 5. Cluster `r` is a restored one. With
+    /// `*` it has the wanted moment, with `-` no backup, and with `>` the archiver has followed it last.
     fn outline(word: &str) -> Outline {
         let letter = word.as_bytes()[0];
         let id = HistoryId { cluster_id: Some(ClusterId(letter.into())), fork: word[1..2].parse().unwrap() };

@@ -291,9 +291,10 @@ fn a_merged_file_that_is_damaged_replaces_nothing_and_is_written_again() {
     let files = old_archive();
     files.tidy(count(3)).unwrap();
     let merged = files.history().log().path(Revisions { first: 2, last: 60 });
+    let with_parts = files.history().log_files;
     files.store.rot(&merged, |bytes| bytes[100] ^= 1);
     files.pass(COPY_TIME_MAX);
     files.tidy(count(3)).unwrap();
-    assert!(files.history().log_files.len() > 30);
+    assert_eq!(files.history().log_files, with_parts);
     assert_eq!(files.spans(), [(1, 60)]);
 }

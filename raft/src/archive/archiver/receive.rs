@@ -32,7 +32,8 @@ struct Connection {
 }
 
 impl Archiver<'_> {
-    /// Returns only if the nodes refuse the first call. That means a wrong token or URL, which the operator must correct.
+    /// Returns only if the nodes refuse the first call. That means a wrong token or URL, which the operator must
+    /// correct.
     pub(super) async fn save_log(&self) -> Trouble {
         self.nodes.first_answers().await;
         let mut gap_since: Option<Instant> = None;

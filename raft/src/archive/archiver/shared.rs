@@ -85,7 +85,8 @@ impl<'a> Archiver<'a> {
         self.followed.borrow_mut().as_mut().map(change)
     }
 
-    /// Writes the entries that have no file yet. If that fails, the stream no longer fits them, and must be opened again.
+    /// Writes the entries that have no file yet. If that fails, the stream no longer fits them, and must be opened
+    /// again.
     pub(super) fn save_entries(&self) -> Result<(), Trouble> {
         let saved = self.with_followed(Followed::save_entries).unwrap_or(Ok(()));
         if saved.as_ref().is_err_and(ArchiveError::is_disk_full) {

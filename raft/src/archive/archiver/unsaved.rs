@@ -99,7 +99,8 @@ impl UnsavedEntries {
         self.records.len() as u64 >= FULL_BYTES || self.deadline.is_some_and(|deadline| now >= deadline)
     }
 
-    /// Writes the file, if there are entries. After a failure, they count as not received, so that memory stays bounded.
+    /// Writes the file, if there are entries. After a failure, they count as not received, so that memory stays
+    /// bounded.
     pub(super) fn save(&mut self, log: &Log) -> io::Result<()> {
         if self.last == self.after {
             return Ok(());

@@ -183,8 +183,8 @@ mod tests {
     /// Texts that are made of the parts of times, and of what breaks a careless parser.
     #[test]
     fn no_text_panics() {
-        let parts = "0 1 9 12 59 99 255 2030 9999 99999999999999999999 - + : . , _ / t z utc gmt am pm ago today yesterday \
-            m h d years é 𝟗 \u{a0} \0";
+        let parts = "0 1 9 12 59 99 255 2030 9999 99999999999999999999 - + : . , _ / t z utc gmt am pm ago today \
+            yesterday m h d years é 𝟗 \u{a0} \0";
         let parts: Vec<_> = parts.split(' ').chain([" "]).collect();
         let mut random = fastrand::Rng::with_seed(1);
         let mut accepted = 0;

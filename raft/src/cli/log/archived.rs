@@ -23,7 +23,7 @@ pub(super) fn print(history: &History, playback: Playback, printer: &mut Printer
             Listed::BeginsAfter(revision) => say(format!("the log of the archive begins after revision {revision}")),
             Listed::Hole(obstacle) => printer.note_hole(obstacle.to_string()),
             Listed::BeforeBackup(revisions) => {
-                say(format!("{revisions} come before their backup, so have no outcomes"))
+                say(format!("{revisions} come before their backup, so have no outcomes"));
             }
             Listed::LostStep(revision, error) => say(format!(
                 "warning: from revision {revision} to the next backup, outcomes and timers are unknown: {error}"

@@ -60,10 +60,12 @@ mod tests {
 
     #[test]
     fn the_newest_report_of_each_archive_is_shown() {
-        let archive = |name, revision: Option<u64>, lag_s: u64, problem: Option<&str>| json!({ "name": name, "revision": revision, "lag_s": lag_s, "is_stopped": false, "problem": problem });
         let nodes: [BackupStatus; 2] = serde_json::from_value(json!([
-            { "backup_age_s": 90_061, "archives": [archive("/a", Some(5), 400, None), archive("/b", None, 70, Some("full"))] },
-            { "backup_age_s": 7_261, "archives": [archive("/a", Some(9), 3, None)] },
+            { "backup_age_s": 90_061, "archives": [
+                { "name": "/a", "revision": 5, "lag_s": 400, "is_stopped": false },
+                { "name": "/b", "lag_s": 70, "is_stopped": false, "problem": "full" },
+            ] },
+            { "backup_age_s": 7_261, "archives": [{ "name": "/a", "revision": 9, "lag_s": 3, "is_stopped": false }] },
         ]))
         .unwrap();
         let expected = [

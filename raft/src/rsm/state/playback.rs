@@ -344,7 +344,8 @@ impl<R: Read> Read for Snapshot<R> {
     }
 }
 
-/// The last name in the path of a sum, such as `cents` in `accounts/{}/cents`. Paths of rows begin otherwise in a check.
+/// The last name in the path of a sum, such as `cents` in `accounts/{}/cents`. Paths of rows begin otherwise in a
+/// check.
 fn field_name(path: &str) -> &str {
     path.rsplit('/').find(|part| part.contains(char::is_alphanumeric)).unwrap_or(path)
 }

@@ -1,7 +1,7 @@
 //! The real archiver beside a cluster that goes through one incident after the other, while its callers keep calling.
 //!
-//! Whatever `verify`, the archiver's exit code or its reports claim is restored, by the code of `restore`. That must give
-//! the state which the nodes had. And while a quorum serves, the archive lacks only the last seconds.
+//! Whatever `verify`, the archiver's exit code or its reports claim is restored, by the code of `restore`. That must
+//! give the state which the nodes had. And while a quorum serves, the archive lacks only the last seconds.
 //!
 //! | file | its job |
 //! |---|---|

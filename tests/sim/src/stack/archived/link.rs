@@ -153,6 +153,6 @@ impl Backup for Link {
             }
             traffic.last_report = report.clone();
         }
-        Ok(self.call(|node| async move { node.report_archive(report).await }).await?.0)
+        self.call(|node| async move { node.report_archive(report).await }).await.map(drop)
     }
 }
