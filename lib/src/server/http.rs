@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 use tokio::net::TcpListener;
 
@@ -91,6 +91,7 @@ impl HttpServer {
                 health: HealthChecks::default(),
                 access: Access::default(),
                 request_checks: Vec::new(),
+                own_header: None,
                 peer_prefixes: Vec::new(),
                 peer_check: None,
                 document_info: DocumentInfo::default(),
@@ -275,6 +276,19 @@ impl HttpServer {
     #[must_use]
     pub fn check_requests(mut self, check: impl Fn(&HeaderMap) -> RpcResult<()> + Send + Sync + 'static) -> Self {
         self.parts.request_checks.push(Box::new(check));
+        self
+    }
+
+    /// Adds this header to the responses to clients, also to refusals of [`HttpServer::check_requests`], whenever
+    /// `value` returns one. A node names its cluster with it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identify_with(
+        mut self,
+        name: HeaderName,
+        value: impl Fn() -> Option<HeaderValue> + Send + Sync + 'static,
+    ) -> Self {
+        self.parts.own_header = Some((name, Box::new(value)));
         self
     }
 

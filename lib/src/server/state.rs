@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use axum::body::Body;
-use http::{Extensions, HeaderMap, Response};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Response};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use traitwire_schema::{MethodDescriptor, Parameters, ServiceDescriptor};
@@ -97,6 +97,7 @@ struct Shared {
     connections: Arc<Connections>,
     access: Access,
     request_checks: Vec<RequestCheck>,
+    own_header: Option<OwnHeader>,
     peer_prefixes: Vec<String>,
     peer_check: Option<PeerCheck>,
     is_shutting_down: AtomicBool,
@@ -111,6 +112,9 @@ struct Shared {
 /// Accepts or refuses a request by its headers.
 pub(super) type RequestCheck = Box<dyn Fn(&HeaderMap) -> RpcResult<()> + Send + Sync>;
 
+/// The header with which a server identifies itself, and what returns its current value.
+pub(super) type OwnHeader = (HeaderName, Box<dyn Fn() -> Option<HeaderValue> + Send + Sync>);
+
 /// Decides by the extensions of a connection whether it belongs to a peer.
 pub(super) type PeerCheck = Box<dyn Fn(&Extensions) -> bool + Send + Sync>;
 
@@ -123,6 +127,7 @@ pub(super) struct ServerParts {
     pub(super) health: HealthChecks,
     pub(super) access: Access,
     pub(super) request_checks: Vec<RequestCheck>,
+    pub(super) own_header: Option<OwnHeader>,
     /// The prefixes of the methods that are reserved for peers.
     pub(super) peer_prefixes: Vec<String>,
     pub(super) peer_check: Option<PeerCheck>,
@@ -192,6 +197,7 @@ impl ServerState {
                 connections: Connections::new(),
                 access: parts.access,
                 request_checks: parts.request_checks,
+                own_header: parts.own_header,
                 peer_prefixes: parts.peer_prefixes,
                 peer_check: parts.peer_check,
                 is_shutting_down: AtomicBool::new(false),
@@ -243,6 +249,15 @@ impl ServerState {
     /// Applies the checks of [`HttpServer::check_requests`](super::HttpServer::check_requests).
     pub(super) fn check_request(&self, headers: &HeaderMap) -> RpcResult<()> {
         self.shared.request_checks.iter().try_for_each(|check| check(headers))
+    }
+
+    /// Adds the header of [`HttpServer::identify_with`](super::HttpServer::identify_with).
+    pub(super) fn identify(&self, headers: &mut HeaderMap) {
+        if let Some((name, value)) = &self.shared.own_header
+            && let Some(value) = value()
+        {
+            headers.insert(name, value);
+        }
     }
 
     pub(super) fn connections(&self) -> &Arc<Connections> {

@@ -3,7 +3,8 @@
 //! The node at a URL can come to belong to another cluster: its data was lost and it has bootstrapped a new one, or
 //! somebody else has taken over the address. A client that went on there would miss what was acknowledged to it. So it
 //! says with each request to which cluster its calls belong, and nodes of other clusters refuse them. A node that
-//! forwards a call to its leader does the same.
+//! forwards a call to its leader does the same. Nodes put the same header on their responses, from which the generated
+//! Python and TypeScript clients learn their cluster.
 //!
 //! A cluster from the first release has no id, and so lacks this check, until all its nodes are upgraded.
 

@@ -42,6 +42,10 @@ impl DynNode {
                 let (_, cluster_id) = identity.ids();
                 cluster_id
             };
+            // The generated clients learn their cluster from this header.
+            let named = own_cluster_id.clone();
+            let header = cluster_header::CLUSTER_ID.clone();
+            server = server.identify_with(header, move || named().map(cluster_header::value));
             // This refuses a request whose header names another cluster.
             server = server.check_requests(move |headers| cluster_header::check(headers, &own_cluster_id));
         }

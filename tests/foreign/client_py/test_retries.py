@@ -3,7 +3,8 @@
 A case of `retries.json` makes one `call` to the nodes a, b and c, perhaps with a `key`, `headers` and `timeoutMs`. Its
 requests get the `answers` in order, and then the last one again. A number among the `lines` of a stream is a pause in
 milliseconds. `expect` names parts of the outcome, or a header with its value in each request. `keys` has, for each
-request, the number of the first one with its idempotency key.
+request, the number of the first one with its idempotency key. An `answer` with a `cluster` comes from a node whose
+cluster has that digit 32 times as its id.
 """
 
 import asyncio
@@ -13,6 +14,7 @@ import json
 import math
 import pickle
 import uuid
+from collections.abc import Mapping
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -59,8 +61,14 @@ class Nodes:
 
     def answer(self, request):
         self.sent.append(request)
-        timeouts = request.extensions["timeout"]
-        match self.answers[min(len(self.sent), len(self.answers)) - 1]:
+        return self.respond(self.answers[min(len(self.sent), len(self.answers)) - 1], request.extensions["timeout"])
+
+    def respond(self, script: object, timeouts: Mapping[str, float]) -> httpx.Response:
+        match script:
+            case {"cluster": digit, "answer": answer}:
+                response = self.respond(answer, timeouts)
+                response.headers["x-traitwire-cluster"] = digit * 32
+                return response
             case "cut":
                 raise httpx.ReadError("reset")
             case "refused":

@@ -11,6 +11,13 @@ const NAMED: Record<string, Answer> = { cut, refused, reply, silent };
 
 function answer(script: any): Answer {
   if (typeof script === "string") return NAMED[script]!;
+  if (script.cluster) {
+    return async () => {
+      const response = await answer(script.answer)();
+      response.headers.set("x-traitwire-cluster", script.cluster.repeat(32));
+      return response;
+    };
+  }
   if (script.proxy) return proxy(script.proxy, script.body);
   if (script.lines) return lines(...script.lines);
   if (script.replyAfterMs) return () => sleep(script.replyAfterMs).then(reply);

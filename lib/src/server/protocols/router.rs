@@ -56,6 +56,7 @@ pub(in crate::server) async fn respond(
     let mut response = match access {
         Ok(cors) => {
             let accepts_gzip = content::lists_gzip(&head.headers, &header::ACCEPT_ENCODING);
+            let is_peer = head.headers.contains_key(&PEER);
             // A preflight request has no credentials to check.
             let mut response = if let Some(response) = access::preflight(&head) {
                 response
@@ -70,6 +71,10 @@ pub(in crate::server) async fn respond(
             if accepts_gzip && is_large(state, &response) {
                 // This is not only for gRPC: gzip merely comes with that feature.
                 response = Box::pin(grpc::compress_reply(state, response)).await;
+            }
+            // Peers know whom they call, and their replies are many and small.
+            if !is_peer {
+                state.identify(response.headers_mut());
             }
             cors.apply(&mut response);
             response

@@ -80,6 +80,8 @@ class _Call(Generic[_Reply]):
         self.patience = self.first_patience()
         # Those whose last handshake was refused.
         self.refusing_nodes: set[int] = set()
+        # Says where another cluster has answered, until the client's own does. Dead nodes must not hide that cause.
+        self.other_cluster = ""
         # The current attempt.
         self.node = cluster.node
         self.attempt = _Deadline(0)
@@ -124,7 +126,7 @@ class _Call(Generic[_Reply]):
             )
 
     def attempt_headers(self, token: object, server_seconds: float) -> dict[bytes, bytes]:
-        headers = dict(self.headers)
+        headers = self.cluster.own_header | self.headers
         if token is not None:
             if not _text("token", token).strip() and "authorization" not in headers:
                 raise RpcError(self.method.name, "invalid_argument", "the `token` is empty", self.executed)
@@ -149,6 +151,25 @@ class _Call(Generic[_Reply]):
     def begin_response(self, response: httpx.Response) -> None:
         self.status = response.status_code
         self.is_replayed = response.headers.get("idempotent-replayed") == "true"
+        self.check_cluster(response.headers.get(_CLUSTER_HEADER, ""))
+
+    def check_cluster(self, cluster_id: str) -> None:
+        """Learns the cluster from the first response that names one. Raises an error if another has taken the call."""
+        # A server that is no node names no cluster, and a caller that names one itself has chosen.
+        if not re.fullmatch("[0-9a-f]{32}", cluster_id) or _CLUSTER_HEADER in self.headers:
+            return
+        own = self.cluster.keep_to(cluster_id)
+        if cluster_id == own:
+            self.other_cluster = ""
+            return
+        self.other_cluster = (
+            f"{httpx.URL(self.cluster.urls[self.node]).netloc.decode()} belongs to the cluster {cluster_id}, and the "
+            f"client has used the cluster {own}. If its data was replaced on purpose, restart the client"
+        )
+        # A node refuses with this status, and its error says whether the call has run. Any other answer is to a request
+        # that did not name the cluster, such as one of several first calls.
+        if self.status != httpx.codes.SERVICE_UNAVAILABLE:
+            raise RpcError(self.method.name, "failed_precondition", self.other_cluster, self.method.unanswered)
 
     def is_success(self) -> bool:
         return httpx.codes.is_success(self.status)
@@ -192,6 +213,8 @@ class _Call(Generic[_Reply]):
             message = _describe(cause, httpx.URL(self.cluster.urls[self.node]))
             executed: Executed = "no" if _is_unsent(cause) else self.method.unanswered
             error = RpcError(self.method.name, code_of_silence if is_silent else "unavailable", message, executed)
+        if self.other_cluster and "the client has used the cluster" not in error.message:
+            error.message += f"; {self.other_cluster}"
         if is_silent or error.code == "deadline_exceeded":
             self.patience *= 2
         if _remedy_for_handshake(cause) is None:

@@ -5,6 +5,9 @@ _Path: TypeAlias = str | os.PathLike[str]
 
 _LOG = logging.getLogger(__name__)
 
+# In a response, the id of the node's cluster. In a request, the only cluster whose nodes may run it.
+_CLUSTER_HEADER = "x-traitwire-cluster"
+
 
 @dataclass(frozen=True)
 class _Method(Generic[_Reply]):
@@ -57,6 +60,12 @@ class _Cluster:
         self.attempt_timeout = attempt_timeout
         # All calls stay with this node until it fails.
         self.node = 0
+        # The header with the id of the cluster, once a node has sent it. Another cluster lacks what this one has done.
+        self.own_header: dict[str, str] = {}
+
+    def keep_to(self, cluster_id: str) -> str:
+        """Returns the id of the client's cluster, which is the first one that any thread has passed."""
+        return self.own_header.setdefault(_CLUSTER_HEADER, cluster_id)
 
     def current_token(self) -> _Secret[object]:
         if callable(self.credentials.token):

@@ -23,6 +23,8 @@ class $Call {
   failures = 0;
   /** The attempts since then that have run out of time. */
   timeouts = 0;
+  /** Says where another cluster has answered, until the client's own does. Dead nodes must not hide that cause. */
+  otherCluster: string | undefined;
   private executed: Executed = "no";
   private lastFailure: RpcError | undefined;
   /** The nodes whose last handshake was refused. */
@@ -79,6 +81,9 @@ class $Call {
   record(failure: RpcError): RpcError {
     if (failure.executed === "unknown") this.executed = "unknown";
     this.check();
+    if (this.otherCluster !== undefined && !failure.message.includes("the client has used the cluster")) {
+      failure.message += `; ${this.otherCluster}`;
+    }
     this.lastFailure = failure;
     this.failures += 1;
     const { code, message, details, status } = failure;

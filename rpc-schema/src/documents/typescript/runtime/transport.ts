@@ -10,6 +10,8 @@ const RESUME_MS = 60_000;
 const MISSED_HEARTBEATS_MAX = 3;
 /** The greatest value of the header `Connect-Timeout-Ms`. */
 const TIMEOUT_HEADER_MAX = 9_999_999_999;
+/** In a response, the id of the node's cluster. In a request, the only cluster whose nodes may run it. */
+const $CLUSTER_HEADER = "x-traitwire-cluster";
 
 /** How calls are made. */
 export interface ClientOptions {
@@ -56,6 +58,8 @@ export class Transport {
   private readonly urls: readonly string[];
   private readonly retryMs: number;
   private node = 0;
+  /** The first cluster that has answered. Another one lacks what this one has done. */
+  private clusterId: string | undefined;
   /** Its headers may have a token, and `console.log` does not show a field with `#`. */
   readonly #options: ClientOptions;
 
@@ -176,11 +180,40 @@ export class Transport {
     return this.retries && ms < call.repeatableMs ? ms : undefined;
   }
 
-  private post(call: $Call, attempt: $Scope, body: $Body, more: Record<string, string>): Promise<Response> {
+  private async post(call: $Call, attempt: $Scope, body: $Body, more: Record<string, string>): Promise<Response> {
     const send = this.#options.fetch ?? ((url, init) => fetch(url, init));
-    const headers = { ...call.headers(), "Content-Type": body.type, ...more };
-    const url = `${this.urls[this.node]}/${call.method}`;
-    return attempt.race(send(url, { method: "POST", headers, body: body.text, signal: attempt.signal }));
+    const headers: Record<string, string> = { ...call.headers(), "Content-Type": body.type, ...more };
+    // A caller that names a cluster itself has chosen.
+    const hasChosen = Object.keys(headers).some((name) => name.toLowerCase() === $CLUSTER_HEADER);
+    // Only a server that has shown the header gets it, so that the CORS rules of others need not allow it.
+    if (!hasChosen && this.clusterId !== undefined) headers[$CLUSTER_HEADER] = this.clusterId;
+    const node = this.urls[this.node];
+    const init = { method: "POST", headers, body: body.text, signal: attempt.signal };
+    const response = await attempt.race(send(`${node}/${call.method}`, init));
+    if (!hasChosen) this.checkCluster(call, `${node}`, response);
+    return response;
+  }
+
+  /** Learns the cluster from the first response that names one. Throws if another has taken the call. */
+  private checkCluster(call: $Call, url: string, response: Response): void {
+    const clusterId = response.headers?.get($CLUSTER_HEADER) ?? "";
+    // A server that is no node names no cluster.
+    if (!/^[0-9a-f]{32}$/.test(clusterId)) return;
+    this.clusterId ??= clusterId;
+    if (clusterId === this.clusterId) {
+      call.otherCluster = undefined;
+      return;
+    }
+    // A URL may have a password.
+    const host = url.replace(/^.*@|^\w+:\/\//, "");
+    call.otherCluster =
+      `${host} belongs to the cluster ${clusterId}, and the client has used the cluster ${this.clusterId}. ` +
+      "If its data was replaced on purpose, restart the client";
+    // A node refuses with this status, and its error says whether the call has run. Any other answer is to a request
+    // that did not name the cluster, such as one of several first calls.
+    if (response.status !== 503) {
+      throw new RpcError(call.method, "failed_precondition", call.otherCluster, call.unanswered);
+    }
   }
 
   /** What an attempt has thrown, with `code` unless it has one. */
