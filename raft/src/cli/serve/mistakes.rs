@@ -2,10 +2,13 @@
 //! directory. They are not checked for a node that has data.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use traitwire::log::Excerpt;
 
 use super::{DEFAULT_DATA, Serve};
+use crate::archive::disk::DiskStore;
+use crate::archive::history::Archive;
 use crate::cli::failure::Failure;
 use crate::cli::help::with_program_name;
 use crate::cli::variables;
@@ -15,7 +18,26 @@ impl Serve {
     pub(super) fn refuse_mistakes(&self) -> Result<(), Failure> {
         self.refuse_misspelled_variables()?;
         self.refuse_odd_cluster_name()?;
+        self.refuse_archive()?;
         self.refuse_odd_data_path()
+    }
+
+    /// Fails for the directory of an archive or of a series of backups. Whoever names it expects its data, and would
+    /// get an empty cluster.
+    fn refuse_archive(&self) -> Result<(), Failure> {
+        let archive = Archive::new(Arc::new(DiskStore), &self.data);
+        // A directory that is missing is new, and one that cannot be read fails when the node opens it.
+        let has_files = archive.histories().is_ok_and(|histories| !histories.is_empty());
+        let has_archiver = archive.recorded_keep().is_ok_and(|keep| keep.is_some());
+        if !has_files && !has_archiver {
+            return Ok(());
+        }
+        let data = self.data.to_string_lossy();
+        let data = Excerpt(&data);
+        Err(Failure::usage(format_args!(
+            "--data: `{data}` holds an archive or backups, and a node would start empty there. Run `restore` on it \
+             with a new directory as --data, and serve that one"
+        )))
     }
 
     /// Fails if a variable resembles that of `--peers`, `--join` or `--data`, and the node would use the default.
