@@ -43,6 +43,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Cluster {{ $labels.job }} is down: its nodes do not answer, or have no leader"
+      # Each of them may be healthy, and acknowledges writes that the others never get. A new node has no id yet.
+      - alert: TraitwireSeveralClusters
+        expr: >-
+          traitwire:cluster:known and on (job, namespace, cluster) (
+            count by (job, namespace, cluster) (
+              group by (job, namespace, cluster, id) (traitwire_server_cluster_id{id!=""})
+            ) > 1
+          )
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The nodes of {{ $labels.job }} belong to different clusters, which do not share their writes"
       - alert: TraitwireNodeDown
         expr: up{job="traitwire"} == 0 or (up == 0 and on (job, instance) traitwire:node:known)
         for: 1m

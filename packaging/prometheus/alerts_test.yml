@@ -329,3 +329,28 @@ tests:
           - exp_labels: { severity: warning, job: shop, instance: a }
             exp_annotations: { summary: "Node a has found a damaged file: check its disk" }
       - { eval_time: 80m, alertname: TraitwireDamage }
+  # `shop` was restored on each host. `blog` has a new node, and `wiki` was restored once. `twins` has two namespaces.
+  - interval: 15s
+    input_series:
+      - { series: 'traitwire_server_id{job="shop", team="x", instance="a"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="shop", team="x", instance="a", id="1"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="shop", team="x", instance="b", id="2"}', values: "1x12 stale" }
+      - { series: 'traitwire_server_id{job="blog", instance="c"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="blog", instance="c", id="3"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="blog", instance="d", id="3"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="blog", instance="e"}', values: "1x20" }
+      - { series: 'traitwire_server_id{job="wiki", instance="f"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="wiki", instance="f", id="4"}', values: "1 1 stale" }
+      - { series: 'traitwire_server_cluster_id{job="wiki", instance="f", id="5"}', values: "_ _ 1x18" }
+      - { series: 'traitwire_server_id{job="twins", namespace="m", instance="g"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="twins", namespace="m", instance="g", id="6"}', values: "1x20" }
+      - { series: 'traitwire_server_cluster_id{job="twins", namespace="n", instance="h", id="7"}', values: "1x20" }
+    alert_rule_test:
+      - { eval_time: 45s, alertname: TraitwireSeveralClusters }
+      - eval_time: 2m
+        alertname: TraitwireSeveralClusters
+        exp_alerts:
+          - exp_labels: { severity: critical, job: shop, team: x }
+            exp_annotations:
+              summary: "The nodes of shop belong to different clusters, which do not share their writes"
+      - { eval_time: 4m, alertname: TraitwireSeveralClusters }

@@ -12,10 +12,11 @@ use crate::common::wait::until;
 /// The time between two samples of a series, and between two evaluations of the rules.
 const STEP_MINUTES: u64 = 2;
 
-/// The gauges of a node with their values, without those that have labels.
+/// The gauges of a node with their values. Of those that have labels, only the id of the cluster is among them.
 async fn scrape(url: &str) -> Vec<(String, f64)> {
     let text = reqwest::get(format!("{url}/metrics")).await.unwrap().text().await.unwrap();
-    let lines = text.lines().filter(|line| line.starts_with("traitwire_server_") && !line.contains('{'));
+    let is_plain = |line: &str| line.starts_with("traitwire_server_") && !line.contains('{');
+    let lines = text.lines().filter(|line| is_plain(line) || line.starts_with("traitwire_server_cluster_id{"));
     let samples = lines.filter_map(|line| line.split_once(' '));
     samples.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
 }
@@ -44,7 +45,9 @@ async fn assert_firing_in_time(urls: &[String], minutes_before: u64, minutes_aft
             }
             // The notation for series has no infinity that can be repeated.
             let values = format!("{}+0x{}", value.min(1e18), minutes / STEP_MINUTES);
-            series.push(json!({ "series": format!(r#"{name}{{job="shop",instance="{url}"}}"#), "values": values }));
+            let (name, labels) = name.split_once('{').unwrap_or((&name, "}"));
+            let selector = format!(r#"{name}{{job="shop",instance="{url}",{labels}"#);
+            series.push(json!({ "series": selector, "values": values }));
         }
     }
     let sample = |name: &&str| json!({ "labels": format!(r#"{{alertname="Traitwire{name}"}}"#), "value": 1 });

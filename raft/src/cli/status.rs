@@ -98,15 +98,19 @@ impl Status {
     /// Fails if the cluster cannot serve, and with --strict for any problem.
     fn check(&self, survey: &Survey) -> Result<(), Failure> {
         let fail = |code: &str, message: &str| Err(Failure::new(message).with("code", code));
-        let clusters: BTreeSet<_> = survey.nodes().filter_map(|node| node.status.cluster_id).collect();
+        let clusters = survey.clusters();
         let is_memory = survey.answers.iter().any(|(_, answer)| matches!(answer, Ok(Answer::Memory)));
         // A server with its state in memory serves without a leader.
         if !is_memory && survey.nodes().all(|node| node.status.leader.is_none()) {
             return fail("no_leader", &why_no_leader(survey));
         }
         if clusters.len() > 1 {
-            let message = "these nodes belong to different clusters, and a client of all of them would mix their data";
-            return fail("several_clusters", message);
+            let each: Vec<_> = clusters.iter().map(|(id, urls)| format!("{id} at {}", urls.join(", "))).collect();
+            let message = format!(
+                "these nodes belong to different clusters, and a client of all of them would mix their data: {}",
+                each.join("; ")
+            );
+            return fail("several_clusters", &readable(&message));
         }
         let leader = survey.leader();
         // The leader is not among the nodes that have answered, and without a list of the members it cannot be found.
@@ -327,9 +331,12 @@ fn timers_line(TimerCount { method, pending, failed, .. }: &TimerCount) -> Strin
     format!("\ntimers of {method}: {pending} pending, {failed} failed")
 }
 
-/// The number of entries that some node has and this one has yet to apply.
+/// The number of entries that some node of its cluster has and this one has yet to apply.
 fn lag(status: &StatusReply, survey: &Survey) -> u64 {
-    if survey.is_outsider(status) { 0 } else { newest_index(survey).saturating_sub(status.applied_index) }
+    if survey.is_outsider(status) {
+        return 0;
+    }
+    newest_index(survey.nodes_beside(status)).saturating_sub(status.applied_index)
 }
 
 /// The lag for people. It is `all` for a node that has applied nothing: the log of a restored cluster begins at a huge
@@ -339,8 +346,8 @@ fn lag_text(status: &StatusReply, survey: &Survey) -> String {
     if lag > 0 && status.applied_index == 0 { "all".to_owned() } else { lag.to_string() }
 }
 
-fn newest_index(survey: &Survey) -> u64 {
-    survey.nodes().map(|node| node.status.last_log_index).max().unwrap_or(0)
+fn newest_index<'a>(nodes: impl Iterator<Item = &'a OverviewReply>) -> u64 {
+    nodes.map(|node| node.status.last_log_index).max().unwrap_or(0)
 }
 
 /// The reason why a node needs attention, or an empty text.
@@ -370,7 +377,7 @@ struct Widths {
 impl Widths {
     fn new(survey: &Survey) -> Self {
         // Each column has room for its longest number and one space.
-        let index = newest_index(survey).to_string().len() + 1;
+        let index = newest_index(survey.nodes()).to_string().len() + 1;
         let lag = survey.nodes().map(|node| lag_text(&node.status, survey).len() + 1).max().unwrap_or(0);
         Self { index: index.max(10), lag: lag.max(6) }
     }

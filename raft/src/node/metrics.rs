@@ -16,6 +16,7 @@ use traitwire::sync::Mutex;
 
 use super::DynNode;
 use super::backup_notes::{BackupNotes, since_1970};
+use super::others::Others;
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
 use crate::rows::read_ahead::ReadCosts;
@@ -90,10 +91,29 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     });
     let rsm = node.rsm.clone();
     registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
+    registry.register_collector(Box::new(Cluster(node.others.clone())));
     register_backups(node, registry);
     register_sizes(node, registry);
     register_counters(node, registry);
     register_row_reads(node, registry);
+}
+
+/// The id of the node's cluster. It is a label, because a sample cannot hold its 128 bits.
+struct Cluster(Arc<Others>);
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster").finish_non_exhaustive()
+    }
+}
+
+impl Collector for Cluster {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Always 1. The label is the id of the node's cluster, and empty while it has none.";
+        let mut family = encoder.encode_descriptor("cluster_id", help, None, MetricType::Gauge)?;
+        let id = self.0.cluster_id().map(|id| id.to_string()).unwrap_or_default();
+        ConstGauge::new(1_i64).encode(family.encode_family(&[("id", id.as_str())])?)
+    }
 }
 
 /// Adds what the node was told about backups and archives.

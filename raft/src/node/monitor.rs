@@ -3,6 +3,7 @@
 //! understand.
 
 mod commands;
+mod foreign_peers;
 mod overdue;
 
 use std::collections::BTreeMap;
@@ -88,7 +89,8 @@ impl Monitor {
     /// Watches the node until the task is aborted.
     pub(super) async fn run(self) {
         let commands = commands::keep_known(self.rsm.clone(), self.others.clone());
-        tokio::join!(biased; self.watch(), commands);
+        let foreign_peers = foreign_peers::watch(self.rsm.clone(), self.others.clone());
+        tokio::join!(biased; self.watch(), commands, foreign_peers);
     }
 
     async fn watch(mut self) {

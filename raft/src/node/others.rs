@@ -30,6 +30,16 @@ pub(super) struct Others {
     /// URLs from the command line, which take precedence over those in the membership.
     own_urls: Mutex<OwnUrls>,
     nodes: RwLock<BTreeMap<NodeId, Other>>,
+    /// The other nodes of the configuration, whether or not they are members.
+    listed: Vec<ListedPeer>,
+}
+
+/// A node that the configuration names.
+pub(super) struct ListedPeer {
+    pub(super) id: NodeId,
+    pub(super) url: String,
+    /// Its calls name no cluster, so any node answers them.
+    pub(super) client: RpcClient,
 }
 
 struct Other {
@@ -63,10 +73,11 @@ impl Others {
     /// Creates a client for each other node in the configuration.
     pub(super) fn with_config(NodeConfig { id, cluster, peers, http, .. }: &NodeConfig) -> Self {
         let own_urls = Mutex::new(OwnUrls::new(peers));
-        let others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };
+        let mut others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };
         for (peer, url) in peers {
             if peer != id {
                 let other = others.connect(*peer, url);
+                others.listed.push(ListedPeer { id: *peer, url: url.clone(), client: other.client.clone() });
                 others.nodes.write().insert(*peer, other);
             }
         }
@@ -89,6 +100,7 @@ impl Others {
             identity: None,
             own_urls: Mutex::default(),
             nodes: RwLock::new(nodes),
+            listed: Vec::new(),
         }
     }
 
@@ -125,7 +137,13 @@ impl Others {
         self.own_urls.lock()
     }
 
-    fn cluster_id(&self) -> Option<ClusterId> {
+    /// The other nodes of the configuration.
+    pub(super) fn listed(&self) -> &[ListedPeer] {
+        &self.listed
+    }
+
+    /// The id of this node's cluster, if it has one.
+    pub(super) fn cluster_id(&self) -> Option<ClusterId> {
         let (_, cluster_id) = self.identity.as_ref()?.ids();
         cluster_id
     }

@@ -58,6 +58,8 @@ impl ProblemKind {
 /// The kind of a problem of the state machine. The node takes part all the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MachineProblem {
+    /// Nodes of the configuration that are not members run another cluster.
+    ForeignPeers,
     /// A command has panicked, and the node waits for the others.
     Panic,
     /// A consistency check has found different replies or states.

@@ -2,6 +2,7 @@
 //!
 //! A given URL may lead to another node with each request, and the members' own URLs may be out of reach.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::Status;
 use crate::cli::application::application;
 use crate::client::routing::on_new_connections;
 use crate::services::member::{MemberList, Members as _, MembersStub};
-use crate::services::raft::NodeId;
+use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{KeyHolder, OverviewArgs, OverviewReply, Rsm as _, RsmStub, StatusReply};
 
 /// How often the only URL is asked while it gives no good answer, and the time between the requests.
@@ -53,10 +54,33 @@ impl Survey {
         self.list.is_none() && self.nodes().next().is_some()
     }
 
-    /// Whether a node is known not to be a member.
+    /// Whether a node is known not to be a member. The list says nothing about the nodes of another cluster.
     pub(super) fn is_outsider(&self, node: &StatusReply) -> bool {
-        self.list.as_ref().is_some_and(|list| list.members.iter().all(|member| member.id != node.id))
+        let Some(list) = &self.list else { return false };
+        !are_different(list.cluster_id, node.cluster_id) && list.members.iter().all(|member| member.id != node.id)
     }
+
+    /// The nodes that have answered, without those of other clusters than that of `node`.
+    pub(super) fn nodes_beside(&self, node: &StatusReply) -> impl Iterator<Item = &OverviewReply> {
+        let own = node.cluster_id;
+        self.nodes().filter(move |other| !are_different(own, other.status.cluster_id))
+    }
+
+    /// The URLs at which each cluster has answered.
+    pub(super) fn clusters(&self) -> BTreeMap<ClusterId, Vec<&str>> {
+        let mut clusters = BTreeMap::<_, Vec<_>>::new();
+        for (url, answer) in &self.answers {
+            if let Some(cluster_id) = node(answer).and_then(|node| node.status.cluster_id) {
+                clusters.entry(cluster_id).or_default().push(url.as_str());
+            }
+        }
+        clusters
+    }
+}
+
+/// Whether two clusters are known to differ. A node without an id may belong to any.
+fn are_different(one: Option<ClusterId>, other: Option<ClusterId>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one != other)
 }
 
 fn node(answer: &RpcResult<Answer>) -> Option<&OverviewReply> {

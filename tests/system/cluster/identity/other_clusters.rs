@@ -8,9 +8,11 @@ use traitwire_kv::services::kv::KvStub;
 use traitwire_kv::services::member::{MemberErr, MemberIdArgs, Members as _, MembersStub};
 use traitwire_kv::services::rsm::StatusReply;
 
+use crate::alerts::{assert_firing, gauge};
+use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE};
 use crate::common::process::new_command;
-use crate::common::wait::within;
+use crate::common::wait::{until, within};
 
 /// The list of one cluster, with the URL of a node of the other one.
 fn crossed(own: &Machines, other: &Machines, id: u64) -> String {
@@ -190,5 +192,107 @@ async fn a_new_cluster_from_the_data_of_an_old_one_does_not_mix_with_it() {
         machines.check(&others).await;
         assert_eq!(machines.status_of(leader).await.cluster_id, Some(old));
         assert_eq!(machines.status_of(node).await.cluster_id, new.cluster_id);
+    }
+}
+
+/// Restores one backup on each of three hosts, and starts the nodes with their old `--peers`.
+async fn restored_on_each_host() -> Machines {
+    let mut machines = Machines::bootstrapped(3).await;
+    machines.write(&[1, 2, 3], "shared").await;
+    let backup = machines.data(1).with_extension("backup");
+    let backup = backup.to_str().unwrap();
+    traitwire(&["backup", "--endpoints", &machines.urls().join(","), "--out", backup]).await;
+    machines.kill_all().await;
+    for id in [1, 2, 3] {
+        machines.wipe(id);
+        traitwire(&["restore", backup, "--data", machines.data(id).to_str().unwrap(), "--id", &id.to_string()]).await;
+        machines.start_with_peers(id, &machines.peers([1, 2, 3]), &[]).await;
+    }
+    for (id, others) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
+        let urls = others.map(|other| machines.url(other));
+        machines.problem(id, &["--peers leads to another cluster", "never share", &urls[0], &urls[1]]).await;
+        machines.status_when(id, "a leader", |it| it.leader == Some(id)).await;
+    }
+    machines
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_on_each_host_is_a_problem_until_one_cluster_is_left() {
+    let mut machines = restored_on_each_host().await;
+    assert!(gauge(&machines.url(1), "has_problem").await > 0.0);
+    let mut status = new_command(env!("CARGO_BIN_EXE_traitwire"));
+    status.args(["status", "--timeout", "60", "--endpoints", &machines.urls().join(",")]);
+    let output = within(PATIENCE, "the status", status.output()).await.unwrap();
+    let [table, errors] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert_eq!(output.status.code(), Some(exit::FAILED));
+    assert!(errors.contains("these nodes belong to different clusters"), "{errors}");
+    for (id, row) in [1, 2, 3].into_iter().zip(table.lines().skip(1)) {
+        let cluster_id = machines.status_of(id).await.cluster_id.unwrap();
+        assert!(errors.contains(&format!("{cluster_id} at {}", machines.url(id))), "{errors}");
+        let columns: Vec<_> = row.split_whitespace().collect();
+        assert_eq!(columns[1], "leader", "{table}");
+        // The indexes of the three logs are far apart, and at most an entry of its own is on its way.
+        assert!(columns[6].parse::<u64>().unwrap() < 10, "{table}");
+    }
+
+    // One old peer is dead, and the other is wiped and waits.
+    machines.kill(2).await;
+    machines.kill(3).await;
+    machines.wipe(3);
+    machines.start_with_peers(3, &machines.peers([2, 3]), &[]).await;
+    machines.status_when(1, "no problem", |it| it.problem.is_none()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
+async fn a_restore_on_each_host_fires_an_alert() {
+    let machines = restored_on_each_host().await;
+    assert_firing(&machines.urls(), &["Problem", "SeveralClusters"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_backups_does_not_become_an_empty_cluster() {
+    let machines = Machines::bootstrapped(1).await;
+    let series = tempfile::tempdir().unwrap();
+    traitwire(&["backup", "--endpoints", &machines.url(1), "--keep", "3", "--out", series.path().to_str().unwrap()])
+        .await;
+    let archive = tempfile::tempdir().unwrap();
+    let mut follow = new_command(env!("CARGO_BIN_EXE_traitwire"));
+    follow.args(["backup", "--follow", "--endpoints", &machines.url(1), "--out"]).arg(archive.path());
+    let mut archiver = follow.kill_on_drop(true).spawn().unwrap();
+    until(PATIENCE, "an archive", async || archive.path().join("archive.json").exists().then_some(())).await;
+    archiver.kill().await.unwrap();
+
+    for directory in [series.path(), archive.path()] {
+        let files = || std::fs::read_dir(directory).unwrap().count();
+        let before = files();
+        let mut serve = new_command(env!("CARGO_BIN_EXE_traitwire"));
+        serve.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(directory).kill_on_drop(true);
+        let output = within(PATIENCE, "a refusal", serve.output()).await.unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(exit::USAGE) && errors.contains("holds an archive"), "{errors}");
+        assert_eq!(files(), before);
+    }
+}
+
+/// A page's client can send the id only if it may read it, and if the browser may send it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_may_read_and_send_the_id_of_the_cluster() {
+    const PAGE: &str = "http://127.0.0.1:3000";
+    const HEADER: &str = "x-traitwire-cluster";
+    let mut machines = Machines::new(1).await;
+    machines.start_all(&["--allow-origin", PAGE]).await;
+    let own = machines.settled().await[0].cluster_id.unwrap().to_string();
+    let http = reqwest::Client::new();
+    let request = |method| http.request(method, format!("{}/rsm.status", machines.url(1))).header("origin", PAGE);
+
+    let preflight = request(reqwest::Method::OPTIONS).header("access-control-request-method", "POST");
+    let allowed = preflight.header("access-control-request-headers", HEADER).send().await.unwrap();
+    assert_eq!(allowed.headers()["access-control-allow-headers"], HEADER);
+    for (named, status) in [(own.clone(), 200), ("7".repeat(32), 503)] {
+        let response = request(reqwest::Method::POST).header(HEADER, named).body("{}").send().await.unwrap();
+        assert_eq!(response.status(), status);
+        assert_eq!(response.headers()[HEADER], own);
+        assert!(response.headers()["access-control-expose-headers"].to_str().unwrap().contains(HEADER));
     }
 }
