@@ -45,6 +45,7 @@ const ELSEWHERE: &[&str] = &[
     "operating/replace-a-dead-machine.md",
     "operating/move-to-new-machines.md",
     "operating/restore-a-backup.md",
+    "operating/erase-data.md",
     "operating/secure-a-cluster.md",
     "operating/monitor.md",
     "operating/upgrade.md",

@@ -2,6 +2,7 @@
 
 mod capacity;
 mod commands;
+mod erase_page;
 mod expansion;
 mod guide;
 mod macro_page;

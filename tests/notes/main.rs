@@ -1,0 +1,93 @@
+//! A node for the test of `docs/operating/erase-data.md`. It keeps a text in each place that a service has.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use traitwire_raft::table::Table;
+
+/// The timer outlasts every test.
+const TIMER_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// The key of the row and of the timer.
+const KEY: u64 = 1;
+
+/// Keeps a text until it is told to erase it.
+#[traitwire::service(prefix = "notes", replicated, events = String)]
+trait Notes {
+    /// Keeps the text in a plain field.
+    fn field(&mut self, text: String);
+
+    /// Keeps the text in a row, this many times over.
+    fn row(&mut self, text: String, times: usize);
+
+    /// Returns the text, so that the reply has it.
+    fn reply(&mut self, text: String) -> String;
+
+    /// Emits the text.
+    fn event(&mut self, cx: &NotesContext, text: String);
+
+    /// Sets a timer with the text as its argument.
+    fn timer(&mut self, cx: &NotesContext, text: String);
+
+    /// Keeps the text once the timer is due.
+    #[rpc(timer)]
+    fn fire(&mut self, text: String);
+
+    /// Clears the field, removes the row and cancels the timer.
+    fn erase(&mut self, cx: &NotesContext);
+
+    /// Adds a row that `erase` leaves. Without it, removing the only row would drop the whole table.
+    fn keep(&mut self, text: String);
+
+    /// The text of `keep`.
+    fn kept(&self) -> Option<String>;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    field: String,
+    rows: Table<u64, String>,
+}
+
+impl Notes for State {
+    fn field(&mut self, text: String) {
+        self.field = text;
+    }
+
+    fn row(&mut self, text: String, times: usize) {
+        self.rows.insert(KEY, text.repeat(times));
+    }
+
+    fn reply(&mut self, text: String) -> String {
+        text
+    }
+
+    fn event(&mut self, cx: &NotesContext, text: String) {
+        cx.emit(text);
+    }
+
+    fn timer(&mut self, cx: &NotesContext, text: String) {
+        cx.timer(KEY).after(TIMER_DELAY).fire(text);
+    }
+
+    fn fire(&mut self, text: String) {
+        self.field = text;
+    }
+
+    fn erase(&mut self, cx: &NotesContext) {
+        self.field.clear();
+        self.rows.remove(&KEY);
+        cx.timer(KEY).cancel();
+    }
+
+    fn keep(&mut self, text: String) {
+        self.rows.insert(KEY + 1, text);
+    }
+
+    fn kept(&self) -> Option<String> {
+        self.rows.get(&(KEY + 1))
+    }
+}
+
+fn main() -> std::process::ExitCode {
+    NotesReplica::main(State::default)
+}
