@@ -48,12 +48,16 @@ async fn queue(browser: Arc<Browser>) {
     let client = RpcClient::new(url, 0);
     let _: Value = client.try_call("jobs.take", &json!({ "seconds": 600 })).await.unwrap();
     browser.until(&shows("#events", r#"{"taken":1}"#)).await;
+    // `--until` reads this form, which is the same in each zone and language.
+    browser.until(r"/^\d{4}-\d\d-\d\d [\d:.]+Z$/.test(document.querySelector('#events time').textContent)").await;
     browser.click("#cluster-tab").await;
+    let age = "showBackups({ backup_age_s: 7200, archives: [] }); return $('#backups').textContent";
+    assert_eq!(browser.run(age).await, "The last backup was taken 2 hours ago.");
     browser.until(&format!("{} && {}", shows("#tiles", "Pending timers1"), shows("#methods", "jobs.take"))).await;
 
     let pause = json!({ "method": "jobs.add", "reason": "<b>a bad deploy</b>" });
     until(PATIENCE, "the pause", async || client.try_call::<_, Value>("rsm.pause", &pause).await.ok()).await;
-    browser.until(&shows("#health", "`jobs.add` is paused (<b>a bad deploy</b>)")).await;
+    browser.until(&shows("#health", "“jobs.add” is paused (<b>a bad deploy</b>)")).await;
     assert_eq!(browser.console().await, Vec::<String>::new());
 }
 

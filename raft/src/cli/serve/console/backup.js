@@ -12,14 +12,14 @@ const ARCHIVE_LAG_S_MAX = 60;
  */
 
 /** @param {number} seconds @returns {string} The time in its largest unit. */
-function roughly(seconds) {
+function inLargestUnit(seconds) {
   const [unit, length] = [["day", 86400], ["hour", 3600], ["minute", 60]].find(([, size]) => seconds >= size) ?? ["second", 1];
   return counted(Math.floor(seconds / length), unit);
 }
 
 /** @param {ArchiveStatus} archive @returns {string} */
 function describeArchive({ name, revision, lag_s: lag, is_stopped: isStopped, problem }) {
-  const reach = revision === null ? "has never had all calls" : `has all calls up to ${roughly(lag)} ago`;
+  const reach = revision === null ? "has never had all calls" : `has all calls up to ${inLargestUnit(lag)} ago`;
   const stopped = isStopped ? ", when its archiver was stopped" : "";
   return `The archive ${name} ${reach}${stopped}${problem ? `: ${escapeHidden(problem)}` : ""}.`;
 }
@@ -28,7 +28,7 @@ function describeArchive({ name, revision, lag_s: lag, is_stopped: isStopped, pr
 function showBackups(status) {
   if (!status) return announce($("#backups"), "quiet", "");
   const { backup_age_s: age, archives } = status;
-  const backup = age === null ? "This node knows of no backup since its start." : `The last backup was taken ${roughly(age)} ago.`;
+  const backup = age === null ? "This node knows of no backup since its start." : `The last backup was taken ${inLargestUnit(age)} ago.`;
   const isBehind = archives.some((archive) => !archive.is_stopped && archive.lag_s > ARCHIVE_LAG_S_MAX);
   announce($("#backups"), isBehind ? "quiet bad" : "quiet", [backup, ...archives.map(describeArchive)].join(" "));
 }

@@ -93,13 +93,15 @@ function compare(before, now) {
 
 function report(text) {
   const now = new Date();
-  const time = element("time", { dateTime: now.toISOString(), textContent: now.toLocaleTimeString() });
+  const time = element("time", { dateTime: now.toISOString(), textContent: inUtc(now) });
   $("#changes").prepend(element("li", {}, time, text));
   while ($("#changes").children.length > CHANGES_MAX) $("#changes").lastChild.remove();
   $("#no-changes").hidden = true;
 }
 
-function showHealth(className, text) {
+function showHealth(className, message) {
+  // A node words its problems for a terminal, with names in backticks.
+  const text = message.replace(/`([^`]+)`/g, "“$1”");
   announce($("#health"), `health ${className}`, text);
   // The other pages show only that there is something to look at.
   Object.assign($("#cluster-tab"), { className, title: text });

@@ -136,7 +136,7 @@ function showNode() {
   $("#node-title").textContent = isBalanced() ? "Behind this URL" : "This node";
   $(".figures").classList.toggle("old", hasOldFigures);
   $("#figures-age").hidden = !hasOldFigures;
-  if (hasOldFigures) announce($("#figures-age"), "quiet bad", `These figures are old: the node last answered at ${look.date.toLocaleTimeString()}.`);
+  if (hasOldFigures) announce($("#figures-age"), "quiet bad", `These figures are old: the node last answered at ${inUtc(look.date)}.`);
   showTiles(hasFigures ? look.history : TILES.map(() => []));
   const isCurrent = hasFigures && !hasOldFigures;
   showMethods(isCurrent ? look.now : [], look?.before, look?.seconds);

@@ -45,14 +45,17 @@ function saveFile(name, type, pieces) {
   setTimeout(() => URL.revokeObjectURL(href), SAVE_MS);
 }
 
-/** Characters that a page would hide, or that would reorder the text around them. */
-const HIDDEN = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu;
+/** Characters that a page would hide, or that would reorder the text around them. Not the joiners, which emoji need. */
+const HIDDEN = /[\p{Cc}\p{Bidi_Control}\u00ad\u200b\u2028\u2029\u2060\ufeff]/gu;
 const escapeHidden = (text) => text.replace(HIDDEN, (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`);
 const escapeAll = (text) => escapeHidden(JSON.stringify(text));
 
 const pause = (ms) => new Promise((resume) => setTimeout(resume, ms));
 /** A pause of about this length. Regular requests could reach the same nodes of a round-robin balancer forever. */
 const pauseAbout = (ms) => pause(ms * (0.75 + Math.random() / 2));
+
+/** @param {Date} date To the second, in UTC and with its zone: a bare time would be misread by `--until`. */
+const inUtc = (date) => date.toISOString().replace("T", " ").replace(/\.\d+Z$/, "Z");
 
 const counted = (count, one, many = `${one}s`) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
 

@@ -66,7 +66,7 @@ function stateFailure(error) {
   if (isRefusal(error)) return "Only admins and viewers see the data.";
   const cause = error.name === "TimeoutError" ? "The node does not answer." : error.message;
   if (outline === null) return cause;
-  return `This is the data of ${outlineReadAt.toLocaleTimeString()}, and cannot be read now: ${cause}`;
+  return `This is the data of ${inUtc(outlineReadAt)}, and cannot be read now: ${cause}`;
 }
 
 /**

@@ -117,14 +117,12 @@ function roughly(ms) {
 }
 
 /**
- * A date in the reader's time zone. Today's has only its time.
+ * A date in UTC, as `--until` reads it. It keeps its milliseconds, which tell calls apart. The tooltip has the reader's
+ * own zone.
  * @param {string} date
  */
 function dateElement(date) {
-  const moment = new Date(date);
-  const isToday = moment.toDateString() === new Date().toDateString();
-  const textContent = isToday ? moment.toLocaleTimeString() : moment.toLocaleString();
-  return element("time", { dateTime: date, title: date, textContent });
+  return element("time", { dateTime: date, title: new Date(date).toString(), textContent: date.replace("T", " ") });
 }
 
 /** @typedef {{key: string, due: string | null, failed: boolean, method: string, arguments: unknown}} Timer */
