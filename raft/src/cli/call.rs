@@ -17,6 +17,7 @@ use super::failure::Failure;
 use super::fetch::{NoDocument, fetch};
 use super::node_order::Wanted;
 use super::output::{note, print_line};
+use crate::program_name::program_name;
 
 /// How long the server may take to send each of its documents, unless a third of the whole time is longer.
 const DOCUMENT_TIME_MIN: Duration = Duration::from_secs(3);
@@ -105,6 +106,8 @@ struct Request<'a> {
     arguments: &'a RawValue,
     /// The position of the last item, if the call continues a stream.
     position: Option<&'a HeaderValue>,
+    /// Whether the call opens a stream that has broken.
+    is_reopening: bool,
 }
 
 enum Reply {
@@ -116,7 +119,8 @@ impl Call {
     /// Makes the call, and prints its reply or each item of its stream. A stream may go on forever.
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let arguments = self.arguments()?;
-        let mut reply = self.call_in_time(Request { arguments: &arguments, position: None }).await?;
+        let first = Request { arguments: &arguments, position: None, is_reopening: false };
+        let mut reply = self.call_in_time(first).await?;
         let mut position = None;
         // Only a stream that breaks and can resume takes more than one round.
         loop {
@@ -143,9 +147,9 @@ impl Call {
             if resume.is_none() || error.code() != Code::Unavailable {
                 return Err(Failure::rpc(&error));
             }
-            note(format_args!("traitwire: the stream has broken, and is opened again: {}", error.message()));
+            note(format_args!("{}: the stream has broken, and is opened again: {}", program_name(), error.message()));
             tokio::time::sleep(RETRY_PAUSE).await;
-            reply = self.call_in_time(Request { arguments: &arguments, position: position.as_ref() }).await?;
+            reply = self.call_in_time(Request { position: position.as_ref(), is_reopening: true, ..first }).await?;
         }
     }
 
@@ -166,8 +170,8 @@ impl Call {
         }
     }
 
-    /// Tries the nodes in turn until one answers. Only a command with an idempotency key whose outcome is unknown gets
-    /// further rounds, until the caller drops this future.
+    /// Tries the nodes in turn until one answers. Only a broken stream, and a command with an idempotency key whose
+    /// outcome is unknown, get further rounds, until the caller drops this future.
     ///
     /// `may_change` is set while a call is under way that may change something, and after one that may have. It lives
     /// outside of the future, so that the caller can read it after a timeout.
@@ -221,8 +225,11 @@ impl Call {
                 }
                 reasons.push(error.to_string());
             }
-            // No node has answered. Another round follows only if a command with a key may have been executed.
-            if !may_change.get() {
+            // No node has answered. That of a broken stream may be restarting. The wait for it ends just before the
+            // deadline, so that the failure has the reasons.
+            let has_time = deadline.is_none_or(|deadline| Instant::now() + 2 * RETRY_PAUSE < deadline);
+            let awaits_restart = request.is_reopening && has_time;
+            if !may_change.get() && !awaits_restart {
                 reasons.sort();
                 reasons.dedup();
                 return Err(Failure::new(reasons.join("\n")).with("code", Code::Unavailable.as_str()));
@@ -234,7 +241,7 @@ impl Call {
     /// Makes one attempt at one node. A broken stream resumes after `position`. A command with an idempotency key gets
     /// only a part of `--timeout`, so that time remains to repeat it if this node stays silent.
     async fn send(&self, mut client: RpcClient, request: Request<'_>, kind: &MethodKind) -> Result<Reply, RpcError> {
-        let Request { arguments, position } = request;
+        let Request { arguments, position, .. } = request;
         if let Some(position) = position {
             client = client.with(CallOptions::new().header(HeaderName::from_static("last-event-id"), position.clone()));
         }
@@ -295,7 +302,7 @@ impl Call {
             Ok(document) => document,
             Err(NoDocument::NoAnswer(why)) => return Ok(Checked::Unreachable(why)),
             Err(NoDocument::Other(why)) => {
-                note(format_args!("traitwire: the arguments are not checked: {why}"));
+                note(format_args!("{}: the arguments are not checked: {why}", program_name()));
                 return Ok(Checked::Good(kind));
             }
         };
@@ -311,7 +318,7 @@ impl Call {
                 }
                 return Err(not_sent(text));
             }
-            Err(why) => note(format_args!("traitwire: the arguments are not checked: {why}")),
+            Err(why) => note(format_args!("{}: the arguments are not checked: {why}", program_name())),
         }
         Ok(Checked::Good(kind))
     }

@@ -220,6 +220,24 @@ async fn events_and_live_queries_continue_at_another_node() {
     while soon(open.out.next()).await.unwrap() != "1" {}
 }
 
+#[tokio::test]
+async fn events_continue_after_their_only_node_has_restarted() {
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
+    machines.start_all(&[]).await;
+    let url = machines.url(machines.leader().await);
+    let mut events = Process::start(&mut command(&url, &["call", "jobs.events", "--timeout", "10m"])).unwrap();
+    assert!(soon(events.out.next()).await.unwrap().contains(r#""events":[]"#));
+
+    machines.kill(1).await;
+    assert!(soon(events.log.next()).await.unwrap().contains("the stream has broken"));
+    // The command tries a few times meanwhile. On a machine that is too slow for that, the test proves less.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    machines.start(1, &[]).await;
+    machines.leader().await;
+    assert_eq!(traitwire(&url, &["call", "jobs.add", r#"{"task":"sweep"}"#]).await.0, exit::SUCCESS);
+    assert!(soon(events.out.next()).await.unwrap().contains(r#"[{"added":1}]"#));
+}
+
 /// `schema show` prints all fields of a method with their types, and an example that the server accepts.
 #[tokio::test]
 async fn methods_and_types_are_shown() {
