@@ -1,32 +1,93 @@
 //! A revision or a time, as people type it. What could mean two moments is refused.
 
+mod spelling;
+#[cfg(test)]
+mod tests;
+
 use time::{Date, Duration, Month, OffsetDateTime, Time, UtcOffset};
 
+use self::spelling::{plain, with_numeric_date};
 use crate::archive::moment::Point;
+use crate::cli::output::note;
 
 const FORMS: &str = "write a revision such as 4711, or a time such as 09:41:54Z, '2030-05-17 11:41+02:00' or '10m ago'";
+
+/// The names of log files fill their revisions with zeros up to this length.
+const PADDED_REVISION_DIGITS: usize = 16;
+/// A Unix time of this length is in milliseconds. In seconds, it would be after the year 9999.
+const UNIX_MILLISECONDS_DIGITS: usize = 13;
+/// A revision may be meant as a Unix time if that would be this close to the present.
+const UNIX_TIME_DISTANCE_MAX: Duration = Duration::days(365);
 
 /// Parses the value of an option.
 pub(in crate::cli) fn point(text: &str) -> Result<Point, String> {
     let is_utc_at = |time| UtcOffset::local_offset_at(time).is_ok_and(UtcOffset::is_utc);
-    parse(text, OffsetDateTime::now_utc(), is_utc_at)
+    let now = OffsetDateTime::now_utc();
+    let point = parse(text, now, is_utc_at)?;
+    if let Some(doubt) = doubt(text, now) {
+        note(format_args!("warning: {doubt}"));
+    }
+    Ok(point)
+}
+
+/// Says how a valid text is read, if people write it for something else too. Scripts may rely on that reading, so the
+/// text is not refused.
+fn doubt(text: &str, now: OffsetDateTime) -> Option<String> {
+    let text = text.trim();
+    if unix_time(text).is_some_and(|time| (time - now).abs() <= UNIX_TIME_DISTANCE_MAX) && is_number(text) {
+        return Some(format!("{text} is read as a revision: for a Unix time, write @{text}"));
+    }
+    let mut words = text.split(|character: char| !character.is_alphabetic());
+    if words.any(|word| word == "M") && span_before_now(&plain(text)).is_some() {
+        return Some("`M` is read as minutes: write months as days, such as '30d ago'".to_owned());
+    }
+    None
 }
 
 /// `is_utc_at` says whether the clocks of this machine show UTC at a time.
 fn parse(text: &str, now: OffsetDateTime, is_utc_at: impl Fn(OffsetDateTime) -> bool) -> Result<Point, String> {
-    let text = text.trim().to_ascii_lowercase();
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        if text.len() > 1 && text.starts_with('0') {
+    let text = plain(text);
+    if is_number(&text) {
+        if text.len() > 1 && text.starts_with('0') && text.len() != PADDED_REVISION_DIGITS {
             return Err("this could be a revision or a time: leave out the zero, or write a colon".to_owned());
         }
         return text.parse().map(Point::Revision).map_err(|_| FORMS.to_owned());
     }
-    let time = match text.strip_suffix("ago") {
-        Some(span) => before(now, span.trim()).ok_or(FORMS)?,
-        None => parse_time(&text, now, is_utc_at)?,
+    let time = if text == "now" {
+        now
+    } else if let Some(number) = text.strip_prefix('@') {
+        unix_time(number).ok_or(FORMS)?
+    } else if let Some(span) = span_before_now(&text) {
+        before(now, span.trim()).ok_or(FORMS)?
+    } else {
+        parse_time(&with_numeric_date(&text)?, now, is_utc_at)?
     };
     let date_ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000);
     date_ms.map(Point::Date).map_err(|_| "this is before 1970".to_owned())
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// The `10m` of `10m ago`, `-10m` and `now-10m`.
+fn span_before_now(text: &str) -> Option<&str> {
+    let after_now = text.strip_prefix("now").unwrap_or(text).trim_start();
+    text.strip_suffix("ago").or(after_now.strip_prefix('-'))
+}
+
+/// Reads the seconds since 1970, which may have a fraction, or the milliseconds.
+fn unix_time(text: &str) -> Option<OffsetDateTime> {
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    if !is_number(seconds) || !is_number(fraction) {
+        return None;
+    }
+    let date_ms: u64 = if is_number(text) && text.len() == UNIX_MILLISECONDS_DIGITS {
+        text.parse().ok()?
+    } else {
+        format!("{seconds}{fraction:0<3.3}").parse().ok()?
+    };
+    OffsetDateTime::from_unix_timestamp_nanos(i128::from(date_ms) * 1_000_000).ok()
 }
 
 fn before(now: OffsetDateTime, span: &str) -> Option<OffsetDateTime> {
@@ -48,7 +109,7 @@ fn parse_time(
         Day::Yesterday => today - Duration::DAY,
     };
     let typed = date.with_time(time).assume_offset(offset.unwrap_or(UtcOffset::UTC));
-    // The log and the console show UTC, and the clock on the wall does not.
+    // Traitwire prints UTC, and the clock on the wall may show another zone.
     if offset.is_none() && !is_utc_at(typed) {
         return Err("this could be UTC or local time: add Z for UTC, or an offset such as +02:00".to_owned());
     }
@@ -73,7 +134,7 @@ fn split_day(text: &str) -> Result<(Day, &str), String> {
         (Day::Today, rest)
     } else if let Some(rest) = text.strip_prefix("yesterday") {
         (Day::Yesterday, rest)
-    } else if text.get(4..5) == Some("-") && !text[..4].contains(':') {
+    } else if matches!(text.get(4..5), Some("-" | "/")) && is_number(&text[..4]) {
         let (date, rest) = text.split_once(['t', ' ', '_']).unwrap_or((text, ""));
         (Day::On(parse_date(date).ok_or("there is no such day")?), rest)
     } else if !first_word.contains(':') && first_word.contains(['/', '.', '-']) {
@@ -88,7 +149,7 @@ fn split_day(text: &str) -> Result<(Day, &str), String> {
 }
 
 fn parse_date(text: &str) -> Option<Date> {
-    let mut parts = text.splitn(3, '-');
+    let mut parts = text.splitn(3, ['-', '/']);
     let year = parts.next()?.parse().ok()?;
     let month = Month::try_from(parts.next()?.parse::<u8>().ok()?).ok()?;
     Date::from_calendar_date(year, month, parts.next()?.parse().ok()?).ok()
@@ -145,80 +206,4 @@ fn parse_clock(text: &str) -> Option<Time> {
     }
     let milli = format!("{fraction:0<3}")[..3].parse().ok()?;
     Time::from_hms_milli(hour, minute, second.parse().ok()?, milli).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Parses at 2030-05-17 22:30 UTC.
-    fn read(text: &str, is_utc: bool) -> Result<String, String> {
-        let now = OffsetDateTime::from_unix_timestamp(1_905_287_400).unwrap();
-        parse(text, now, |_| is_utc).map(|point| point.to_string())
-    }
-
-    #[test]
-    fn times_are_read_as_people_type_them() {
-        for (text, expected) in [
-            ("4711", "revision 4711"),
-            ("0", "revision 0"),
-            ("09:41:54Z", "2030-05-17T09:41:54.000Z"),
-            (" 9:41 utc ", "2030-05-17T09:41:00.000Z"),
-            ("9:41pm Z", "2030-05-17T21:41:00.000Z"),
-            ("12:05 am GMT", "2030-05-17T00:05:00.000Z"),
-            ("00:10+02:00", "2030-05-17T22:10:00.000Z"),
-            ("yesterday 23:00Z", "2030-05-16T23:00:00.000Z"),
-            ("2030-05-01T09:41:54.25Z", "2030-05-01T09:41:54.250Z"),
-            ("2030-05-01t09:41:54.123456789z", "2030-05-01T09:41:54.123Z"),
-            ("2030-5-1 09:41 -0530", "2030-05-01T15:11:00.000Z"),
-            ("2030-05-01 09:41 UTC+2", "2030-05-01T07:41:00.000Z"),
-            ("1h 30m ago", "2030-05-17T21:00:00.000Z"),
-            ("10 minutes ago", "2030-05-17T22:20:00.000Z"),
-        ] {
-            assert_eq!(read(text, false).as_deref(), Ok(expected), "{text}");
-        }
-        assert_eq!(read("09:40", true).as_deref(), Ok("2030-05-17T09:40:00.000Z"));
-    }
-
-    /// Texts that are made of the parts of times, and of what breaks a careless parser.
-    #[test]
-    fn no_text_panics() {
-        let parts = "0 1 9 12 59 99 255 2030 9999 99999999999999999999 - + : . , _ / t z utc gmt am pm ago today \
-            yesterday m h d years é 𝟗 \u{a0} \0";
-        let parts: Vec<_> = parts.split(' ').chain([" "]).collect();
-        let mut random = fastrand::Rng::with_seed(1);
-        let mut accepted = 0;
-        for _ in 0..crate::test_volume::volume(20_000, 1_000_000) {
-            let start = ["", "2030-05-01 ", "9999-12-31T23:59", "09:41"][random.usize(..4)];
-            let rest: String = (0..random.usize(..8)).map(|_| parts[random.usize(..parts.len())]).collect();
-            accepted += usize::from(read(&format!("{start}{rest}"), random.bool()).is_ok());
-        }
-        assert!(accepted > 100, "{accepted}");
-    }
-
-    #[test]
-    fn what_could_mean_two_moments_or_none_is_refused() {
-        for (text, reason) in [
-            ("09:40", "UTC or local time"),
-            ("0941", "a revision or a time"),
-            ("23:00Z", "yet to come"),
-            ("2030-05-01", "the beginning or the end"),
-            ("yesterday", "the beginning or the end"),
-            ("05/01/2030 09:41Z", "could be misread"),
-            ("01-05-2030 09:41Z", "could be misread"),
-            ("09:41 CST", "can mean several"),
-            ("2030-02-30 09:41Z", "no such day"),
-            ("1969-12-31 09:41Z", "before 1970"),
-            ("25:00Z", FORMS),
-            ("13:00 pm Z", FORMS),
-            ("9:4Z", FORMS),
-            ("09:41+é", FORMS),
-            ("99999999999999999999", FORMS),
-            ("99999 years ago", FORMS),
-            ("", FORMS),
-        ] {
-            let error = read(text, false).unwrap_err();
-            assert!(error.contains(reason), "{text}: {error}");
-        }
-    }
 }
