@@ -1,6 +1,8 @@
 //! The HTTP client of a command, with the certificates that its arguments name.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
@@ -11,6 +13,10 @@ use http::header::AUTHORIZATION;
 use crate::tls::{Tls, TlsError, TlsFiles};
 use crate::transport::http_client::http_client_builder;
 use crate::{RpcClient, RpcClientBuilder};
+
+/// The largest file of a token. Even a signed token for a proxy is far smaller, so a larger file is the wrong one, and
+/// its content must not be sent to a server.
+const TOKEN_FILE_BYTES_MAX: usize = 64 << 10;
 
 /// The files for TLS, in PEM format. They are read again when they change.
 #[cfg(feature = "tls")]
@@ -53,13 +59,24 @@ impl TokenFile {
     fn header(&self) -> Result<Option<HeaderValue>, String> {
         let Some(path) = &self.path else { return Ok(None) };
         let shown = path.display();
-        let text = traitwire_schema::text::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+        let text = read_token_file(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
         let token = token(&text).ok_or_else(|| format!("{shown} is empty: it must contain a token"))?;
         let header = HeaderValue::try_from(format!("Bearer {token}"));
         let mut header = header.map_err(|_| format!("{shown} must contain a token and nothing else"))?;
         header.set_sensitive(true);
         Ok(Some(header))
     }
+}
+
+/// Reads no more than the bound allows: the file may be a pipe, which has no size to ask for.
+fn read_token_file(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(TOKEN_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > TOKEN_FILE_BYTES_MAX {
+        let kibibytes = TOKEN_FILE_BYTES_MAX >> 10;
+        return Err(io::Error::other(format!("it has more than {kibibytes} KiB, which is too much for a token")));
+    }
+    Ok(traitwire_schema::text::decode(&bytes)?.into_owned())
 }
 
 /// The token in a file: alone, as the value of a header, or as `token add --json` prints it.

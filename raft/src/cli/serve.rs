@@ -143,6 +143,10 @@ impl Serve {
     /// Runs the node until it is asked to stop or fails, and returns the exit code. With `--check`, it only checks and
     /// prints the settings.
     pub(super) async fn run(self, service: Box<dyn Service>) -> Result<u8, Failure> {
+        // These come first, since a slip may explain one of the errors below.
+        for slip in super::variables::slips(self.tokens.is_some()) {
+            tracing::warn!("{slip}");
+        }
         // This is only a check. It fails if a service cannot be served by gRPC, as when the file that records the
         // numbers of its Protobuf fields lacks a field.
         traitwire_schema::grpc::Package::all_in_use(&application().services).map_err(Failure::new)?;

@@ -6,6 +6,7 @@
 
 mod flags;
 mod key;
+mod slips;
 mod unknown;
 
 use std::ffi::{OsStr, OsString};
@@ -18,6 +19,7 @@ use traitwire::cli::arguments::{print_usage, wants_json};
 
 use self::flags::{PlainFlags, is_flag, switch};
 use self::key::mistaken_key;
+pub(super) use self::slips::slips;
 pub(super) use self::unknown::unknown;
 use super::application::variable_prefix;
 use super::failure::Failure;
@@ -114,6 +116,9 @@ fn add_variables(command: Command, parent: &str) -> Command {
 fn add_variable(option: Arg, prefix: &str) -> Arg {
     let has_choices = option.get_action().takes_values() && !option.get_possible_values().is_empty();
     let option = option.ignore_case(has_choices);
+    // clap would take the moment `-10m` for an option.
+    let is_moment = option.get_value_names().is_some_and(|names| names.iter().any(|name| name == "MOMENT"));
+    let option = if is_moment { option.allow_hyphen_values(true) } else { option };
     let Some(long) = option.get_long() else { return option };
     let renamed = RENAMED_OPTIONS.iter().find(|(id, _)| option.get_id() == id);
     let long = renamed.map_or(long, |(_, released)| released);

@@ -98,11 +98,39 @@ async fn settings_that_would_found_the_wrong_cluster_are_refused() {
         ("TRAITWIRE_DATA", "d # the data", &[], exit::USAGE, "a comment"),
         ("TRAITWIRE_CLUSTER", "a\u{1b}b", &[], exit::USAGE, "control character"),
         ("TRAITWIRE_QUOTA_BYTES", "64MB", &[], exit::SUCCESS, "\"quota_bytes\": 64000000"),
+        ("TRAITWIRE_QUOTA_BYTES", "2", &[], exit::SUCCESS, "TRAITWIRE_QUOTA_BYTES is only a few bytes"),
+        ("TRAITWIRE_PEERS", "1=http://127.0.0.1:7101,", &[], exit::SUCCESS, "TRAITWIRE_PEERS ends with a comma"),
+        ("TRAITWIRE_DATA", "d# the big disk", &[], exit::SUCCESS, "a comment needs a line of its own"),
+        ("TRAITWIRE_TOKEN_FILE", "tokens.json", &[], exit::SUCCESS, "did you mean TRAITWIRE_TOKENS?"),
+        ("traitwire_peers", peers, &[], exit::SUCCESS, "is ignored: write TRAITWIRE_PEERS"),
         ("TRAITWIRE_ELECTION_TIMEOUT", "0.5s", &[], exit::SUCCESS, "\"election_timeout_ms\": 500"),
         ("TRAITWIRE_LOG_LEVEL", "INFO", &[], exit::SUCCESS, "\"id\": 1"),
     ] {
         let (ended, said) = run_in(folder.path(), &[(variable, value)], &[&["serve", "--check"], more].concat()).await;
         assert!(ended == code && said.contains(expected), "{variable}={value:?}: {ended} {said}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_file_above_its_bound_is_refused_before_any_call() {
+    let (server, folder) = super::server().await;
+    for (bytes, is_refused) in [(64 << 10, false), ((64 << 10) + 1, true)] {
+        std::fs::write(folder.path().join("token"), format!("secret{}", "\n".repeat(bytes - 6))).unwrap();
+        let arguments = ["kv", "list", "--token-file", "token", "--endpoints", server.url()];
+        let (code, said) = run_in(folder.path(), &[], &arguments).await;
+        assert_eq!(code, if is_refused { exit::USAGE } else { exit::SUCCESS }, "{said}");
+        assert_eq!(said.contains("more than 64 KiB"), is_refused, "{said}");
+    }
+}
+
+#[tokio::test]
+async fn a_moment_may_begin_with_a_minus_and_a_doubtful_one_gets_a_warning() {
+    let (server, _folder) = super::server().await;
+    assert_eq!(traitwire(server.url(), &["kv", "put", "colour", "blue"]).await.0, exit::SUCCESS);
+    for (since, has_warning) in [("-10h", false), ("now-10h", false), ("600M ago", true)] {
+        let (code, out, err) = traitwire(server.url(), &["log", "--since", since]).await;
+        assert!(code == exit::SUCCESS && out.contains("colour"), "{since}: {out} {err}");
+        assert_eq!(err.matches("`M` is read as minutes").count(), usize::from(has_warning), "{since}: {err}");
     }
 }
 
