@@ -326,8 +326,9 @@ impl Obstacle {
                 needed >> 20
             ),
             Self::OtherDisks { budget } => format!(
-                "the disk is full on voters that the quorum needs, which have room for {budget} bytes. Only commands \
-                 that free space run, and none once their logs are full too: delete data, or add space"
+                "the disk is full on voters that the quorum needs, which have room for {budget} bytes beside the free \
+                 space that their next snapshot and compaction need. Only commands that free space run, and none once \
+                 their logs are full too: delete data, or add space"
             ),
             Self::LoneVoterRepairing => "the only voter is repairing its files: try again".into(),
             Self::LoneVoterDamaged => "the only voter has damaged tables: see `status`".into(),
