@@ -1,19 +1,24 @@
 //! Whether the log of a node continues a history.
 //!
 //! Terms repeat once a cluster has gone back to an earlier copy of its disks. So a reader asks for its own last entries
-//! again, and compares them. That needs nothing of the node, and so works with those of release 0.1.5.
+//! again, and compares them. A backup beyond those is compared by its term and its log time. That needs nothing of the
+//! node, and so works with those of release 0.1.5.
+//!
+//! Invariant: no entry is written where a restore would apply it to files that it was not compared with.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 use traitwire::{Code, RpcClient, RpcError, RpcResult};
 
+use super::backup_file::BackupFile;
 use super::batches::{Batch, Batches};
 use super::history::History;
 use crate::backup::records::write_record;
 use crate::bugs::archive::ArchiveBug;
+use crate::rsm::inspect::facts::Facts;
 use crate::services::backup::{Backup as _, BackupStub, LogPosition, ReadLogArgs};
-use crate::services::raft::{ClusterId, Entry, Index};
+use crate::services::raft::{ClusterId, Entry, Index, Term};
 use crate::services::rsm::{NodeRole, OverviewReply, RsmStub};
 use crate::services::state::{StateReader as _, StateReaderStub};
 
@@ -34,8 +39,28 @@ pub(super) struct Tail {
     /// Those of the entries up to there.
     checksums: Vec<u32>,
     has_log: bool,
+    /// The backups that those entries do not vouch for.
+    later_backups: Vec<BackupEnd>,
     /// See [`History::end`].
     end: Index,
+}
+
+/// What a backup says about its last entry.
+#[derive(Clone, Copy)]
+struct BackupEnd {
+    revision: Index,
+    term: Term,
+    /// The log time, which is the latest of all entries up to there. `None` if the backup does not say.
+    time_ms: Option<u64>,
+}
+
+/// What a backup has to do with the log of a node. The worst comes last.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Eq, Ord)]
+enum Fit {
+    /// The log leads to it.
+    Safe,
+    Unknown,
+    Differs,
 }
 
 /// What a stream has to do with a history.
@@ -43,7 +68,7 @@ pub(super) struct Tail {
 pub(super) enum Link {
     /// The node has the same last entries.
     Compared,
-    /// It has none of them any more, or the history has more than its log. Only a new backup vouches for the rest.
+    /// The history has no log, or has more than its log. Only a new backup vouches for the rest.
     Uncompared,
     /// The node has dropped the entries after this one too.
     Gap { after: Index },
@@ -65,6 +90,8 @@ pub(super) enum Opened {
     Chain(Box<Chain>),
     /// A quorum has confirmed a log that lacks entries of the history.
     Fork,
+    /// The log would continue the files, and the node has dropped what could show that it belongs to them.
+    Incomparable,
 }
 
 fn checksum(entry: &Entry) -> u32 {
@@ -85,13 +112,57 @@ impl History {
                 let entries = self.entries_after(file.last - count).take(count as usize);
                 let checksums: Vec<_> = entries.map(|(_, entry)| checksum(&entry)).collect();
                 if checksums.len() as u64 == count {
-                    return Tail { last: Some(file.last), checksums, has_log: true, end };
+                    let later = self.backups.iter().filter(|backup| backup.revision() > file.last);
+                    let later_backups = later.map(BackupEnd::of).collect();
+                    return Tail { last: Some(file.last), checksums, has_log: true, later_backups, end };
                 }
             }
         }
-        let newest_backup = self.backups.last().map(|backup| backup.revision());
-        Tail { last: newest_backup, checksums: Vec::new(), has_log: false, end }
+        let last = self.backups.last().map(BackupFile::revision);
+        let later_backups = Vec::from_iter(self.backups.last().map(BackupEnd::of));
+        Tail { last, checksums: Vec::new(), has_log: false, later_backups, end }
     }
+}
+
+impl BackupEnd {
+    fn of(backup: &BackupFile) -> Self {
+        let time_ms = backup.clocks().ok().map(|clocks| clocks.time_ms);
+        Self { revision: backup.revision(), term: backup.header.term, time_ms }
+    }
+
+    /// `term` is that of the node's entry with this revision, and `time_ms` the latest log time of its last entries.
+    fn fit(self, term: Option<Term>, time_ms: Option<u64>) -> Fit {
+        match (term, time_ms.zip(self.time_ms)) {
+            (Some(term), _) if term != self.term => Fit::Differs,
+            (Some(_), Some((logged, saved))) if logged != saved => Fit::Differs,
+            (Some(_), Some(_)) => Fit::Safe,
+            (None, _) | (_, None) => Fit::Unknown,
+        }
+    }
+
+    async fn compare(self, client: &RpcClient) -> RpcResult<Fit> {
+        let args = ReadLogArgs { after: self.revision.saturating_sub(TAIL_ENTRIES), follow: false };
+        let (mut batches, first) = Batches::open(client, args).await?;
+        if ArchiveBug::TailIsNotCompared.is_seeded() {
+            return Ok(Fit::Safe);
+        }
+        let mut last = first.after;
+        let mut term = None;
+        let mut time_ms = None;
+        while last < self.revision {
+            let batch = batches.next().await?.filter(|batch| batch.after == last).ok_or_else(dropped)?;
+            for (_, entry) in batch.entries()?.iter().take_while(|(index, _)| *index <= self.revision) {
+                term = Some(entry.term);
+                time_ms = time_ms.max(Facts::of(entry).at_ms);
+            }
+            last = batch.last;
+        }
+        Ok(self.fit(term, time_ms))
+    }
+}
+
+fn dropped() -> RpcError {
+    RpcError::unavailable("the node has dropped entries meanwhile")
 }
 
 impl Tail {
@@ -132,13 +203,22 @@ impl Tail {
         let mut begun = None;
         while compared < last {
             let batch = batches.next().await?.filter(|batch| batch.after == compared);
-            let mut batch = batch.ok_or_else(|| RpcError::unavailable("the node has dropped entries meanwhile"))?;
+            let mut batch = batch.ok_or_else(dropped)?;
             if !batch.entries()?.iter().all(|(index, entry)| self.agrees_with(*index, entry)) {
                 return confirmed_index(client, cluster_id).await.map(|_| Opened::Fork);
             }
             compared = batch.last.min(last);
             batch.drop_up_to(compared);
             begun = Some(batch);
+        }
+        let mut fit = if self.has_log && first.after == last { Fit::Unknown } else { Fit::Safe };
+        for backup in self.later_backups.iter().filter(|backup| backup.revision >= compared) {
+            fit = fit.max(backup.compare(client).await?);
+        }
+        match fit {
+            Fit::Safe => {}
+            Fit::Unknown => return Ok(Opened::Incomparable),
+            Fit::Differs => return confirmed_index(client, cluster_id).await.map(|_| Opened::Fork),
         }
         let chain = Chain { link: self.link(first.after), after: compared, applied: first.applied, batches, begun };
         Ok(Opened::Chain(Box::new(chain)))
@@ -204,7 +284,23 @@ mod tests {
             ("a series", Some(20), false, 20, 90, Uncompared),
             ("no files", None, false, 0, 90, Uncompared),
         ] {
-            assert_eq!(Tail { last, checksums: Vec::new(), has_log, end }.link(after), expected, "{case}");
+            assert_eq!(Tail { last, has_log, end, ..Tail::default() }.link(after), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_backup_fits_a_log_only_if_its_term_and_its_time_are_found_there() {
+        for (saved_ms, term, logged_ms, expected) in [
+            (Some(900), Some(2), Some(900), Fit::Safe),
+            (Some(900), Some(2), Some(901), Fit::Differs),
+            (Some(900), Some(2), Some(899), Fit::Differs),
+            (Some(900), Some(3), None, Fit::Differs),
+            (Some(900), Some(2), None, Fit::Unknown),
+            (Some(900), None, None, Fit::Unknown),
+            (None, Some(2), Some(900), Fit::Unknown),
+        ] {
+            let backup = BackupEnd { revision: 130, term: 2, time_ms: saved_ms };
+            assert_eq!(backup.fit(term, logged_ms), expected, "{saved_ms:?} {term:?} {logged_ms:?}");
         }
     }
 }

@@ -73,10 +73,16 @@ impl Archive {
     /// Each history that has a file or that the archiver has recorded, in the order of their ids.
     pub fn histories(&self) -> Result<Vec<History>, ArchiveError> {
         // The record comes first, so that the files which it speaks of are listed.
-        let followed = self.record().ok().flatten().and_then(|record| record.followed);
+        let record = self.record().ok().flatten();
+        let (followed, earlier) = record.map(|record| (record.followed, record.earlier)).unwrap_or_default();
         let mut histories = Vec::new();
         for fork in self.forks()? {
             histories.extend(self.histories_of_fork(fork)?);
+        }
+        // An earlier history that has no files has been deleted on purpose.
+        for history in &mut histories {
+            history.recorded =
+                earlier.iter().find(|known| known.history == history.id).map_or(0, |known| known.revision);
         }
         if let Some(followed) = followed.filter(|followed| followed.revision > 0) {
             match histories.iter_mut().find(|history| history.id == followed.history) {

@@ -37,6 +37,9 @@ pub(super) const FULL_BYTES: u64 = 16 << 20;
 /// A file is read whole, so that no entry of a damaged one is used.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
+/// A check reads this much of a file at a time.
+const WINDOW_BYTES: u64 = 256 << 10;
+
 /// No log comes this far, so sums of such indexes do not overflow.
 const INDEX_MAX: Index = 1 << 62;
 
@@ -157,13 +160,51 @@ impl Log {
         Ok(Records { bytes, offset: HEADER_BYTES, next: file.first })
     }
 
-    /// Passes each entry of a file to `visit`. Fails unless it has exactly those of its name.
-    pub(super) fn check(&self, file: Revisions, mut visit: impl FnMut(Index, &Entry)) -> Result<(), Unreadable> {
-        let mut records = self.read(file)?;
-        for index in file.first..=file.last {
-            visit(index, &records.take_entry().ok_or_else(|| self.bad_record(file, index))?);
+    /// Passes each entry of a file to `visit`. Fails unless it has exactly those of its name, and `visit` may have seen
+    /// damaged ones then. An archiver checks every file, so an intact one is never in memory as a whole.
+    pub(super) fn check(&self, file: Revisions, visit: impl FnMut(Index, &Entry)) -> Result<(), Unreadable> {
+        let path = self.path(file);
+        let first_bad = self.store.open(&path).and_then(|bytes| self.first_bad_entry(file, bytes, visit));
+        let Some(index) = first_bad.map_err(|error| Unreadable::from_io(&path, &error))? else { return Ok(()) };
+        // The header or the checksum says better what is wrong.
+        self.read(file)?;
+        Err(self.bad_record(file, index))
+    }
+
+    /// The index at which a file departs from its name or its checksum, if it does.
+    fn first_bad_entry(
+        &self,
+        file: Revisions,
+        bytes: impl Read,
+        mut visit: impl FnMut(Index, &Entry),
+    ) -> io::Result<Option<Index>> {
+        let mut bytes = bytes.take(FILE_BYTES_MAX);
+        let mut window = Vec::new();
+        (&mut bytes).take(HEADER_BYTES as u64).read_to_end(&mut window)?;
+        if window != self.header(file) {
+            return Ok(Some(file.first));
         }
-        if records.rest().is_empty() { Ok(()) } else { Err(self.bad_record(file, file.last + 1)) }
+        let mut crc = crc32fast::Hasher::new();
+        let mut used = window.len();
+        let mut index = file.first;
+        while index <= file.last {
+            let mut unread = &window[used..];
+            if let Some(entry) = read_record(&mut unread) {
+                visit(index, &entry);
+                used = window.len() - unread.len();
+                index += 1;
+                continue;
+            }
+            crc.update(&window[..used]);
+            window.drain(..std::mem::take(&mut used));
+            if (&mut bytes).take(WINDOW_BYTES).read_to_end(&mut window)? == 0 {
+                return Ok(Some(index));
+            }
+        }
+        crc.update(&window[..used]);
+        // One byte more than the checksum shows whether anything follows it.
+        bytes.take(CHECKSUM_BYTES as u64 + 1).read_to_end(&mut window)?;
+        Ok(if window[used..] == crc.finalize().to_le_bytes() { None } else { Some(index) })
     }
 
     pub(super) fn bad_record(&self, file: Revisions, index: Index) -> Unreadable {

@@ -19,6 +19,9 @@ const NAME: &str = "archive.json";
 const FORMAT: u32 = 1;
 const BYTES_MAX: u64 = 4 << 10;
 
+/// How many earlier histories are recorded. Each takes about 110 bytes.
+const EARLIER_MAX: usize = 16;
+
 /// What an archiver keeps unless it is told otherwise, now and in release 0.1.5.
 pub(crate) const DEFAULT_KEEP: Keep = Keep::Time(Duration::from_secs(7 * 24 * 60 * 60));
 
@@ -40,11 +43,14 @@ impl fmt::Display for Keep {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     format: u32,
     pub(super) keep: Keep,
     pub(super) followed: Option<Followed>,
+    /// Those that it has followed before, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) earlier: Vec<Followed>,
 }
 
 /// The history that the archiver has followed last.
@@ -57,7 +63,21 @@ pub(super) struct Followed {
 
 impl Record {
     pub(super) fn new(keep: Keep, followed: Option<Followed>) -> Self {
-        Self { format: FORMAT, keep, followed }
+        Self { format: FORMAT, keep, followed, earlier: Vec::new() }
+    }
+
+    /// The record that follows this one. A history never reaches less far than it has.
+    pub(super) fn next(&self, keep: Keep, followed: Option<Followed>) -> Self {
+        let mut known = Vec::from_iter(self.earlier.iter().copied().chain(self.followed));
+        if let Some(mut new) = followed {
+            if let Some(place) = known.iter().position(|old| old.history == new.history) {
+                new.revision = new.revision.max(known.remove(place).revision);
+            }
+            known.push(new);
+        }
+        let followed = known.pop();
+        let earlier = known.split_off(known.len().saturating_sub(EARLIER_MAX));
+        Self { format: FORMAT, keep, followed, earlier }
     }
 
     /// `None` for a plain series, and for an archive of release 0.1.5.
@@ -111,5 +131,21 @@ mod tests {
         }
         store.write(&path, br#"{"format":2}"#.to_vec());
         assert!(Record::read(&store, directory).unwrap_err().to_string().contains("has format 2"));
+    }
+
+    #[test]
+    fn the_end_of_a_history_stays_known_while_another_is_followed() {
+        let at = |fork, revision| Followed { history: HistoryId { cluster_id: None, fork }, revision };
+        let mut record = Record::new(DEFAULT_KEEP, Some(at(0, 90)));
+        for followed in [Some(at(0, 0)), Some(at(1, 7)), None] {
+            record = record.next(DEFAULT_KEEP, followed);
+        }
+        assert_eq!((record.followed, &record.earlier[..]), (Some(at(1, 7)), &[at(0, 90)][..]));
+        record = record.next(DEFAULT_KEEP, Some(at(0, 0)));
+        assert_eq!((record.followed, &record.earlier[..]), (Some(at(0, 90)), &[at(1, 7)][..]));
+        for fork in 2..100 {
+            record = record.next(DEFAULT_KEEP, Some(at(fork, u64::MAX)));
+        }
+        assert_eq!(record.earlier.len(), EARLIER_MAX);
     }
 }

@@ -17,6 +17,8 @@ pub struct Replayed {
     /// Those that have compared replies.
     pub checks: u64,
     pub backups: u64,
+    /// The revisions between the first and the last that the archive lacks, or has no backup for.
+    pub missing: u64,
 }
 
 impl History {
@@ -56,6 +58,7 @@ impl History {
                 return Err(ArchiveError::BackupDiffers { backup: base.path.clone(), field });
             }
             replayed.backups += u64::from(follows_log);
+            replayed.missing += played_up_to.map_or(0, |played| segment.after.saturating_sub(played));
             let survey = self.survey(segment.after, base.dates(), segment.last);
             if let Some(obstacle) = survey.obstacle {
                 return Err(obstacle.into());
@@ -65,6 +68,7 @@ impl History {
             replayed.checks += playback.comparisons().check_count;
             played_up_to = Some(playback.revision());
         }
+        replayed.missing += played_up_to.map_or(0, |played| self.end().saturating_sub(played));
         Ok(replayed)
     }
 

@@ -124,7 +124,9 @@ impl History {
             let last = survey.reached.revision;
             uncompared.extend(survey.unchecked_after().map(|after| Revisions { first: after + 1, last }));
         }
-        let damaged = [&self.unreadable[..], &coverage.damaged].concat();
+        let mut damaged = [&self.unreadable[..], &coverage.damaged].concat();
+        // Without the record, nothing would show that the last files are missing.
+        damaged.extend(self.archive.record().err());
         Ok(Report { spans, gaps: coverage.gaps, damaged, uncompared })
     }
 }

@@ -9,7 +9,7 @@ use super::archive::FromHistory;
 use super::archive::point::point;
 use super::archive::scratch::{Scratch, new_playback};
 use super::failure::Failure;
-use super::output::print_line;
+use super::output::{note, print_line};
 use super::progress::Bars;
 use crate::archive::error::ArchiveError;
 use crate::archive::moment::Point;
@@ -47,7 +47,7 @@ impl Replay {
 
     fn replay(&self, mut playback: Playback) -> Result<(), Failure> {
         let history = self.history.open(&self.archive, None)?;
-        let Replayed { calls, checks, backups } =
+        let Replayed { calls, checks, backups, missing } =
             history.replay(self.since, &mut playback, &Bars::new()).map_err(explain)?;
         let revision = playback.revision();
         let upgrades =
@@ -58,11 +58,17 @@ impl Replay {
                  `backup --follow` run while the cluster takes commands"
             )));
         }
+        if missing > 0 {
+            note(format_args!(
+                "warning: {missing} revisions have not run: `backup verify` lists the gaps of the archive"
+            ));
+        }
         if self.json {
             let upgrades = upgrades.iter().map(|(service, version)| json!({ "service": service, "version": version }));
             let upgrades = Vec::from_iter(upgrades);
             return print_line(json!({
-                "revision": revision, "calls": calls, "checks": checks, "backups": backups, "upgrades": upgrades,
+                "revision": revision, "calls": calls, "checks": checks, "backups": backups, "missing": missing,
+                "upgrades": upgrades,
             }));
         }
         print_line(format_args!(

@@ -29,6 +29,15 @@ struct Connection {
     cluster_id: ClusterId,
     history: History,
     chain: Box<Chain>,
+    /// The end of the history before, if this is a new one only because the log could not be compared with that.
+    incomparable_after: Option<Index>,
+}
+
+impl Connection {
+    /// The revision after which moments are lost by following this node. Another node may do better.
+    fn gap_after(&self) -> Option<Index> {
+        if let Link::Gap { after } = self.chain.link { Some(after) } else { self.incomparable_after }
+    }
 }
 
 impl Archiver<'_> {
@@ -41,11 +50,11 @@ impl Archiver<'_> {
             let trouble = match self.connect().await {
                 Err(trouble) if trouble.is_refusal() && self.followed.borrow().is_none() => return trouble,
                 Err(trouble) => trouble,
-                Ok(connection) => match connection.chain.link {
-                    Link::Gap { after } if gap_since.get_or_insert_with(Instant::now).elapsed() < GAP_PATIENCE => {
+                Ok(connection) => match connection.gap_after() {
+                    Some(after) if gap_since.get_or_insert_with(Instant::now).elapsed() < GAP_PATIENCE => {
                         Trouble::Gap(after)
                     }
-                    Link::Gap { .. } | Link::Uncompared | Link::Compared => {
+                    Some(_) | None => {
                         gap_since = None;
                         self.follow(connection).await
                     }
@@ -67,7 +76,7 @@ impl Archiver<'_> {
         while !urls.is_empty() {
             let url = urls.remove(0);
             match self.open(&url).await {
-                Ok(connection) if matches!(connection.chain.link, Link::Gap { .. }) => {
+                Ok(connection) if connection.gap_after().is_some() => {
                     with_gap = with_gap.into_iter().chain([connection]).min_by_key(|connection| connection.chain.after);
                 }
                 Ok(connection) => return Ok(connection),
@@ -91,16 +100,18 @@ impl Archiver<'_> {
             Ok((history.tail(), history))
         });
         let (mut tail, mut history) = read_end.await?;
+        let mut incomparable_after = None;
         // An empty history cannot fork, so this ends in its second round.
         loop {
             match tail.open(&client, cluster_id, head.applied).await.map_err(&at_node)? {
-                Opened::Chain(chain) => return Ok(Connection { url: url.to_owned(), cluster_id, history, chain }),
-                Opened::Fork => {
-                    self.last_history.set(Some(history.id));
-                    history = history.next_fork();
-                    tail = Tail::default();
+                Opened::Chain(chain) => {
+                    return Ok(Connection { url: url.to_owned(), cluster_id, history, chain, incomparable_after });
                 }
+                Opened::Fork => self.last_history.set(Some(history.id)),
+                Opened::Incomparable => incomparable_after = Some(history.end()),
             }
+            history = history.next_fork();
+            tail = Tail::default();
         }
     }
 
@@ -128,12 +139,18 @@ impl Archiver<'_> {
         self.save_entries().err().unwrap_or(trouble)
     }
 
-    fn begin_stream(&self, Connection { url, cluster_id, history, chain }: &Connection) {
+    fn begin_stream(&self, Connection { url, cluster_id, history, chain, incomparable_after }: &Connection) {
         let id = history.id;
         let last_history = self.last_history.replace(Some(id));
-        if last_history.is_some_and(|last| last.cluster_id == id.cluster_id && last.fork < id.fork) {
-            let directory = history.directory();
-            let directory = directory.display();
+        let directory = history.directory();
+        let directory = directory.display();
+        if let Some(after) = incomparable_after {
+            tracing::error!(
+                "the archive has a gap: no node has entries that could be compared with its revision {after}, so it \
+                 goes on in {directory}"
+            );
+            self.last_gap.set(Some(Instant::now()));
+        } else if last_history.is_some_and(|last| last.cluster_id == id.cluster_id && last.fork < id.fork) {
             tracing::error!(
                 "the cluster has gone back, and lacks calls that the archive has: it goes on in {directory}"
             );

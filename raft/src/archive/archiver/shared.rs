@@ -54,7 +54,7 @@ impl<'a> Archiver<'a> {
                 tracing::warn!("the archive has kept {}, and now keeps {}", record.keep, keep.unwrap_or(record.keep));
                 keep
             }
-            Ok(record) => Some(keep.or(record.map(|record| record.keep)).unwrap_or(DEFAULT_KEEP)),
+            Ok(record) => Some(keep.or(record.as_ref().map(|record| record.keep)).unwrap_or(DEFAULT_KEEP)),
             Err(unreadable) if keep.is_none() => {
                 tracing::error!("{unreadable}. Nothing is pruned until the archiver is told what to keep");
                 None

@@ -36,8 +36,13 @@ impl Archiver<'_> {
     }
 
     async fn prove_last_calls(&self) -> Result<(), Trouble> {
+        let at_signal = self.with_followed(|followed| followed.run.history);
         let saved = timeout(WAIT_MAX, self.save_calls_up_to(Instant::now())).await;
         let (run, mark) = saved.map_err(|_| Trouble::Unproven(Lack::LastEntries))??;
+        // The operator means the cluster that was followed so far, whose end nobody has confirmed.
+        if at_signal.is_some_and(|history| history != run.history) {
+            return Err(Trouble::Unproven(Lack::OtherHistory));
+        }
         self.await_check().await;
         self.save_entries()?;
 

@@ -103,12 +103,8 @@ impl Archiver<'_> {
     pub(super) fn record(&self, followed: Option<Followed>) -> Result<(), ArchiveError> {
         let Some(keep) = self.keep else { return Ok(()) };
         let old = self.archive.record().ok().flatten();
-        let followed = match (old.and_then(|old| old.followed), followed) {
-            (Some(old), Some(new)) if old.history == new.history && old.revision > new.revision => Some(old),
-            (old, new) => new.or(old),
-        };
-        let record = Record::new(keep, followed);
-        if old == Some(record) {
+        let record = old.as_ref().map_or(Record::new(keep, followed), |old| old.next(keep, followed));
+        if old.as_ref() == Some(&record) {
             return Ok(());
         }
         record.write(&*self.archive.store, &self.archive.root).map_err(ArchiveError::writing(&self.archive.root))

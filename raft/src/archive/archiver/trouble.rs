@@ -28,6 +28,8 @@ pub enum Lack {
     LastEntries,
     #[error("no intact backup and log lead to them")]
     Files,
+    #[error("another cluster, or another history of this one, has taken its place since the signal")]
+    OtherHistory,
     #[error("a second signal has ended the wait")]
     Time,
 }

@@ -16,6 +16,9 @@ const NEEDED_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long other entries wait, so that an idle cluster writes few files.
 const IDLE_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
+/// Beyond this size, the buffer gets room for a full file at once.
+const DOUBLING_BYTES_MAX: usize = 1 << 20;
+
 pub(super) struct UnsavedEntries {
     /// The last entry that has a file, or the one before the stream.
     after: Index,
@@ -92,6 +95,12 @@ impl UnsavedEntries {
     }
 
     pub(super) fn add_records(&mut self, records: &[u8]) {
+        // A buffer that doubles up to a full file would leave four times its size with the allocator.
+        if self.records.len() + records.len() > self.records.capacity().max(DOUBLING_BYTES_MAX) {
+            self.records.reserve_exact(
+                records.len() + (FULL_BYTES as usize + 2 * DOUBLING_BYTES_MAX).saturating_sub(self.records.len()),
+            );
+        }
         self.records.extend_from_slice(records);
     }
 
@@ -107,7 +116,14 @@ impl UnsavedEntries {
         }
         let written = log.write(Revisions { first: self.after + 1, last: self.last }, &self.records);
         let after = if written.is_ok() { self.last } else { self.after };
+        // After a full file, more are likely to follow at once, and the allocator keeps each freed buffer for a while.
+        let mut records = std::mem::take(&mut self.records);
+        if (records.len() as u64) < FULL_BYTES {
+            records = Vec::new();
+        }
+        records.clear();
         *self = Self {
+            records,
             last_call: self.last_call,
             checked: self.checked,
             stream_start: self.stream_start,
