@@ -11,6 +11,8 @@
 //! | `entries`, `steps` | the log across its files, and with its aborts |
 //! | `clock`, `route` | the revision of a time, and the way to it |
 //! | `restore`, `replay`, `rerun`, `listing` | what a playback makes of the log |
+//! | `lines`, `changes` | calls as JSON, and how a rerun changes them |
+//! | `pauses` | what a restore keeps paused |
 //! | `prune`, `merge` | which files go |
 //! | `batches`, `chain` | the log of a node, and whether it continues a history |
 //! | `archiver`, `series` | who adds files |
@@ -21,6 +23,8 @@ pub mod archiver;
 pub(crate) mod backup_file;
 pub(crate) mod batches;
 mod chain;
+#[cfg(feature = "cli")]
+pub(crate) mod changes;
 pub mod choice;
 mod clock;
 pub mod coverage;
@@ -37,6 +41,8 @@ mod log_file;
 pub mod memory;
 mod merge;
 pub mod moment;
+#[cfg(feature = "cli")]
+mod pauses;
 pub(crate) mod progress;
 pub(crate) mod prune;
 pub mod record;

@@ -29,4 +29,4 @@ pub use reader::Reader;
 pub use recover::{Recovered, recover, skip_entry};
 pub use restore::{NewNode, RestoredNode, restore};
 #[cfg(feature = "cli")]
-pub(crate) use restore::{check_directory, restore_dyn};
+pub(crate) use restore::{mark_unfinished, restore_dyn};

@@ -123,6 +123,8 @@ pub(crate) use space::shares::{backups_max, server_limits};
 pub(crate) use state::dyn_machine::CheckedSnapshot;
 pub(crate) use state::dyn_machine::{DynMachine, MachineType, Use};
 pub(crate) use state::parts::Parts;
+#[cfg(feature = "cli")]
+pub(crate) use state::pauses::{ALL_METHODS, Pauses};
 #[cfg(any(feature = "cli", feature = "bugs"))]
 pub(crate) use state::playback;
 #[cfg(feature = "cli")]

@@ -137,7 +137,7 @@ impl Snapshot for KvState {
     }
 
     fn add_to_digest(&self, digest: &mut Digest) {
-        digest.add("keys", &self.sum);
+        digest.add_running_sum("keys", self.sum);
         digest.add("leases", &self.leases.digest_input());
     }
 }

@@ -1,4 +1,5 @@
-//! A node for the test of `docs/operating/erase-data.md`. It keeps a text in each place that a service has.
+//! A node for tests. For `docs/operating/erase-data.md`, it keeps a text in each place that a service has. For reruns,
+//! it has a timer that recurs.
 
 use std::time::Duration;
 
@@ -31,6 +32,13 @@ trait Notes {
     /// Keeps the text once the timer is due.
     #[rpc(timer)]
     fn fire(&mut self, text: String);
+
+    /// Unless the field has a text, has a timer run this many times, 5 ms apart.
+    fn repeat(&mut self, cx: &NotesContext, times: u32);
+
+    /// One of those runs.
+    #[rpc(timer)]
+    fn tick(&mut self, cx: &NotesContext, left: u32);
 
     /// Clears the field, removes the row and cancels the timer.
     fn erase(&mut self, cx: &NotesContext);
@@ -71,6 +79,16 @@ impl Notes for State {
 
     fn fire(&mut self, text: String) {
         self.field = text;
+    }
+
+    fn repeat(&mut self, cx: &NotesContext, times: u32) {
+        if self.field.is_empty() && times > 0 {
+            cx.timer(KEY).after(Duration::from_millis(5)).tick(times - 1);
+        }
+    }
+
+    fn tick(&mut self, cx: &NotesContext, left: u32) {
+        self.repeat(cx, left);
     }
 
     fn erase(&mut self, cx: &NotesContext) {

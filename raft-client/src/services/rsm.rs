@@ -123,7 +123,7 @@ pub trait Rsm: Send + Sync {
         Err(RpcError::unimplemented("this node cannot drop idempotency keys"))
     }
 
-    /// Has the cluster refuse a command as not executed, or accept it again. Only for admins.
+    /// Has the cluster refuse a command as not executed or hold a timer, or run it again. Only for admins.
     #[rpc(timeout = "2s")]
     async fn pause(&self, args: PauseArgs) -> RpcResult<()> {
         drop(args);
@@ -131,23 +131,23 @@ pub trait Rsm: Send + Sync {
     }
 }
 
-/// Which command to pause or to resume.
+/// Which method to pause or to resume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PauseArgs {
-    /// The name of the command on the wire.
+    /// The name of a command or a timer on the wire, or `*` for all of them.
     pub method: String,
-    /// The reason that refused callers get, in at most 256 bytes. Null resumes the command.
+    /// The reason that refused callers get, in at most 256 bytes. Null resumes the method.
     pub reason: Option<String>,
 }
 
 impl PauseArgs {
-    /// Pauses a command, and tells its callers this reason.
+    /// Pauses a method, and tells its callers this reason.
     pub fn pause(method: impl Into<String>, reason: impl Into<String>) -> Self {
         Self { method: method.into(), reason: Some(reason.into()) }
     }
 
-    /// Resumes a command.
+    /// Resumes a method.
     pub fn resume(method: impl Into<String>) -> Self {
         Self { method: method.into(), reason: None }
     }

@@ -2,10 +2,10 @@
 //!
 //! Arguments and replies are added as text, because a `Value` would round large numbers.
 
-use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_raft_client::replicated::call::{LoggedCall, read_outcome};
 
+use super::changes::{Change, is_same_json};
 use crate::reflect::json::{on_one_line, quoted};
 use crate::rsm::inspect::date;
 use crate::rsm::inspect::entries::EntryDescription;
@@ -25,8 +25,8 @@ pub(crate) struct CallLine {
     pub(crate) repeats: Option<Index>,
     /// `None` if it is not known.
     pub(crate) outcome: Option<Outcome>,
-    /// How it ends in a rerun.
-    rerun: Option<Outcome>,
+    /// How a rerun changes it, and how it ends there.
+    rerun: Option<(Change, Outcome)>,
 }
 
 pub(crate) fn describe(entry: &Entry) -> Option<EntryDescription> {
@@ -71,36 +71,36 @@ impl CallLine {
         })
     }
 
-    /// The calls of one entry that a rerun has skipped or has given another outcome. A timer that has run in only one
-    /// of the histories counts as skipped in the other.
+    /// The calls of one entry that go differently in a rerun. A timer that has run only in the original history has the
+    /// outcome `skipped` in the new one.
     pub(crate) fn changes(revision: Index, date_ms: Option<u64>, entry: &Entry, ran: Compared) -> Vec<Self> {
-        let Compared { before, after, own_timers } = ran;
+        let Compared { before, after, difference, own_timers, .. } = ran;
         let only_in_rerun = |played: &Played| {
             let line = Self::of_timer(revision, date_ms, played)?;
-            Some(Self { outcome: None, rerun: Some(played.outcome.clone()), ..line })
+            Some(Self { outcome: None, rerun: Some((Change::TimerNew, played.outcome.clone())), ..line })
         };
         let mut lines: Vec<_> = own_timers.iter().filter_map(only_in_rerun).collect();
-        let timer_call = |played: &Played| played.timer.as_ref().map(|timer| [timer.key(), timer.call()].concat());
-        let mut rerun = Outcome::Skipped;
-        if let Some(after) = after {
-            if before.as_ref().is_some_and(|before| timer_call(before) == timer_call(&after)) {
-                rerun = after.outcome;
-            } else {
-                lines.extend(only_in_rerun(&after));
+        let rerun = match (&before, after) {
+            (Some(before), Some(after)) if has_same_call(before, &after) => {
+                Change::of(&before.outcome, &after.outcome, difference).map(|change| (change, after.outcome))
             }
-        }
+            (_, after) => {
+                lines.extend(after.as_ref().and_then(only_in_rerun));
+                Some((Change::TimerGone, Outcome::Skipped))
+            }
+        };
         if let Some(before) = before
-            && !is_same(&before.outcome, &rerun)
+            && rerun.is_some()
         {
             let command = || Self::of_command(revision, date_ms, describe(entry)?);
             let line = Self::of_timer(revision, date_ms, &before).or_else(command);
-            lines.extend(line.map(|line| Self { outcome: Some(before.outcome), rerun: Some(rerun), ..line }));
+            lines.extend(line.map(|line| Self { outcome: Some(before.outcome), rerun, ..line }));
         }
         lines
     }
 
-    pub(crate) fn is_skipped(&self) -> bool {
-        self.rerun == Some(Outcome::Skipped)
+    pub(crate) fn change(&self) -> Option<Change> {
+        self.rerun.as_ref().map(|(change, _)| *change)
     }
 
     pub(crate) fn json(&self) -> String {
@@ -115,20 +115,20 @@ impl CallLine {
         members.push(format!(r#""arguments":{}"#, self.arguments));
         members.extend(self.repeats.map(|first| format!(r#""repeats":{first}"#)));
         members.extend(self.outcome.as_ref().map(outcome_members));
-        members.extend(self.rerun.as_ref().map(|outcome| format!(r#""rerun":{{{}}}"#, outcome_members(outcome))));
+        if let Some((change, outcome)) = &self.rerun {
+            members.push(format!(r#""change":"{}","rerun":{{{}}}"#, change.name(), outcome_members(outcome)));
+        }
         format!("{{{}}}", members.join(","))
     }
 }
 
-/// Whether two outcomes are equal. Two copies of a hash map write their keys in different orders.
-fn is_same(one: &Outcome, other: &Outcome) -> bool {
-    if one == other {
-        return true;
+/// Whether both have run the command of their entry, or equal timers.
+fn has_same_call(one: &Played, other: &Played) -> bool {
+    match (&one.timer, &other.timer) {
+        (None, None) => true,
+        (Some(one), Some(other)) => one.key() == other.key() && is_same_json(one.call(), other.call()),
+        (Some(_), None) | (None, Some(_)) => false,
     }
-    let (Outcome::Ran(one), Outcome::Ran(other)) = (one, other) else { return false };
-    let value = |reply: &str| serde_json::from_str::<Value>(reply).ok();
-    // The lengths tell large numbers apart that a `Value` rounds alike.
-    one.len() == other.len() && value(one).is_some_and(|one| Some(one) == value(other))
 }
 
 fn outcome_members(outcome: &Outcome) -> String {

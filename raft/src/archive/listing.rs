@@ -1,5 +1,6 @@
 //! Lists the calls of a history, with the outcomes that a playback gives them.
 
+use super::clock::Place;
 use super::error::{ArchiveError, Obstacle};
 use super::history::{History, Segment};
 use super::lines::{CallLine, describe};
@@ -22,6 +23,10 @@ pub(crate) enum Listed {
     BeforeBackup(Revisions),
     /// The same from this revision to the next backup, because the playback has failed.
     LostStep(Index, ArchiveError),
+    /// No check has the replies of these revisions, and the nodes ran another binary.
+    Uncompared(Revisions),
+    /// The range begins after this revision, the last of the history.
+    EndsAt(Index),
     /// The outcomes from here on are those of this binary, and not what the callers were told.
     OtherResults(PlaybackError),
 }
@@ -55,8 +60,24 @@ impl History {
         let end = end.min(self.end());
         // The backups of a plain series may come before the log.
         let log_start = first_file.first - 1;
+        let ends_before_log = match until {
+            Some(Point::Revision(revision)) => revision <= log_start,
+            Some(Point::Date(until_ms)) => self.begins_after(until_ms),
+            None => false,
+        };
+        if ends_before_log {
+            return visit(Listed::Hole(Obstacle::BeginsLater));
+        }
         if since.is_some() && start < log_start {
             visit(Listed::BeginsAfter(log_start))?;
+        }
+        let begins_after_end = match since {
+            Some(Point::Revision(revision)) => revision > self.end(),
+            Some(Point::Date(since_ms)) => matches!(self.place_of(since_ms), Ok(Place::After(_))),
+            None => false,
+        };
+        if begins_after_end {
+            visit(Listed::EndsAt(self.end()))?;
         }
         let repeats = Repeats::default();
         let mut lister =
@@ -111,6 +132,10 @@ impl<E> Lister<'_, E> {
             && let Ok(Some((step, _))) = steps.next_up_to(survey.end)
         {
             self.play(step)?;
+        }
+        let uncompared = self.playback.comparisons().last_call_without_replies.min(last);
+        if self.is_in_step && uncompared > segment.after && !self.playback.is_in_force() {
+            (self.visit)(Listed::Uncompared(Revisions { first: segment.after + 1, last: uncompared }))?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::changes::Tally;
 use super::error::ArchiveError;
 use super::history::History;
 use super::lines::CallLine;
@@ -9,8 +10,9 @@ use super::moment::{Moment, Point};
 use super::progress::{Progress, Unwatched};
 use super::restore::{Past, load_file};
 use super::route::Route;
+use crate::rsm::inspect::facts::Facts;
 use crate::rsm::playback::Playback;
-use crate::rsm::rerun::Rerun;
+use crate::rsm::rerun::{Plan, Refused, Rerun};
 use crate::services::raft::Index;
 
 /// How a rerun departs from history.
@@ -19,6 +21,7 @@ pub(crate) struct Departures {
     /// The revisions to leave out, each with its date if the operator's list has one.
     pub(crate) skipped: BTreeMap<Index, Option<u64>>,
     pub(crate) upgrade_at: Option<Index>,
+    pub(crate) refused: Refused,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +46,9 @@ pub(crate) struct NewHistory {
     pub(crate) past: Past,
     /// How this binary has failed to repeat the original history. The list of changes is incomplete then.
     pub(crate) doubt: Option<String>,
+    /// From this revision on, the list lacks calls that differ only in fields outside of tables.
+    pub(crate) fields_uncompared_from: Option<Index>,
+    pub(crate) tally: Tally,
 }
 
 impl Departures {
@@ -108,17 +114,28 @@ impl History {
     ) -> Result<NewHistory, E> {
         load_file(&mut original, &route.base, progress)?;
         load_file(&mut new, &route.base, progress)?;
-        let mut rerun = Rerun::new(original, new, departures.skipped.keys().copied().collect(), departures.upgrade_at);
+        let Departures { skipped, upgrade_at, refused } = departures;
+        let plan = Plan { skipped: skipped.keys().copied().collect(), upgrade_at: *upgrade_at, refused: *refused };
+        let mut rerun = Rerun::new(original, new, plan);
+        let mut tally = Tally::default();
         let mut steps = self.steps(&route.survey, progress);
         while let Some((step, date_ms)) = steps.next_up_to(route.target().revision).map_err(ArchiveError::from)? {
-            let compared = rerun.apply(step).map_err(ArchiveError::from)?;
+            let compared = rerun.apply(step, Facts::of(step.entry()).at_ms).map_err(ArchiveError::from)?;
             departures.check(step.index, compared.before.is_some(), date_ms)?;
-            CallLine::changes(step.index, date_ms, step.entry(), compared).into_iter().try_for_each(&mut report)?;
+            tally.left_refused += u64::from(compared.stays_refused);
+            for line in CallLine::changes(step.index, date_ms, step.entry(), compared) {
+                if let Some(change) = line.change() {
+                    tally.add(line.method.as_deref().unwrap_or_default(), change);
+                }
+                report(line)?;
+            }
         }
+        tally.unequal_timers = rerun.unequal_timers();
         let doubt = rerun.doubt().map(str::to_owned);
+        let fields_uncompared_from = rerun.fields_uncompared_from();
         let header = route.base.header.clone();
         let past = Past { playback: rerun.into_new(), moment: route.target(), header, warnings: Vec::new() };
-        Ok(NewHistory { past, doubt })
+        Ok(NewHistory { past, doubt, fields_uncompared_from, tally })
     }
 }
 
@@ -128,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_line_of_another_archive_is_refused_by_its_date() {
-        let departures = Departures { skipped: [(7, Some(1_000))].into(), upgrade_at: None };
+        let departures = Departures { skipped: [(7, Some(1_000))].into(), ..Departures::default() };
         for (revision, is_call, date_ms, is_accepted) in
             [(7, true, 1_000, true), (7, true, 1_001, false), (7, false, 1_000, false), (8, false, 0, true)]
         {

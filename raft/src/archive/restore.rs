@@ -9,8 +9,9 @@ use super::moment::Moment;
 use super::progress::{Counted, Progress, Work};
 use super::route::Route;
 use super::steps::Steps;
-use crate::backup::{Framed, Reader};
+use crate::backup::{BackupError, Framed, Reader};
 use crate::bugs::archive::ArchiveBug;
+use crate::rsm::Use;
 use crate::rsm::playback::{Mode, Playback, PlaybackError};
 use crate::services::backup::BackupHeader;
 use crate::services::raft::Index;
@@ -39,7 +40,15 @@ impl Past {
         self.into_backup_of_history()
     }
 
-    /// The same for a playback that goes on in this history.
+    /// Fails if a new cluster could not begin with this state. It is the check of a restore, without its files.
+    pub(crate) fn check_restorable(self) -> Result<(), BackupError> {
+        let machine_type = self.playback.machine_type();
+        let mut backup = Reader::open(self.into_backup().map_err(BackupError::State)?)?;
+        machine_type.check_for(Use::Restore, &mut backup).map_err(BackupError::State)?;
+        backup.finish().map(drop)
+    }
+
+    /// The bytes of a backup for a playback that goes on in this history.
     pub(super) fn into_backup_of_history(self) -> io::Result<impl Read + Send> {
         let Self { playback, moment, header, .. } = self;
         let time_ms = moment.date_ms.unwrap_or(header.time_ms);
@@ -142,8 +151,8 @@ impl History {
     }
 }
 
-/// Plays on from the target to the check that covers it, so that a wrong release cannot invent the last calls. A binary
-/// that was in force is not that, and saves the second pass. Returns a warning if calls stay uncompared.
+/// Plays on from the target to the check that covers it, so that neither a wrong release nor the files of two histories
+/// can invent the last calls. Returns a warning if calls stay uncompared.
 fn prove(
     route: &Route,
     steps: &mut Steps<'_>,
@@ -152,8 +161,8 @@ fn prove(
 ) -> Result<Option<Warning>, ArchiveError> {
     let target = steps.moment.revision;
     let last_call = playback.comparisons().last_call;
-    let is_in_force = playback.binaries_in_force().contains(&playback.binary());
-    if is_in_force || ArchiveBug::TargetIsNotProven.is_seeded() {
+    let is_in_force = playback.is_in_force();
+    if ArchiveBug::TargetIsNotProven.is_seeded() {
         return Ok(route.survey.unchecked_after().map(Warning::Uncompared));
     }
     let mut played = Ok(());
@@ -173,6 +182,13 @@ fn prove(
             }
             error => return Err(error),
         }
+    }
+    if is_in_force {
+        return Ok(route.survey.unchecked_after().map(Warning::Uncompared));
+    }
+    // Equal data at the first check does not show that the way there was the same.
+    if route.base.revision() < last_call && last_call < comparisons.last_call_without_replies {
+        return Ok(Some(Warning::Uncompared(route.base.revision())));
     }
     Ok(if comparisons.agreed < last_call { Some(Warning::Uncompared(comparisons.agreed)) } else { None })
 }

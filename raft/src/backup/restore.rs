@@ -50,7 +50,8 @@ pub fn restore<M: RawStateMachine>(
     backup: &mut Reader<impl Read>,
     node: &NewNode,
 ) -> Result<RestoredNode, BackupError> {
-    let Restored { node, warnings } = restore_dyn(directory, backup, node, MachineType::for_machine::<M>())?;
+    let machine_type = MachineType::for_machine::<M>();
+    let Restored { node, warnings } = restore_dyn(directory, backup, node, machine_type, |state| Ok(Box::new(state)))?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -64,18 +65,19 @@ pub(crate) struct Restored {
 }
 
 /// [`restore()`] without the type of the state machine. After a failure it removes what it has written, and the
-/// directory too if it has created it.
+/// directory too if it has created it. `edit` may change the bytes of the state on their way.
 pub(crate) fn restore_dyn(
     directory: &Path,
     backup: &mut Reader<impl Read>,
     node: &NewNode,
     machine_type: &MachineType,
+    edit: impl FnOnce(&mut dyn Read) -> io::Result<Box<dyn Read + '_>>,
 ) -> Result<Restored, BackupError> {
     let failed = |error| StorageError::Io { path: directory.to_owned(), error };
     check_directory(directory)?;
     let is_new = !directory.exists();
     let disk = platform::disk(directory).map_err(failed)?;
-    let restored = restore_into(&disk, backup, node, machine_type);
+    let restored = restore_into(&disk, backup, node, machine_type, edit);
     // The files in a directory that is in use belong to another process.
     let is_in_use = matches!(restored, Err(BackupError::Storage(StorageError::InUse { .. })));
     if restored.is_err() && !is_in_use {
@@ -89,8 +91,17 @@ pub(crate) fn restore_dyn(
     restored
 }
 
+/// Keeps a node from starting an empty cluster in a directory that is meant for a restore, until one has succeeded.
+#[cfg(feature = "cli")]
+pub(crate) fn mark_unfinished(directory: &Path) -> Result<(), BackupError> {
+    check_directory(directory)?;
+    let disk = platform::disk(directory).map_err(|error| StorageError::Io { path: directory.to_owned(), error })?;
+    let _lock = lock(&*disk)?;
+    Ok(Unfinished::Restore.mark(&*disk)?)
+}
+
 /// Checks that a restore would destroy nothing in a directory, which need not exist.
-pub(crate) fn check_directory(directory: &Path) -> Result<(), BackupError> {
+fn check_directory(directory: &Path) -> Result<(), BackupError> {
     match fs::read_dir(directory).and_then(|entries| foreign_entry(directory, entries)) {
         Ok(Some(entry)) => Err(BackupError::NotEmpty { path: directory.to_owned(), entry }),
         Ok(None) => Ok(()),
@@ -126,6 +137,7 @@ fn restore_into(
     backup: &mut Reader<impl Read>,
     node: &NewNode,
     machine_type: &MachineType,
+    edit: impl FnOnce(&mut dyn Read) -> io::Result<Box<dyn Read + '_>>,
 ) -> Result<Restored, BackupError> {
     {
         // The lock keeps this from clearing a directory in use. It ends with the block: the log takes it again.
@@ -143,9 +155,11 @@ fn restore_into(
     let last_term = header.term.max(1);
     let snapshot = SnapshotMeta { last_index, last_term, membership: membership(&identity).into() };
     let snapshots = opened.storage.snapshots();
-    if let Err(error) = snapshots.save(&snapshot, backup) {
+    let edited = edit(backup).map_err(BackupError::State);
+    let saved = edited.and_then(|mut state| snapshots.save(&snapshot, &mut state).map_err(BackupError::Storage));
+    if let Err(error) = saved {
         // If it was the backup that could not be read, the reader has the precise error.
-        return Err(backup.failure().unwrap_or(BackupError::Storage(error)));
+        return Err(backup.failure().unwrap_or(error));
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
     let checked = machine_type.check_for(Use::Restore, &mut state).map_err(BackupError::State)?;

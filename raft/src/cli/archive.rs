@@ -3,11 +3,13 @@
 //! | file | its job |
 //! |---|---|
 //! | `point`, `keep`, `skips` | what an operator types: a moment, a retention, and the calls to leave out |
+//! | `rerun` | a rerun, with its table of changes |
 //! | `scratch` | the thread and the directory of a playback |
 //! | `wording` | errors and warnings, with the options that help |
 
 pub(super) mod keep;
 pub(super) mod point;
+pub(super) mod rerun;
 pub(super) mod scratch;
 pub(super) mod skips;
 pub(super) mod wording;
@@ -18,14 +20,11 @@ use std::sync::Arc;
 use self::point::point;
 use self::wording::warn;
 use super::failure::Failure;
-use super::output::note;
 use super::progress::Bars;
 use crate::archive::choice::Wanted;
 use crate::archive::disk::DiskStore;
 use crate::archive::history::{Archive, History};
-use crate::archive::lines::CallLine;
 use crate::archive::moment::Point;
-use crate::archive::rerun::{Departures, NewHistory};
 use crate::archive::restore::{IfUnproven, Past};
 use crate::archive::route::Route;
 use crate::rsm::playback::Playback;
@@ -38,8 +37,8 @@ pub(super) struct FromHistory {
     /// The id of the cluster, if the directory has the backups of several.
     #[arg(long, value_name = "ID")]
     from_cluster: Option<ClusterId>,
-    /// The number of the fork, if the cluster has gone back to an earlier copy of its disks. 0 is the history before
-    /// the first one.
+    /// The number of the fork. A cluster forks when it goes back to an earlier copy of its disks, and 0 is the history
+    /// before that.
     #[arg(long, value_name = "NUMBER")]
     from_fork: Option<u32>,
 }
@@ -52,7 +51,7 @@ pub(super) struct Until {
     /// or '10m ago'. The default is the end of the archive.
     #[arg(long, value_name = "MOMENT", value_parser = point)]
     pub(super) until: Option<Point>,
-    /// Take that moment even if this binary fails the next check of the log, which also covers later calls.
+    /// Take that moment even without proof. This binary may fail the next check of the log because of later calls.
     #[arg(long, requires = "until")]
     accept_unproven: bool,
     #[command(flatten)]
@@ -105,25 +104,4 @@ impl Until {
         warn(&past.warnings);
         Ok(past)
     }
-}
-
-/// Runs history again up to a moment, and passes each call that goes differently to `report`.
-pub(super) fn rerun(
-    history: &History,
-    until: Option<Point>,
-    departures: &Departures,
-    playbacks: [Playback; 2],
-    report: impl FnMut(CallLine) -> Result<(), Failure>,
-) -> Result<Past, Failure> {
-    let route = history.route_for_rerun(until, departures, &Bars::new())?;
-    warn(&route.warnings);
-    note(format_args!("running the calls after {} again, up to {}", route.base.moment(), route.target()));
-    let NewHistory { past, doubt } = history.rerun(&route, departures, playbacks, &Bars::new(), report)?;
-    if let Some(doubt) = doubt {
-        note(format_args!(
-            "warning: {doubt}. So it cannot tell what the callers were told, and its list lacks the calls that it \
-             answers differently. To find those, compare its `log` with that of the release that has answered them"
-        ));
-    }
-    Ok(past)
 }

@@ -8,9 +8,10 @@ use std::path::PathBuf;
 
 use self::filter::{Filter, Printer};
 use super::application::Service;
+use super::archive::FromHistory;
+use super::archive::rerun::rerun;
 use super::archive::scratch::{Scratch, new_playback};
 use super::archive::skips::RerunOptions;
-use super::archive::{FromHistory, rerun};
 use super::arguments::{Endpoints, JsonFailures};
 use super::failure::Failure;
 use super::signals::or_signal;
@@ -22,8 +23,8 @@ use super::timeout::Timeout;
 /// `repeats`. From an archive the calls are replayed, so timers are listed too, and each line has an `outcome`: `ok`
 /// with the `reply`, `error`, `not_executed` or `repeat`.
 ///
-/// With --rerun, it prints only the calls that `traitwire restore --rerun` would skip or change, with the new outcome
-/// in `rerun`.
+/// With --rerun, it prints only the calls that `traitwire restore --rerun` would skip or change, with the kind of
+/// `change` and the new outcome in `rerun`. It sums them up by method, and fails if that restore would.
 ///
 /// Exit codes: 0 done; 1 the log cannot be read, lacks some of the wanted revisions, or has other results than this
 /// binary; 2 wrong usage.
@@ -65,12 +66,14 @@ impl Log {
         let scratch = Scratch::new();
         let printing = scratch.run(move |scratch| {
             let history = self.history.open(&directory, until)?;
-            let playback = new_playback(machine, scratch)?;
             if let Some(departures) = departures {
-                let playbacks = [playback, new_playback(second_machine, scratch)?];
-                rerun(&history, until, &departures, playbacks, |line| printer.print(&line))?;
+                let machines = [machine, second_machine];
+                let new = rerun(&history, until, &departures, machines, scratch, |line| printer.print(&line))?;
+                // A preview fails whenever the restore would.
+                self.rerun.check_failures(&new.tally)?;
+                new.past.check_restorable().map_err(Failure::new)?;
             } else {
-                archived::print(&history, playback, &mut printer)?;
+                archived::print(&history, new_playback(machine, scratch)?, &mut printer)?;
             }
             printer.finish()
         });

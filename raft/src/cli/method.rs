@@ -1,4 +1,4 @@
-//! `method`: pauses a command in a running cluster, and resumes it.
+//! `method`: pauses commands and timers in a running cluster, and resumes them.
 
 use traitwire::Code;
 
@@ -7,26 +7,28 @@ use super::failure::Failure;
 use super::output::print_line;
 use super::request::{NodeError, Nodes};
 use super::timeout::Timeout;
+use crate::rsm::ALL_METHODS;
 use crate::services::rsm::{PauseArgs, Rsm as _, RsmStub};
 
-/// Pause a command that does damage, and resume it.
+/// Pause commands and timers that do damage, and resume them.
 ///
-/// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown command.
+/// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown method.
 #[derive(clap::Subcommand)]
 pub(super) enum Method {
-    /// Have the cluster refuse a command until it is resumed.
+    /// Have the cluster refuse a command, or hold a timer, until it is resumed.
     ///
-    /// Its callers get `failed_precondition` with the reason, as not executed. No call of it runs once this has
-    /// returned. Timers and all other methods go on. The pause survives restarts, and `status` shows it.
+    /// The callers of a command get `failed_precondition` with the reason, as not executed. Timers that become due
+    /// wait, and run in their order on resume. No call of the method runs once this has returned. Queries and all other
+    /// methods go on. The pause survives restarts, `status` shows it, and `log` says who has made it.
     ///
     /// Take the name from `traitwire log`, since several methods may do the same damage. In the store, `kv put --force`
     /// and `kv delete --force` call `txn`.
     ///
-    /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown command.
+    /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown method.
     Pause {
-        /// The name of the command on the wire.
-        method: String,
-        /// The reason that refused callers get.
+        #[command(flatten)]
+        methods: Methods,
+        /// The reason that refused callers get. `status` shows it to everybody.
         #[arg(long, value_name = "TEXT", default_value = "an operator has stopped it")]
         reason: String,
         #[command(flatten)]
@@ -34,12 +36,12 @@ pub(super) enum Method {
         #[command(flatten)]
         endpoints: Endpoints,
     },
-    /// Let a paused command run again.
+    /// Let a paused command or timer run again.
     ///
-    /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown command.
+    /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown method.
     Resume {
-        /// The name of the command on the wire.
-        method: String,
+        #[command(flatten)]
+        methods: Methods,
         #[command(flatten)]
         timeout: Timeout,
         #[command(flatten)]
@@ -47,16 +49,38 @@ pub(super) enum Method {
     },
 }
 
+#[derive(clap::Args)]
+#[command(about = None, long_about = None)]
+pub(super) struct Methods {
+    /// The name of the command or the timer on the wire.
+    #[arg(required_unless_present = "all")]
+    method: Option<String>,
+    /// All commands and timers, in one step.
+    #[arg(long, conflicts_with = "method")]
+    all: bool,
+}
+
+impl Methods {
+    fn name(&self) -> &str {
+        self.method.as_deref().unwrap_or(ALL_METHODS)
+    }
+
+    /// As the subject of a sentence.
+    fn subject(&self) -> String {
+        if self.name() == ALL_METHODS { "each command and timer".to_owned() } else { format!("`{}`", self.name()) }
+    }
+}
+
 impl Method {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         match self {
-            Self::Pause { method, reason, timeout, endpoints } => {
-                timeout.start().limit(send(&endpoints, PauseArgs::pause(&method, reason))).await?;
-                print_line(format_args!("`{method}` is paused"))?;
+            Self::Pause { methods, reason, timeout, endpoints } => {
+                timeout.start().limit(send(&endpoints, PauseArgs::pause(methods.name(), reason))).await?;
+                print_line(format_args!("{} is paused", methods.subject()))?;
             }
-            Self::Resume { method, timeout, endpoints } => {
-                timeout.start().limit(send(&endpoints, PauseArgs::resume(&method))).await?;
-                print_line(format_args!("`{method}` runs again"))?;
+            Self::Resume { methods, timeout, endpoints } => {
+                timeout.start().limit(send(&endpoints, PauseArgs::resume(methods.name()))).await?;
+                print_line(format_args!("{} runs again", methods.subject()))?;
             }
         }
         Ok(0)

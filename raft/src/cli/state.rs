@@ -20,8 +20,8 @@ use crate::services::state::{StateEventsArgs, StateGetArgs, StateKeyArgs, StateR
 
 /// Show and export the state of a cluster: its tables and fields, timers, events and idempotency keys.
 ///
-/// These commands change nothing, and need the permission to take a backup. With --backup they read a backup, or any
-/// moment of an archive, in place of a cluster.
+/// These commands change nothing, and need the permission to take a backup. With --backup they read a backup, any
+/// moment of an archive, or the result of a --rerun, in place of a cluster.
 ///
 /// A field is named by its service and its path, such as `jobs.open`, or only by its path if that is unique. A key is
 /// JSON, and a text needs no quotes.
@@ -67,9 +67,11 @@ pub(super) enum State {
     /// Exit codes: 0 done; 1 the call failed, or a row cannot be read; 2 wrong usage, such as an unknown table or a key
     /// of the wrong type; 3 a map lacks the key of --from.
     List(List),
-    /// Print timers as lines of JSON: the failed ones, and then the pending ones by their due time.
+    /// Print timers as lines of JSON: the failed ones, the paused ones, and then the pending ones by their due time.
     ///
-    /// Each line is `{"service","key","due","failed","method","arguments"}`.
+    /// Each line is `{"service","key","due","failed","method","arguments"}`. One that waits for `method resume` also
+    /// has
+    /// `"paused":true`.
     ///
     /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 no timer has this key.
     Timers {
@@ -168,7 +170,7 @@ impl State {
         };
         // A signal drops the command, which removes the rows of a backup.
         if source.is_some_and(Source::is_backup) {
-            or_signal(self.print(service)).await
+            or_signal(Box::pin(self.print(service))).await
         } else {
             self.print(service).await
         }

@@ -327,8 +327,8 @@ fn describe_version(current: &VersionInfo, survey: &Survey) -> String {
     format!("{name} {version} (nodes that know the next: {}{held_by})", ready.join(", "))
 }
 
-fn timers_line(TimerCount { method, pending, failed, .. }: &TimerCount) -> String {
-    format!("\ntimers of {method}: {pending} pending, {failed} failed")
+fn timers_line(count: &TimerCount) -> String {
+    format!("\ntimers of {}: {}", count.method, count.describe())
 }
 
 /// The number of entries that some node of its cluster has and this one has yet to apply.

@@ -10,7 +10,7 @@ use super::freshness::Freshness;
 use super::leader::{DynLeaderClient, Route};
 use super::metrics::Noted;
 use super::others::Others;
-use crate::access::caller_name::CALLER_BYTES_MAX;
+use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::RaftRole;
 use crate::rsm::DynRsm;
 use crate::services::raft::Member;
@@ -153,7 +153,7 @@ impl Rsm for NodeService {
         let args = &args;
         let ask = |route: Route<RsmStub>| async move {
             match route {
-                Route::Local => self.rsm.pause(args).await,
+                Route::Local => self.rsm.pause(args, caller_name::current(self.rsm.raft().cluster())).await,
                 Route::Remote(stub) => Ok(stub.pause(args.clone()).await?),
             }
         };

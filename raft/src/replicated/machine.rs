@@ -134,8 +134,8 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         Methods::for_services::<R>().command_names()
     }
 
-    fn names_of_command(name: &str) -> Vec<&'static str> {
-        Methods::for_services::<R>().names_of_command(name)
+    fn pausable_methods() -> Vec<(&'static str, &'static [&'static str])> {
+        Methods::for_services::<R>().pausable()
     }
 
     fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)> {

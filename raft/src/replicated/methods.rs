@@ -110,9 +110,10 @@ impl Methods {
         self.commands().map(|method| method.name).collect()
     }
 
-    pub(super) fn names_of_command(&self, name: &str) -> Vec<&'static str> {
-        let Some(method) = self.commands().find(|method| method.answers_to(name)) else { return Vec::new() };
-        [&[method.name], method.aliases].concat()
+    /// The commands and timers, each with its aliases.
+    pub(super) fn pausable(&self) -> Vec<(&'static str, &'static [&'static str])> {
+        let timers = (self.services)().into_iter().flat_map(|service| service.extensions().timers()).copied();
+        self.commands().chain(timers).map(|method| (method.name, method.aliases)).collect()
     }
 
     /// Names the variants that the arguments of commands can have, such as `stock.deliver to:South`.

@@ -7,6 +7,7 @@ pub(super) mod freeze;
 mod guard;
 pub(super) mod limits;
 pub(super) mod memory;
+mod pause;
 mod queries;
 mod reads;
 pub(super) mod rows;

@@ -60,11 +60,11 @@ struct Shared {
 
 impl Effects {
     /// Takes the effects that a command has recorded in `cx`, and carries them out: sets and cancels its timers, adds
-    /// its events, and wakes the subscribers.
-    pub(super) fn carry_out(&self, cx: &ApplyContext) {
+    /// its events, and wakes the subscribers. Returns whether there were any.
+    pub(super) fn carry_out(&self, cx: &ApplyContext) -> bool {
         let effects = cx.take_effects();
         if effects.is_empty() {
-            return;
+            return false;
         }
         // The events are grouped by stream, because those of one command reach a subscriber as one item.
         let mut emitted: Vec<(&str, Vec<String>)> = Vec::new();
@@ -87,6 +87,7 @@ impl Effects {
             // Without subscribers, this fails at once and spares the wake-up. A later one begins by reading the events.
             let _ = self.0.emitted.send(());
         }
+        true
     }
 
     /// Runs `change` on the timers, and returns its result. Then it updates the copies that readers use to avoid the
@@ -149,6 +150,14 @@ impl Effects {
                 // This replaces the timer with the same key, and so takes it out of the failed ones.
                 timers.set(timer.key(), Queue::Time, now_ms, timer.call());
             }
+        });
+    }
+
+    /// Makes those paused timers due again for whose calls `may_run` holds. They run in their order.
+    pub(super) fn resume_paused(&self, may_run: impl Fn(&str) -> bool) {
+        self.change_timers(|timers| {
+            let resumed: Vec<_> = timers.queue(Queue::Paused).filter(|timer| may_run(timer.call())).cloned().collect();
+            timers.requeue_first(&resumed);
         });
     }
 

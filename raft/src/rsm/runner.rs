@@ -116,6 +116,8 @@ pub(crate) struct Runner {
     pub(in crate::rsm) last_seen_ms: u64,
     /// The size of the plain state when an atomic command last copied it.
     pub(crate) copied_bytes: Option<usize>,
+    /// Whether the last method has set or cancelled a timer, or has emitted an event.
+    pub(in crate::rsm) had_effects: bool,
 }
 
 impl Runner {
@@ -145,9 +147,7 @@ impl Runner {
             result = Err(Box::new("a table cannot be read"));
         }
         self.copied_bytes = meter.copied_bytes.or(self.copied_bytes);
-        if matches!(result, Ok(Ok(_))) {
-            self.effects.carry_out(cx);
-        }
+        self.had_effects = matches!(result, Ok(Ok(_))) && self.effects.carry_out(cx);
         Ran { result, meter }
     }
 

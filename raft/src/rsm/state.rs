@@ -13,16 +13,20 @@ pub(super) mod limits;
 pub(super) mod lock;
 mod panics;
 pub(super) mod parts;
-mod pauses;
+pub(super) mod pauses;
 #[cfg(any(feature = "cli", feature = "bugs"))]
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the simulator uses a part of this"))]
 pub(crate) mod playback;
 #[cfg(feature = "cli")]
 pub(crate) mod rerun;
 pub(super) mod run;
+#[cfg(feature = "cli")]
+mod saved_pauses;
 pub(super) mod sessions;
 pub(super) mod snapshot;
 mod time;
+#[cfg(feature = "cli")]
+mod trace;
 pub(crate) mod upcoming;
 pub(super) mod upgrades;
 

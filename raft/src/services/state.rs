@@ -237,6 +237,9 @@ pub struct StateTimer {
     pub method: String,
     /// The arguments of that call.
     pub arguments: Box<RawValue>,
+    /// Whether it became due while its method was paused, and waits for that to end. Left out if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 /// Which events to read.

@@ -91,7 +91,8 @@ impl Unfinished {
         let program = program_name();
         let what = match unfinished {
             Self::Restore => format!(
-                "a restore into this directory has not finished: run `{program} restore` again, with the same directory"
+                "a restore into this directory has not finished: run `{program} restore` again, with the same \
+                 directory. To start an empty cluster here, empty the directory"
             ),
             Self::Recovery => {
                 format!("a recovery of this directory has not finished: run `{program} debug recover` again")

@@ -11,6 +11,7 @@ use super::row::{Entry, Iter, RowMut};
 use super::unreadable::UnreadableRow;
 use super::write::Slot;
 use crate::rows::{Bytes, Direction, KeyRange, RawTable};
+use crate::rsm::machine::written;
 
 /// A removal of many rows reads about this much before it removes any. Beginning a scan for each row would be slow.
 const REMOVAL_BATCH_BYTES: usize = 256 << 10;
@@ -48,6 +49,7 @@ impl<K, V> Table<K, V> {
 
     /// Removes all rows at once, however many there are.
     pub fn clear(&mut self) {
+        written::note_cleared(row_type::<K, V>(), self.len());
         self.raw.clear();
     }
 }

@@ -147,7 +147,7 @@ async fn state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn archive() {
-    assert_contains(&run("operating/archive.md").await, &["last backup: ", "has all calls up to"]);
+    assert_contains(&run("operating/archive.md").await, &["restores every moment", "has all calls up to"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -159,10 +159,12 @@ async fn undo_a_mistake() {
     let script = path + &commands + STOP_SERVER;
     // The page goes through two incidents, each with a cluster of its own.
     let (out, _) = run_script_within(Duration::from_secs(300), &script, directory.path(), port).await;
-    let restored_jobs = r#"["print the invoices","water the plants","pay the rent"]"#;
+    let repaired_jobs = r#"["pay the rent","print the invoices","water the plants"]"#;
+    let restored_jobs =
+        r#"["print the invoices","water the plants","pay the rent","print the invoices","water the plants"]"#;
     assert_contains(
         &out,
-        &[restored_jobs, r#"{"method":"counter.add","reply":7,"rerun":{"outcome":"ok","reply":10}}"#],
+        &[repaired_jobs, restored_jobs, r#"{"method":"counter.add","reply":7,"rerun":{"outcome":"ok","reply":10}}"#],
     );
     assert!(out.ends_with("\n10\n"), "{out}");
 }

@@ -41,12 +41,35 @@ pub struct TimerCount {
     pub pending: u64,
     /// How many have panicked. They run again after a version rises, or after `rsm.retry_timers`.
     pub failed: u64,
+    /// How many of the pending ones are due, and wait because their method is paused. Left out if none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub paused: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl TimerCount {
     #[doc(hidden)]
     pub fn new(method: String, pending: u64, failed: u64) -> Self {
-        Self { method, pending, failed }
+        Self { method, pending, failed, paused: 0 }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_paused(self, paused: u64) -> Self {
+        Self { paused, ..self }
+    }
+
+    /// Such as `7 pending, 0 failed`.
+    #[doc(hidden)]
+    pub fn describe(&self) -> String {
+        let Self { pending, failed, paused, .. } = self;
+        if *paused == 0 {
+            return format!("{pending} pending, {failed} failed");
+        }
+        format!("{pending} pending ({paused} due and paused), {failed} failed")
     }
 }
 

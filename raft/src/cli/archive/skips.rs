@@ -1,15 +1,19 @@
 //! The options of a rerun, and the file with the calls that it leaves out.
 
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use traitwire::log::Excerpt;
 
 use super::point::point;
+use crate::archive::changes::{Change, Tally};
 use crate::archive::moment::Point;
 use crate::archive::rerun::Departures;
 use crate::cli::failure::Failure;
+use crate::rsm::inspect::entries::PAUSE_METHOD;
+use crate::rsm::rerun::Refused;
 use crate::services::raft::Index;
 
 #[derive(clap::Args, Clone, Default)]
@@ -19,12 +23,20 @@ pub(in crate::cli) struct RerunOptions {
     /// random numbers.
     #[arg(long)]
     pub(in crate::cli) rerun: bool,
-    /// Leave out the calls in this file. Each line is one that `log` has printed, or a revision.
+    /// Leave out the calls in this file, or in standard input for `-`. Each line is one that `log` has printed, or a
+    /// revision.
     #[arg(long, value_name = "FILE", requires = "rerun")]
     skip: Option<PathBuf>,
     /// Run the calls from this revision on by the newest versions of this binary, after its upgrade methods.
     #[arg(long, value_name = "REVISION", requires = "rerun")]
     upgrade_at: Option<Index>,
+    /// Also run the calls that the service had refused as not executed. Their callers may have done the same in another
+    /// way since.
+    #[arg(long, requires = "rerun")]
+    run_refused: bool,
+    /// Go on even if calls that had succeeded fail without the skipped ones. Their work is lost.
+    #[arg(long, requires = "skip")]
+    accept_failures: bool,
 }
 
 /// The revisions to leave out, each with its date if its line has one.
@@ -37,21 +49,47 @@ impl RerunOptions {
             return Ok(None);
         }
         let skipped = self.skip.as_deref().map(read_skips).transpose()?.unwrap_or_default();
-        Ok(Some(Departures { skipped, upgrade_at: self.upgrade_at }))
+        let refused = if self.run_refused { Refused::Runs } else { Refused::StaysOut };
+        Ok(Some(Departures { skipped, upgrade_at: self.upgrade_at, refused }))
+    }
+
+    /// Fails if leaving calls out has dropped other work that was acknowledged. New rules are meant to refuse calls.
+    pub(in crate::cli) fn check_failures(&self, tally: &Tally) -> Result<(), Failure> {
+        let count = tally.count(Change::Fails);
+        if count == 0 || self.skip.is_none() || self.accept_failures {
+            return Ok(());
+        }
+        let message = format!(
+            "calls that had succeeded, and fail in this rerun: {count}. They depend on the skipped ones, and `log \
+             --rerun` lists them with \"change\":\"fails\". Repair the running cluster instead, or give up their work \
+             with --accept-failures"
+        );
+        Err(Failure::new(message).with("failures", count))
     }
 }
 
 fn read_skips(path: &Path) -> Result<Skips, Failure> {
-    let text = traitwire_schema::text::read(path).map_err(|error| error.to_string());
-    let skipped = text.and_then(|text| parse(&text));
+    let text = if path == Path::new("-") { read_standard_input() } else { traitwire_schema::text::read(path) };
+    let skipped = text.map_err(|error| error.to_string()).and_then(|text| parse(&text));
     skipped.map_err(|problem| Failure::usage(format!("--skip {}: {problem}", path.display())))
 }
 
+fn read_standard_input() -> io::Result<String> {
+    if io::stdin().is_terminal() {
+        return Err(io::Error::other("standard input is a terminal: pipe the lines in"));
+    }
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes)?;
+    Ok(traitwire_schema::text::decode(&bytes)?.into_owned())
+}
+
 fn parse(text: &str) -> Result<Skips, String> {
-    #[derive(Deserialize)]
+    #[derive(Default, Deserialize)]
     struct Line {
         revision: Index,
         date: Option<String>,
+        method: Option<String>,
+        change: Option<String>,
     }
 
     if text.trim_start().starts_with('[') {
@@ -67,13 +105,20 @@ fn parse(text: &str) -> Result<Skips, String> {
         let parsed = if line.starts_with('{') {
             serde_json::from_str::<Line>(line).ok()
         } else {
-            line.parse().ok().map(|revision| Line { revision, date: None })
+            line.parse().ok().map(|revision| Line { revision, ..Line::default() })
         };
         let invalid = || {
             let line = Excerpt(line);
             format!("line {number} is neither a revision nor a whole line of `log` (`jq -c` keeps those): `{line}`")
         };
-        let Line { revision, date } = parsed.ok_or_else(invalid)?;
+        let Line { revision, date, method, change } = parsed.ok_or_else(invalid)?;
+        // Its revision is that of another call.
+        if change.as_deref() == Some(Change::TimerNew.name()) {
+            return Err(format!("line {number} is a timer that only a rerun has: skip the call that has set it"));
+        }
+        if method.as_deref() == Some(PAUSE_METHOD) {
+            return Err(format!("line {number} is a pause, and only calls can be skipped"));
+        }
         // A tool may have written the date in another way.
         let date_ms = match date.as_deref().map(point) {
             None => None,
@@ -136,6 +181,8 @@ mod tests {
             ("7\n{\"revision\":8,\"meth", "line 2"),
             ("[7]", "a JSON array"),
             ("7-9", "line 1"),
+            (r#"{"revision":7,"timer":"a","change":"timer_new"}"#, "only a rerun has"),
+            (r#"{"revision":7,"method":"rsm.pause"}"#, "is a pause"),
             ("\n", "lists no call"),
         ] {
             assert!(parse(text).unwrap_err().contains(reason), "{text}");

@@ -5,7 +5,9 @@ use std::io::{self, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use super::STANDARD;
+use crate::archive::history::History;
 use crate::archive::restore::{Past, load};
+use crate::archive::route::Route;
 use crate::backup::{BackupError, Reader};
 use crate::cli::archive::scratch::new_playback;
 use crate::cli::archive::{FromHistory, Until, on_disk};
@@ -77,19 +79,28 @@ impl Input {
         machine: Box<dyn DynMachine>,
         scratch: &Path,
     ) -> Result<Self, Failure> {
-        let Some((history, route)) = until.route(path)? else { return Self::open_single(path, verb) };
+        Self::open_route(path, until.route(path)?.as_ref(), until, verb, machine, scratch)
+    }
+
+    /// The same along a route that [`Until::route`] has found.
+    pub(in crate::cli) fn open_route(
+        path: &Path,
+        route: Option<&(History, Route)>,
+        until: Until,
+        verb: &str,
+        machine: Box<dyn DynMachine>,
+        scratch: &Path,
+    ) -> Result<Self, Failure> {
+        let Some((history, route)) = route else { return Self::open_single(path, verb) };
         if route.target().revision == route.base.revision() {
             note(format_args!("{verb} {}", route.base.path.display()));
             return Self::open_file(route.base.path.clone());
         }
         note(format_args!("{verb} {} and the log up to {}", route.base.path.display(), route.target()));
-        Self::of_past(path, until.restore(&history, &route, new_playback(machine, scratch)?)?)
+        Self::of_past(path, until.restore(history, route, new_playback(machine, scratch)?)?)
     }
 
     pub(in crate::cli) fn of_past(archive: &Path, past: Past) -> Result<Self, Failure> {
-        if let Some(pauses) = past.playback.pauses() {
-            note(format_args!("at that moment, {pauses}"));
-        }
         let reader = Box::new(past.into_backup().map_err(Failure::new)?);
         Ok(Self { name: archive.display().to_string(), regular_file: None, reader })
     }

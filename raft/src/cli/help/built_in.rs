@@ -17,8 +17,8 @@ pub(super) const CONNECTION: Heading = heading("Connection", &[], &["endpoints",
 const GROUPS: &[Group] = &[
     Group { title: GET_STARTED, commands: &["cluster", "serve", "status"] },
     Group { title: "Call and inspect the service", commands: &["call", "state", "log", "schema"] },
-    Group { title: "Operate a cluster", commands: &["member", "cert", "token", "method", "replay", "generate"] },
-    Group { title: "Back up and recover", commands: &["backup", "backup verify", "restore", "recover"] },
+    Group { title: "Operate a cluster", commands: &["member", "cert", "token", "replay", "generate"] },
+    Group { title: "Back up and recover", commands: &["backup", "backup verify", "method", "restore", "recover"] },
     Group { title: OTHER_COMMANDS, commands: &["debug", "version"] },
 ];
 

@@ -21,6 +21,13 @@ pub(super) fn print(history: &History, playback: Playback, printer: &mut Printer
         match listed {
             Listed::Call(line) => printer.print(&line)?,
             Listed::BeginsAfter(revision) => say(format!("the log of the archive begins after revision {revision}")),
+            Listed::EndsAt(revision) => {
+                say(format!("warning: the archive ends before --since, at revision {revision}"));
+            }
+            Listed::Uncompared(revisions) => say(format!(
+                "warning: the outcomes of {revisions} are those of this binary, which the nodes may not have \
+                 run. No check has these replies"
+            )),
             Listed::Hole(obstacle) => printer.note_hole(obstacle.to_string()),
             Listed::BeforeBackup(revisions) => {
                 say(format!("{revisions} come before their backup, so have no outcomes"));

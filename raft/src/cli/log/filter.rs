@@ -6,6 +6,7 @@ use crate::cli::application::application;
 use crate::cli::archive::point::point;
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
+use crate::rsm::inspect::entries::PAUSE_METHOD;
 use crate::services::raft::Index;
 
 #[derive(clap::Args, Clone, Default)]
@@ -17,7 +18,8 @@ pub(super) struct Filter {
     /// Print only the calls up to this revision or time.
     #[arg(long, value_name = "MOMENT", value_parser = point)]
     pub(super) until: Option<Point>,
-    /// Print only the calls of this method, by its name on the wire. May be repeated.
+    /// Print only the calls of this method, by its name on the wire. May be repeated. `rsm.pause` prints who has
+    /// paused and resumed.
     #[arg(long, value_name = "NAME")]
     method: Vec<String>,
     /// Print only the calls of the certificate or token with this name. May be repeated.
@@ -71,7 +73,11 @@ impl Printer {
         if !self.filter.has_names_of(line) {
             return Ok(());
         }
+        // A pause is no call of the service, and would spoil a list for `--skip`.
+        let is_aside = line.method.as_deref() == Some(PAUSE_METHOD) && self.filter.method.is_empty();
         match self.filter.is_in_range(line.revision, line.date_ms) {
+            Some(true) if is_aside => note(format_args!("an operator has paused or resumed: {}", line.json())),
+            None if is_aside => {}
             Some(true) => {
                 self.printed += 1;
                 print_line(line.json())?;
@@ -101,7 +107,7 @@ impl Printer {
             let services = &application().services;
             let is_known =
                 |name: &str| services.iter().any(|service| service.methods.iter().any(|method| method.name == name));
-            match self.filter.method.iter().find(|name| !is_known(name)) {
+            match self.filter.method.iter().find(|name| !is_known(name) && *name != PAUSE_METHOD) {
                 Some(name) => note(format_args!("no call matches, and this binary has no method `{name}`")),
                 None => note("no call matches"),
             }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 
+use crate::archive::changes::Change;
 use crate::archive::lines::CallLine;
 use crate::cli::failure::Failure;
 use crate::cli::files::{IfExists, cannot_write, directory_of, publish};
@@ -29,7 +30,7 @@ impl<'a> Changes<'a> {
     }
 
     pub(super) fn add(&mut self, line: &CallLine) -> Result<(), Failure> {
-        if line.is_skipped() {
+        if line.change() == Some(Change::Skipped) {
             self.skipped += 1;
         } else {
             self.changed += 1;
@@ -46,7 +47,7 @@ impl<'a> Changes<'a> {
             let _ = std::fs::remove_file(path);
             return Err(failure);
         }
-        note(format_args!("calls skipped: {skipped}; with another outcome: {changed}. {} lists them", path.display()));
+        note(format_args!("calls skipped: {skipped}; changed: {changed}. {} lists them", path.display()));
         Ok(())
     }
 }

@@ -13,7 +13,9 @@ use self::lines::{Exported, Lines};
 use crate::backup::{BackupError, StateFile};
 use crate::cli::application::Service;
 use crate::cli::archive::Until;
+use crate::cli::archive::rerun::state_after;
 use crate::cli::archive::scratch::Scratch;
+use crate::cli::archive::skips::RerunOptions;
 use crate::cli::arguments::{Endpoints, JsonFailures};
 use crate::cli::backup::input::{Input, unreadable};
 use crate::cli::backup::sources::{Begun, Sources, failed};
@@ -44,6 +46,8 @@ pub(crate) struct Export {
     backup: Option<PathBuf>,
     #[command(flatten)]
     until: Until,
+    #[command(flatten)]
+    rerun: RerunOptions,
     /// Export only this table or field. Can be repeated.
     #[arg(long, value_name = "NAME")]
     table: Vec<String>,
@@ -82,7 +86,7 @@ enum Stopped {
 
 impl Export {
     pub(super) async fn run(self, service: &dyn Service) -> Result<u8, Failure> {
-        if self.until.is_given() && self.backup.is_none() {
+        if (self.until.is_given() || self.rerun.rerun) && self.backup.is_none() {
             return Err(Failure::usage("a cluster has only its present state: name an archive with --backup"));
         }
         // A signal drops the future, which removes the unfinished file and the rows of a replay.
@@ -138,24 +142,31 @@ impl Export {
 
     async fn read(&self, service: &dyn Service, job: Job) -> Result<Exported, Failure> {
         match &self.backup {
-            Some(path) => read_file(path.clone(), self.until, service.new_machine(), job).await,
+            Some(path) => self.read_file(path.clone(), service, job).await,
             None if self.stale => read_cluster(&self.endpoints, Consistency::Stale, self.timeout.start(), job).await,
             None => read_cluster(&self.endpoints, Consistency::Linearizable, self.timeout.start(), job).await,
         }
     }
-}
 
-/// `machine` replays the log of an archive.
-async fn read_file(path: PathBuf, until: Until, machine: Box<dyn DynMachine>, job: Job) -> Result<Exported, Failure> {
-    let work = move |scratch: &Path| {
-        let input = Input::open_moment(&path, until, "exporting", machine, scratch)?;
-        let name = input.name.clone();
-        let progress = job.progress(input.bytes());
-        let exported = input.into_state_file().map_err(Stopped::Input).and_then(|file| job.run(file, &progress));
-        progress.finish_and_clear();
-        exported.map_err(|stopped| stopped.into_failure(&name))
-    };
-    Scratch::new().run(work).await
+    async fn read_file(&self, path: PathBuf, service: &dyn Service, job: Job) -> Result<Exported, Failure> {
+        let [machine, second_machine] = [service.new_machine(), service.new_machine()];
+        let until = self.until;
+        let departures = self.rerun.read()?;
+        let work = move |scratch: &Path| {
+            let input = match departures {
+                Some(departures) => {
+                    Input::of_past(&path, state_after(&path, until, &departures, [machine, second_machine], scratch)?)?
+                }
+                None => Input::open_moment(&path, until, "exporting", machine, scratch)?,
+            };
+            let name = input.name.clone();
+            let progress = job.progress(input.bytes());
+            let exported = input.into_state_file().map_err(Stopped::Input).and_then(|file| job.run(file, &progress));
+            progress.finish_and_clear();
+            exported.map_err(|stopped| stopped.into_failure(&name))
+        };
+        Scratch::new().run(work).await
+    }
 }
 
 /// Exports a backup of the first node that begins one. No other node can continue it, since lines have been written.

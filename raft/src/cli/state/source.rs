@@ -1,7 +1,7 @@
 //! Where a `state` command reads: a running cluster, a backup, or a moment of an archive.
 
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use traitwire::{CallOptions, Code, RpcResult};
@@ -9,7 +9,9 @@ use traitwire_raft_client::replicated::Consistency;
 
 use crate::cli::application::Service;
 use crate::cli::archive::Until;
+use crate::cli::archive::rerun::state_after;
 use crate::cli::archive::scratch::{Scratch, new_playback};
+use crate::cli::archive::skips::RerunOptions;
 use crate::cli::arguments::Endpoints;
 use crate::cli::backup::input::load_moment;
 use crate::cli::failure::Failure;
@@ -38,6 +40,8 @@ pub(in crate::cli) struct Source {
     #[command(flatten)]
     until: Until,
     #[command(flatten)]
+    rerun: RerunOptions,
+    #[command(flatten)]
     timeout: Timeout,
     #[command(flatten)]
     endpoints: Endpoints,
@@ -50,14 +54,20 @@ impl Source {
 
     pub(super) async fn connect(&self, service: &dyn Service) -> Result<Reader, Failure> {
         if let Some(path) = self.backup.clone() {
-            let machine = service.new_machine();
+            let [machine, second_machine] = [service.new_machine(), service.new_machine()];
             let until = self.until;
+            let departures = self.rerun.read()?;
+            let load = move |scratch: &Path| match departures {
+                Some(departures) => {
+                    Ok(state_after(&path, until, &departures, [machine, second_machine], scratch)?.playback)
+                }
+                None => load_moment(&path, until, new_playback(machine, scratch)?),
+            };
             let scratch = Scratch::new();
-            let playback =
-                scratch.run(move |scratch| load_moment(&path, until, new_playback(machine, scratch)?)).await?;
+            let playback = scratch.run(load).await?;
             return Ok(Reader::Past { state: Box::new(PastState::new(playback)), _scratch: scratch });
         }
-        if self.until.is_given() {
+        if self.until.is_given() || self.rerun.rerun {
             return Err(Failure::usage("a cluster has only its present state: name an archive with --backup"));
         }
         let consistency = if self.stale { Consistency::Stale } else { Consistency::Linearizable };

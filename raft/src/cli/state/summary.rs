@@ -3,7 +3,6 @@
 use indicatif::HumanBytes;
 use traitwire::log::Excerpt;
 
-use crate::services::rsm::TimerCount;
 use crate::services::state::{StateField, StateFieldKind, StateTablesReply};
 
 /// A table of the fields, and then lines about the revision, the timers and the idempotency keys.
@@ -17,8 +16,8 @@ pub(super) fn text(reply: &StateTablesReply) -> String {
     if reply.timers.is_empty() {
         lines.push("timers: none".to_owned());
     }
-    for TimerCount { method, pending, failed, .. } in &reply.timers {
-        lines.push(format!("timers of {}: {pending} pending, {failed} failed", Excerpt(method)));
+    for count in &reply.timers {
+        lines.push(format!("timers of {}: {}", Excerpt(&count.method), count.describe()));
     }
     lines.push(format!("idempotency keys: {} in {}", reply.idempotency_keys, HumanBytes(reply.idempotency_key_bytes)));
     lines.join("\n")

@@ -208,6 +208,7 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
             | Decision::Limits(_)
             | Decision::DropKeys { .. }
             | Decision::Pause { .. }
+            | Decision::Hold { .. }
             | Decision::InForce { .. } => {}
         }
     }

@@ -4,24 +4,19 @@
 use std::time::Duration;
 
 use tokio::time::timeout_at;
-use traitwire::log::Excerpt;
 
 use crate::bugs::RsmBug;
 use crate::bugs::versions::VersionBug;
-use crate::rsm::log::decision::Decision;
 use crate::rsm::log::entry::Action;
 use crate::rsm::log::known_commands::Inquiries;
 use crate::rsm::{DynRsm, deadline_within, entry_id};
 use crate::services::raft::NodeReport;
-use crate::services::rsm::{PauseArgs, ReplyErr};
+use crate::services::rsm::ReplyErr;
 
 /// How long a command waits while the leader finds out whether all members know it. That includes a version's rise.
 const ASKING_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Every refusal and every snapshot has the reason of a pause.
-const REASON_BYTES_MAX: usize = 256;
-
-const UPGRADE_THE_REST: &str = "upgrade the remaining nodes, and end any `--hold-version`";
+pub(super) const UPGRADE_THE_REST: &str = "upgrade the remaining nodes, and end any `--hold-version`";
 
 impl DynRsm {
     /// Refuses a command with a variant that needs a later version of its service. Some voter may not know it.
@@ -75,30 +70,6 @@ impl DynRsm {
             return Ok(());
         }
         Err(ReplyErr::NotYetKnown(format!("not every voter knows the variant `{name}` yet: {UPGRADE_THE_REST}")))
-    }
-
-    /// Commits a decision that pauses or resumes a command. Fails unless this node leads.
-    pub(crate) async fn pause(&self, PauseArgs { method, reason, .. }: &PauseArgs) -> Result<(), ReplyErr> {
-        if reason.as_ref().is_some_and(|reason| reason.len() > REASON_BYTES_MAX || reason.contains(char::is_control)) {
-            return Err(ReplyErr::Invalid(format!("a reason is one line of at most {REASON_BYTES_MAX} bytes")));
-        }
-        self.wait_until_begun().await?;
-        self.confirm_read().await?;
-        if !self.status.rsm_version().pauses_commands() {
-            return Err(ReplyErr::NotYetKnown(format!("this needs version 6 of `rsm`: {UPGRADE_THE_REST}")));
-        }
-        let mut names = (self.machine_type.names_of_command)(method).into_iter().map(str::to_owned);
-        let method = match names.next() {
-            Some(name) => name,
-            // A release that had the command may have paused it.
-            None if self.with_state(|state| state.pauses.has(method)).await? => method.clone(),
-            None => {
-                let commands = (self.machine_type.command_names)().join(", ");
-                return Err(ReplyErr::Invalid(format!("`{}` is none of the commands: {commands}", Excerpt(method))));
-            }
-        };
-        let decision = Decision::Pause { method, aliases: names.collect(), reason: reason.clone() };
-        self.leader.decide_on_request(decision).await
     }
 
     /// The variants of this binary, as the log is to list them. Empty while it cannot list any.

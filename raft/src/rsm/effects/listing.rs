@@ -1,4 +1,5 @@
-//! Lists timers for an operator: the failed ones, and then the pending ones of both queues by their dates.
+//! Lists timers for an operator: the failed ones, the paused ones, and then the pending ones of both queues by their
+//! dates.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use super::timers::{Queue, Timer, Timers};
 
 /// The queues, with the letters by which a cursor names them.
-const QUEUES: [(Queue, &str); 3] = [(Queue::Time, "t"), (Queue::Date, "d"), (Queue::Failed, "f")];
+const QUEUES: [(Queue, &str); 4] = [(Queue::Time, "t"), (Queue::Date, "d"), (Queue::Failed, "f"), (Queue::Paused, "p")];
 
 /// The last timer of a page. It has the timer's key, and not its number, which differs between nodes.
 pub(in crate::rsm) struct TimerCursor {
@@ -58,20 +59,23 @@ impl Timers {
             (Some(_), _) => by_time.next(),
             (None, _) => by_date.next(),
         });
-        rest_of(Queue::Failed).chain(pending)
+        rest_of(Queue::Failed).chain(rest_of(Queue::Paused)).chain(pending)
     }
 
     /// The time and the number from which a queue is listed after a cursor. `None` if all of it has been listed.
     fn start_after(&self, cursor: &TimerCursor, queue: Queue) -> Option<(u64, u64)> {
         let date_ms = cursor.queue.date_of(cursor.due_ms, self.date_offset_ms);
         match (cursor.queue, queue) {
-            (Queue::Time, Queue::Time) | (Queue::Date, Queue::Date) | (Queue::Failed, Queue::Failed) => {
+            (Queue::Time, Queue::Time)
+            | (Queue::Date, Queue::Date)
+            | (Queue::Failed, Queue::Failed)
+            | (Queue::Paused, Queue::Paused) => {
                 let last = self.get(&cursor.key).filter(|last| last.queue() == queue && last.due_ms == cursor.due_ms);
                 // If that timer is gone, others of its millisecond may be listed twice, but none is left out.
                 Some((cursor.due_ms, last.map_or(0, |last| last.number + 1)))
             }
-            (Queue::Failed, Queue::Time | Queue::Date) => Some((0, 0)),
-            (Queue::Time | Queue::Date, Queue::Failed) => None,
+            (Queue::Failed, _) | (Queue::Paused, Queue::Time | Queue::Date) => Some((0, 0)),
+            (_, Queue::Failed) | (Queue::Time | Queue::Date, Queue::Paused) => None,
             (Queue::Time, Queue::Date) => Some((date_ms, 0)),
             (Queue::Date, Queue::Time) => Some((date_ms.checked_add(1)?.saturating_sub(self.date_offset_ms), 0)),
         }
@@ -83,7 +87,7 @@ impl Queue {
     pub(in crate::rsm) fn date_of(self, due_ms: u64, date_offset_ms: u64) -> u64 {
         match self {
             Self::Date => due_ms,
-            Self::Time | Self::Failed => due_ms.saturating_add(date_offset_ms),
+            Self::Time | Self::Failed | Self::Paused => due_ms.saturating_add(date_offset_ms),
         }
     }
 }

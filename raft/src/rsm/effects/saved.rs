@@ -1,7 +1,7 @@
 //! Timers and events in a snapshot.
 //!
-//! The header of the snapshot has an [`EffectsHeader`], and records follow it: the timers by time, those by date and
-//! the failed ones, each in the order in which they run, and then the events.
+//! The header of the snapshot has an [`EffectsHeader`], and records follow it: the timers by time, those by date,
+//! the failed and the paused ones, each in the order in which they run, and then the events.
 //!
 //! A record is a number and two texts, each text after its length. These three numbers have 8 bytes
 //! (little-endian). A timer has its time, its key and its call; an item has its revision, its stream and its JSON.
@@ -27,12 +27,14 @@ const PIECE_BYTES: usize = 64 << 10;
 /// How many records of each kind follow the header of a snapshot.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::rsm) struct EffectsHeader {
-    /// The timers in [`Queue::Time`]. The next two fields count the other queues.
+    /// The timers in [`Queue::Time`]. The next three fields count the other queues.
     timers: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     dated: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     failed: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    paused: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     events: Option<EventsHeader>,
 }
@@ -89,6 +91,7 @@ impl Effects {
             timers: timers.queue(Queue::Time).len() as u64,
             dated: timers.queue(Queue::Date).len() as u64,
             failed: timers.queue(Queue::Failed).len() as u64,
+            paused: timers.queue(Queue::Paused).len() as u64,
             events: None,
         };
         // This clones only `Arc`s, queue after queue, which is the order of the records.
@@ -214,7 +217,12 @@ impl EffectsHeader {
 
     /// The queue of each timer, in the order of the records: `Time, Time, Failed` for two timers and a failed one.
     fn queue_of_each_timer(&self) -> impl Iterator<Item = Queue> {
-        let counts = [(Queue::Time, self.timers), (Queue::Date, self.dated), (Queue::Failed, self.failed)];
+        let counts = [
+            (Queue::Time, self.timers),
+            (Queue::Date, self.dated),
+            (Queue::Failed, self.failed),
+            (Queue::Paused, self.paused),
+        ];
         counts.into_iter().flat_map(|(queue, count)| (0..count).map(move |_| queue))
     }
 }
@@ -251,12 +259,12 @@ fn write_head(out: &mut Vec<u8>, number: u64, name: &str, text_bytes: usize) {
 
 /// The records of a stream's items, in pieces. One item may have many megabytes, and is never copied whole.
 fn encode_items(name: String, stream: EventLog<DateMs>, has_dates: bool) -> impl Iterator<Item = Vec<u8>> {
-    // Each item has a revision of its own.
-    let mut next_revision = 0;
+    // Revisions do not tell items apart: in a rerun, several timers may share one.
+    let mut written_items = 0;
     let mut offset = 0;
     std::iter::from_fn(move || {
         let mut piece = Vec::new();
-        for (revision, date_ms, item) in stream.since(next_revision) {
+        for (revision, date_ms, item) in stream.since(0).skip(written_items) {
             if offset == 0 {
                 if has_dates {
                     piece.extend(date_ms.to_le_bytes());
@@ -267,7 +275,7 @@ fn encode_items(name: String, stream: EventLog<DateMs>, has_dates: bool) -> impl
             piece.extend_from_slice(&item.as_bytes()[offset..end]);
             offset = end;
             if offset == item.len() {
-                next_revision = revision + 1;
+                written_items += 1;
                 offset = 0;
             }
             // This also holds if the item is unfinished.
@@ -374,6 +382,17 @@ mod tests {
         for end in (0..bytes.len()).step_by(997).chain([bytes.len() - 1]) {
             assert!(outline.read(&mut &bytes[..end]).is_err() && outline.skip(&mut &bytes[..end]).is_err(), "{end}");
         }
+    }
+
+    #[test]
+    fn items_that_share_a_revision_are_all_saved() {
+        let effects = Effects::default();
+        for number in 0..3 {
+            effects.0.events.lock().add("jobs.events", 5, 1_000, &[number.to_string().repeat(PIECE_BYTES)]);
+        }
+        let (header, mut records) = effects.save(Some(SavedEvents { index: 7, has_dates: true }));
+        let (_, events) = header.read(&mut records).unwrap().events.unwrap();
+        assert_eq!(events.streams["jobs.events"].since(0).len(), 3);
     }
 
     #[test]

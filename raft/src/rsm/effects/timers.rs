@@ -28,7 +28,11 @@ pub(crate) enum Queue {
     Date,
     /// It has panicked, and waits for another version or for an operator.
     Failed,
+    /// It became due while its method was paused. Here it holds back neither other timers nor command time.
+    Paused,
 }
+
+const QUEUE_COUNT: usize = 4;
 
 /// A call that is to run later.
 #[derive(Debug)]
@@ -125,9 +129,9 @@ impl UnrunnableTimers {
 pub(in crate::rsm) struct Timers {
     by_key: BTreeSet<ByKey>,
     /// Indexed by [`Queue`].
-    queues: [BTreeSet<ByTime>; 3],
+    queues: [BTreeSet<ByTime>; QUEUE_COUNT],
     /// How many timers each method has in each queue, also indexed by [`Queue`].
-    counts: BTreeMap<Box<str>, [u64; 3]>,
+    counts: BTreeMap<Box<str>, [u64; QUEUE_COUNT]>,
     /// The date at which log time was 0, by the clock of the leader.
     pub(super) date_offset_ms: u64,
     /// How many timers were ever set, which gives each its [`Timer::number`].
@@ -150,6 +154,21 @@ impl Timers {
         self.counts.entry(method_of(call).into()).or_default()[queue as usize] += 1;
         self.by_key.insert(ByKey(timer.clone()));
         self.queues[queue as usize].insert(ByTime(timer));
+    }
+
+    /// Moves timers that were due to [`Queue::Time`], in this order. They come before those that are there, which
+    /// would have run after them.
+    pub(super) fn requeue_first(&mut self, timers: &[Arc<Timer>]) {
+        let Some(last_ms) = timers.last().map(|last| last.due_ms) else { return };
+        let overtaken: Vec<_> = self.queue(Queue::Time).take_while(|timer| timer.due_ms <= last_ms).cloned().collect();
+        for timer in timers {
+            // Its time is the moment at which it was held. An overdue timer behind it has an earlier one.
+            let due_ms = overtaken.first().map_or(timer.due_ms, |first| first.due_ms.min(timer.due_ms));
+            self.set(timer.key(), Queue::Time, due_ms, timer.call());
+        }
+        for timer in overtaken {
+            self.set(timer.key(), Queue::Time, timer.due_ms, timer.call());
+        }
     }
 
     /// Removes the timer with this key and returns it, if there is one.
@@ -189,7 +208,7 @@ impl Timers {
         let date_ms = now_ms.saturating_add(self.date_offset_ms);
         let late_ms = match timer.queue {
             Queue::Date => date_ms.saturating_sub(timer.due_ms),
-            Queue::Time | Queue::Failed => now_ms.saturating_sub(timer.due_ms),
+            Queue::Time | Queue::Failed | Queue::Paused => now_ms.saturating_sub(timer.due_ms),
         };
         TimerTurn { time_ms: now_ms, date_ms, late_ms }
     }
@@ -214,7 +233,7 @@ impl Timers {
     fn log_time_of(&self, timer: &Timer) -> u64 {
         match timer.queue {
             Queue::Date => timer.due_ms.saturating_sub(self.date_offset_ms),
-            Queue::Time | Queue::Failed => timer.due_ms,
+            Queue::Time | Queue::Failed | Queue::Paused => timer.due_ms,
         }
     }
 
@@ -242,10 +261,10 @@ impl Timers {
     /// The numbers of pending and of failed timers, for each method that has any.
     pub(super) fn counts(&self) -> Vec<TimerCount> {
         let mut counts = Vec::new();
-        for (method, &[by_time, by_date, failed]) in &self.counts {
-            let pending = by_time + by_date;
+        for (method, &[by_time, by_date, failed, paused]) in &self.counts {
+            let pending = by_time + by_date + paused;
             if pending > 0 || failed > 0 {
-                counts.push(TimerCount::new(method.to_string(), pending, failed));
+                counts.push(TimerCount::new(method.to_string(), pending, failed).with_paused(paused));
             }
         }
         counts
@@ -323,6 +342,24 @@ mod tests {
         assert_eq!([100, 130].map(|now| timers.first_overdue(now)), [None, overdue("a.expire", 30)]);
         timers.set("fee", Queue::Date, 20_000, r#"{"a.charge":{}}"#);
         assert_eq!(timers.first_overdue(130), overdue("a.charge", 30_130));
+    }
+
+    #[test]
+    fn resumed_timers_run_in_their_order_and_before_those_that_still_wait() {
+        let mut timers = Timers::default();
+        for (key, queue, due_ms) in [
+            ("a", Queue::Paused, 50),
+            ("b", Queue::Paused, 60),
+            ("overdue", Queue::Time, 40),
+            ("later", Queue::Time, 70),
+        ] {
+            timers.set(key, queue, due_ms, r#"{"a.renew":{}}"#);
+        }
+        assert_eq!(timers.counts(), [TimerCount::new("a.renew".into(), 4, 0).with_paused(2)]);
+        let paused: Vec<_> = timers.queue(Queue::Paused).cloned().collect();
+        timers.requeue_first(&paused);
+        let order: Vec<_> = std::iter::from_fn(|| timers.take_due(99)).map(|timer| timer.key().to_owned()).collect();
+        assert_eq!(order, ["a", "b", "overdue", "later"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::io::Read;
 
+use serde_json::json;
 use traitwire_raft_client::replicated::call::LoggedCall;
 
 use super::date;
@@ -17,6 +18,9 @@ use crate::services::rsm::Ticket;
 /// How many request ids and keys are remembered, to recognize repeats. That takes about 50 MiB.
 const REMEMBERED_MAX: usize = 250_000;
 
+/// The method by which an operator pauses and resumes.
+pub(crate) const PAUSE_METHOD: &str = "rsm.pause";
+
 /// What one entry does.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct EntryDescription {
@@ -25,7 +29,7 @@ pub(crate) struct EntryDescription {
     /// The date at which the leader has written it, if the log shows that.
     pub(crate) date: Option<String>,
     pub(crate) caller: Option<String>,
-    /// `None` unless it is a call of a replicated service.
+    /// `None` unless it is a call of a replicated service, or a pause.
     pub(crate) method: Option<String>,
     /// The arguments of that call, or the whole command of another state machine, as one line of JSON.
     pub(crate) arguments: Option<String>,
@@ -50,7 +54,7 @@ impl EntryDescription {
         if Decision::is_in(command) {
             let (decision, at_ms) = Decision::read(command, term).ok()??;
             let wall_ms = if let Decision::ResetDate { wall } = decision { Some(wall) } else { None };
-            return Some(Self { action: name_of(&decision), at_ms, wall_ms, ..Self::default() });
+            return Some(Self { action: name_of(&decision), at_ms, wall_ms, ..Self::of_pause(decision) });
         }
         let is_strict = false;
         let Entry { at, wall, by, action, .. } = Entry::read(command, is_strict).ok()??;
@@ -68,6 +72,17 @@ impl EntryDescription {
             Action::KnowCommands(_) => stamped("know_commands"),
             Action::Compare { .. } => stamped("end_check"),
         })
+    }
+
+    /// Shows a decision that pauses or resumes as the operator's call. It is empty for any other.
+    fn of_pause(decision: Decision) -> Self {
+        let (methods, reason, caller) = match decision {
+            Decision::Pause { method, reason, .. } => (vec![method], reason, None),
+            Decision::Hold { methods, reason, by } => (methods.into_keys().collect(), reason, by),
+            _ => return Self::default(),
+        };
+        let arguments = json!({ "methods": methods, "reason": reason }).to_string();
+        Self { caller, method: Some(PAUSE_METHOD.to_owned()), arguments: Some(arguments), ..Self::default() }
     }
 
     /// Whether the entry changes the date that belongs to a log time.
@@ -91,8 +106,8 @@ fn name_of(decision: &Decision) -> &'static str {
         Decision::Limits(_) => "set_limits",
         Decision::InForce { .. } => "set_binaries_in_force",
         Decision::DropKeys { .. } => "drop_keys",
-        Decision::Pause { reason: Some(_), .. } => "pause_command",
-        Decision::Pause { reason: None, .. } => "resume_command",
+        Decision::Pause { reason: Some(_), .. } | Decision::Hold { reason: Some(_), .. } => "pause_command",
+        Decision::Pause { reason: None, .. } | Decision::Hold { reason: None, .. } => "resume_command",
     }
 }
 

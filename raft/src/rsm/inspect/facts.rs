@@ -35,7 +35,7 @@ pub(crate) enum Kind {
     Dispute(Index),
     /// Other binaries come into force.
     InForce,
-    /// An operator pauses or resumes a command.
+    /// An operator pauses or resumes methods.
     Pause,
     #[default]
     Other,
@@ -77,7 +77,7 @@ fn kind_of(decision: &Decision) -> Kind {
         Decision::EndCheck(result) => Kind::Dispute(result.check),
         Decision::Ran { index } => Kind::Ran(*index),
         Decision::InForce { .. } => Kind::InForce,
-        Decision::Pause { .. } => Kind::Pause,
+        Decision::Pause { .. } | Decision::Hold { .. } => Kind::Pause,
         _ => Kind::Other,
     }
 }

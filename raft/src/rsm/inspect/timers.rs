@@ -61,6 +61,7 @@ pub(super) fn describe_timer(stored_key: &str, queue: Queue, date_ms: u64, call:
         key: key.to_owned(),
         due: date(date_ms),
         failed: queue == Queue::Failed,
+        paused: queue == Queue::Paused,
         method: method.to_owned(),
         arguments: raw_json(on_one_line(arguments)),
     }

@@ -78,11 +78,23 @@ pub(in crate::rsm) enum Decision {
     Limits(MemoryLimits),
     /// The idempotency keys of this caller, or of all without a name, are forgotten.
     DropKeys { caller: Option<String> },
-    /// This command is refused from now on, under all its names. Without a reason, it runs again.
+    /// This command is refused from now on, under all its names. Without a reason, it runs again. From version 7 of
+    /// `rsm` on, leaders write `Hold`.
     Pause { method: String, aliases: Vec<String>, reason: Option<String> },
+    /// These methods are paused from now on: commands are refused, and timers wait. Without a reason, they run again.
+    Hold {
+        methods: MethodNames,
+        reason: Option<String>,
+        /// The name of the operator, in a cluster that knows its callers.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
     /// These binaries are in force from now on, and all others on trial.
     InForce { binaries: BTreeSet<u64> },
 }
+
+/// The names of methods on the wire, each with its aliases.
+pub(crate) type MethodNames = BTreeMap<String, Vec<String>>;
 
 /// The state with which a cluster begins.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -148,7 +160,7 @@ impl Decision {
     /// The first format of entries that has this kind of decision.
     fn lowest_format(&self) -> u32 {
         match self {
-            Self::InForce { .. } | Self::Bootstrap { in_force: Some(_), .. } => 7,
+            Self::InForce { .. } | Self::Hold { .. } | Self::Bootstrap { in_force: Some(_), .. } => 7,
             Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
             Self::EndCheck(CheckResult { replies: Comparison::Disputed { upheld: Some(_), .. }, .. }) => 6,
             Self::Pause { .. } => 6,
@@ -222,6 +234,7 @@ impl Decision {
             | Self::Limits(_)
             | Self::DropKeys { .. }
             | Self::Pause { .. }
+            | Self::Hold { .. }
             | Self::InForce { .. } => None,
         }
     }

@@ -80,6 +80,8 @@ struct Field {
     sum: u64,
     /// The sum at the last savepoint.
     saved_sum: u64,
+    /// The value itself, if it is a sum of hashes that the state keeps.
+    running_sum: Option<u64>,
     /// For a method: the indices of its first and its last call.
     calls: Option<(Index, Index)>,
     /// The name of the last unit struct here. In the placeholder of a table, it names the types of the rows.
@@ -98,6 +100,14 @@ impl Digest {
     pub fn add<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) {
         let field = self.child(self.part, name);
         Walk::new(self, field, 0).value(value);
+    }
+
+    /// Like [`Digest::add`], for a wrapping sum of the hashes of records. A rerun then sees what each call adds to it.
+    #[doc(hidden)]
+    pub fn add_running_sum(&mut self, name: &str, sum: u64) {
+        self.add(name, &sum);
+        let field = self.child(self.part, name);
+        self.fields[field].running_sum = Some(sum);
     }
 
     /// A hash of some bytes that is the same in all versions. A state that is too large for [`Digest::add`] keeps a
@@ -231,6 +241,28 @@ impl Digest {
         let child = self.child(parent, name);
         self.fields[child].static_name = Some(name);
         child
+    }
+
+    /// One number for all sums. It is linear in them, so the difference of two totals tells what was added in between,
+    /// whatever was there before. The totals of tables are left out, since each depends on all their rows.
+    pub(crate) fn total(&self) -> u64 {
+        let mut path_hashes = vec![0; self.fields.len()];
+        let mut total = 0_u64;
+        // Parents come before their children, so each field has its hash when its turn comes.
+        for (id, field) in self.fields.iter().enumerate() {
+            for &child in &field.children {
+                path_hashes[child] = Self::hash(path_hashes[id], self.fields[child].name.as_bytes());
+            }
+            if self.is_table(field) {
+                continue;
+            }
+            for &child in &field.children {
+                let sum = self.fields[child].running_sum.unwrap_or(self.fields[child].sum);
+                // An odd factor loses no bit of the sum.
+                total = total.wrapping_add(sum.wrapping_mul(path_hashes[child] | 1));
+            }
+        }
+        total
     }
 
     /// How many values were added, as a measure of how long that took.

@@ -115,10 +115,9 @@ pub trait RawStateMachine: Snapshot {
         Vec::new()
     }
 
-    /// The name of the command that answers to this one, and then its aliases. Empty if there is none, or if the log
-    /// does not hold calls by name.
+    /// The commands and timers, each with its aliases. Empty if the log does not hold calls by name.
     #[doc(hidden)]
-    fn names_of_command(_name: &str) -> Vec<&'static str>
+    fn pausable_methods() -> Vec<(&'static str, &'static [&'static str])>
     where
         Self: Sized,
     {

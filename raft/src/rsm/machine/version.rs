@@ -270,6 +270,11 @@ impl RsmVersion {
         self.0 >= 7
     }
 
+    /// An operator can pause timers, and many methods in one entry, which names the operator.
+    pub(crate) fn pauses_timers(self) -> bool {
+        self.0 >= 7
+    }
+
     /// An `atomic` service also undoes a command that returns `Err` through an alias of `Result`.
     pub(crate) fn undoes_err_replies(self) -> bool {
         self.0 >= 7

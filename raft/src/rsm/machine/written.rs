@@ -4,6 +4,7 @@
 //! of a command, a write is checked like that of any command, and enters no digest.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 use serde::Serialize;
 
@@ -30,6 +31,31 @@ pub(crate) struct WrittenRows {
     pub(crate) has_stored_unreadable: bool,
     /// Whether it has replaced or removed such a row.
     pub(crate) has_repaired: bool,
+    /// What the last command has written. It is kept only once somebody has set it, as a rerun does.
+    pub(crate) trace: Option<RowTrace>,
+}
+
+/// The writes of one command, as hashes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct RowTrace {
+    pub(crate) keys: BTreeSet<u64>,
+    /// The new rows minus the old ones. It is 0 if every row is as it was.
+    pub(crate) change: u64,
+}
+
+impl RowTrace {
+    fn add<V: Serialize>(&mut self, row_type: &str, key: &[u8], value: &V, sign: Sign) {
+        let key_hash = Digest::hash(Digest::hash(0, row_type.as_bytes()), key);
+        let mut digest = Digest::default();
+        digest.add_row(key, value, Sign::Plus);
+        // The key counts too, because the rows of a set have no value.
+        let row_hash = key_hash.wrapping_add(digest.total());
+        self.keys.insert(key_hash);
+        self.change = match sign {
+            Sign::Plus => self.change.wrapping_add(row_hash),
+            Sign::Minus => self.change.wrapping_sub(row_hash),
+        };
+    }
 }
 
 thread_local! {
@@ -40,8 +66,7 @@ thread_local! {
 pub(crate) fn run<T>(written: &mut Option<Box<WrittenRows>>, rules: WriteRules, command: impl FnOnce() -> T) -> T {
     let mut lent = written.take().unwrap_or_default();
     lent.rules = rules;
-    lent.has_stored_unreadable = false;
-    lent.has_repaired = false;
+    lent.forget_last_command();
     let outer = CURRENT.replace(Some(lent));
     let result = command();
     *written = CURRENT.replace(outer);
@@ -61,6 +86,21 @@ pub(crate) fn add_row<V: Serialize>(row_type: &'static str, key: &[u8], value: &
     with_current(|written| {
         if written.rules.digests_changes {
             written.digest_of(row_type).add_row(key, value, sign);
+        }
+        if let Some(trace) = &mut written.trace {
+            trace.add(row_type, key, value, sign);
+        }
+    });
+}
+
+/// Notes that a table loses all its rows, which nobody reads for that.
+#[cfg(feature = "tables")]
+pub(crate) fn note_cleared(row_type: &'static str, row_count: usize) {
+    with_current(|written| {
+        if let Some(trace) = &mut written.trace
+            && row_count > 0
+        {
+            trace.add(row_type, &[], &row_count, Sign::Minus);
         }
     });
 }
@@ -98,12 +138,19 @@ pub(super) fn return_to_savepoint() {
         for (_, digest) in &mut written.digests {
             digest.return_to_savepoint();
         }
-        written.has_stored_unreadable = false;
-        written.has_repaired = false;
+        written.forget_last_command();
     });
 }
 
 impl WrittenRows {
+    fn forget_last_command(&mut self) {
+        self.has_stored_unreadable = false;
+        self.has_repaired = false;
+        if let Some(trace) = &mut self.trace {
+            *trace = RowTrace::default();
+        }
+    }
+
     fn digest_of(&mut self, row_type: &'static str) -> &mut Digest {
         let known = self.digests.iter().position(|(name, _)| *name == row_type);
         let position = known.unwrap_or_else(|| {

@@ -54,7 +54,10 @@ impl AppliedState {
             Decision::Limits(limits) => self.set_limits(limits),
             Decision::InForce { binaries } => self.in_force = Some(Arc::new(binaries)),
             Decision::RetryTimers => self.forget_panics(),
-            Decision::Pause { method, aliases, reason } => self.pauses.set(method, aliases, reason),
+            Decision::Pause { .. } | Decision::Hold { .. } => {
+                self.pauses.apply(decision);
+                self.handles.effects.resume_paused(|call| !self.pauses.holds_timer(call));
+            }
             Decision::ResetDate { wall } => {
                 self.handles.calendar.reset(now_ms, wall);
                 // The timers that wait for a date are now due at other log times.

@@ -11,6 +11,7 @@ use super::header::SnapshotHeader;
 #[cfg(feature = "cli")]
 use crate::rows::Totals;
 use crate::rows::{Backend, RowStore, RowTypes, TablesHeader, UnreadableRows, read_rows, serde_context, skip_rows};
+use crate::rsm::log::decision::MethodNames;
 use crate::rsm::machine::cbor::Survey;
 use crate::rsm::machine::parts::{self, TakeSurvey};
 use crate::rsm::machine::supported::SupportedVersions;
@@ -43,7 +44,7 @@ type CheckVersion = fn(&str, &dyn Fn(&str) -> u32) -> Result<(), InvalidInput>;
 pub(crate) struct MachineType {
     pub(crate) name: fn() -> &'static str,
     pub(crate) command_names: fn() -> Vec<&'static str>,
-    pub(crate) names_of_command: fn(&str) -> Vec<&'static str>,
+    pausable_methods: fn() -> Vec<(&'static str, &'static [&'static str])>,
     pub(crate) service_versions: fn() -> Vec<(&'static str, RangeInclusive<u32>)>,
     pub(crate) emits_events: fn() -> bool,
     pub(crate) serializes_answers: fn() -> bool,
@@ -66,7 +67,7 @@ impl MachineType {
             &Self {
                 name: type_name::<M>,
                 command_names: M::command_names,
-                names_of_command: M::names_of_command,
+                pausable_methods: M::pausable_methods,
                 service_versions: M::service_versions,
                 emits_events: M::emits_events,
                 serializes_answers: M::serializes_answers,
@@ -81,6 +82,12 @@ impl MachineType {
                 check_state: |snapshot| Self::for_machine::<M>().check_for(Use::Own, snapshot).map(drop),
             }
         }
+    }
+
+    /// The commands and timers that an operator can pause.
+    pub(crate) fn pausable_methods(&self) -> MethodNames {
+        let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        (self.pausable_methods)().into_iter().map(|(name, aliases)| (name.to_owned(), owned(aliases))).collect()
     }
 
     /// The versions that a binary with this state machine can run.

@@ -8,7 +8,7 @@
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //! | 5 | `limits`, `row_sums`, `unreadable_rows`, `gaps`, `splits_values`, the callers of keys, the dates of events |
 //! | 6 | `failed_upgrade` and `pauses` |
-//! | 7 | `in_force` |
+//! | 7 | `in_force`, pauses that hold timers, and the timers that they hold |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -156,6 +156,16 @@ impl SnapshotHeader {
         }
     }
 
+    /// A restore may pause a state of any version. A release that would ignore the pauses must refuse the snapshot.
+    pub(super) fn set_pauses(&mut self, pauses: Pauses) {
+        if pauses.may_hold_timers() {
+            self.format = self.format.max(Some(7));
+        } else if !pauses.is_empty() {
+            self.format = self.format.max(Some(6));
+        }
+        self.pauses = pauses;
+    }
+
     /// What tells which services the state machine's bytes hold.
     pub(in crate::rsm) fn saved_parts(&self) -> SavedParts<'_> {
         SavedParts { layout: self.parts.as_ref(), commands: self.commands.as_ref() }
@@ -215,7 +225,7 @@ impl SnapshotHeader {
 
     /// The stored replies are most of a large header. So each session is encoded only when the result is read that far,
     /// and a snapshot never holds a second copy of them all.
-    fn encode(mut self) -> impl Read + Send {
+    pub(super) fn encode(mut self) -> impl Read + Send + use<> {
         /// Ends the list of sessions, and the header, whose last field that is.
         const END: &[u8] = b"]}";
         let sessions = std::mem::take(&mut self.sessions);

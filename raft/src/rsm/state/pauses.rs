@@ -1,7 +1,7 @@
-//! The commands that an operator has paused.
+//! The commands and timers that an operator has paused.
 //!
-//! Each node refuses them when it applies their entries. So none runs after the entry of its pause, whatever was in
-//! flight, and a retry of one that ran before still gets its reply.
+//! Each node looks them up when it applies an entry. So none runs after the entry of its pause, whatever was in flight,
+//! and a retry of a command that ran before still gets its reply.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,24 @@ use traitwire::{Code, RpcError};
 use traitwire_raft_client::replicated::call::LoggedCall;
 
 use crate::program_name::program_name;
+use crate::rsm::log::decision::{Decision, MethodNames};
 use crate::services::rsm::ReplyErr;
 
-/// By the name of the command. Snapshots save this, so the names of the fields are stored.
+/// Stands for all commands and timers in a request.
+pub(crate) const ALL_METHODS: &str = "*";
+
+/// By the name of the method. Snapshots save this, so the names of the fields are stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::rsm) struct Pauses(BTreeMap<String, Pause>);
+pub(crate) struct Pauses(BTreeMap<String, Pause>);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Pause {
     reason: String,
     /// The leader lists them, since the binaries of the nodes may know different ones.
     aliases: Vec<String>,
+    /// A pause in format 6 lets timers run, and its log must replay as it did.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    holds_timers: bool,
 }
 
 impl Pause {
@@ -30,42 +37,91 @@ impl Pause {
 }
 
 impl Pauses {
-    pub(in crate::rsm) fn is_empty(&self) -> bool {
+    #[cfg(feature = "cli")]
+    pub(crate) fn of(methods: MethodNames, reason: &str) -> Self {
+        let mut pauses = Self::default();
+        pauses.apply(Decision::Hold { methods, reason: Some(reason.to_owned()), by: None });
+        pauses
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a command is paused under this name.
-    pub(in crate::rsm) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+    /// The paused methods, with their aliases.
+    pub(in crate::rsm) fn names(&self) -> MethodNames {
+        self.0.iter().map(|(name, pause)| (name.clone(), pause.aliases.clone())).collect()
     }
 
-    /// Pauses a command, or resumes it without a reason. A release may have renamed it since an earlier pause.
-    pub(super) fn set(&mut self, method: String, aliases: Vec<String>, reason: Option<String>) {
-        self.0.retain(|name, pause| !pause.covers(name, &method) && !aliases.contains(name));
-        if let Some(reason) = reason {
-            self.0.insert(method, Pause { reason, aliases });
+    /// Whether only a release that reads format 7 would obey all of them.
+    pub(super) fn may_hold_timers(&self) -> bool {
+        self.0.values().any(|pause| pause.holds_timers)
+    }
+
+    /// Carries out a decision that pauses or resumes. Any other changes nothing.
+    pub(in crate::rsm) fn apply(&mut self, decision: Decision) {
+        let (methods, reason, holds_timers) = match decision {
+            Decision::Pause { method, aliases, reason } => (MethodNames::from([(method, aliases)]), reason, false),
+            Decision::Hold { methods, reason, .. } => (methods, reason, true),
+            _ => return,
+        };
+        for (method, aliases) in methods {
+            self.remove(&method, &aliases);
+            if let Some(reason) = reason.clone() {
+                self.0.insert(method, Pause { reason, aliases, holds_timers });
+            }
         }
+    }
+
+    /// Adds those of `later`, which win over these.
+    #[cfg(feature = "cli")]
+    pub(crate) fn extend(&mut self, later: Self) {
+        for (method, pause) in later.0 {
+            self.remove(&method, &pause.aliases);
+            self.0.insert(method, pause);
+        }
+    }
+
+    /// A release may have renamed the method since an earlier pause.
+    fn remove(&mut self, method: &str, aliases: &[String]) {
+        self.0.retain(|name, pause| !pause.covers(name, method) && !aliases.contains(name));
+    }
+
+    fn find(&self, call: &str) -> Option<(&String, &Pause)> {
+        if self.is_empty() {
+            return None;
+        }
+        let (called, _) = LoggedCall::parts(call).ok()?;
+        self.0.iter().find(|(name, pause)| pause.covers(name, called))
     }
 
     /// The error for the caller of a command, if that is paused.
     pub(super) fn refusal(&self, command: &str) -> Option<ReplyErr> {
-        if self.is_empty() {
-            return None;
-        }
-        let (called, _) = LoggedCall::parts(command).ok()?;
-        let (name, pause) = self.0.iter().find(|(name, pause)| pause.covers(name, called))?;
+        let (name, pause) = self.find(command)?;
         let error = RpcError::new(Code::FailedPrecondition, format!("`{name}` is paused: {}", pause.reason));
         Some(ReplyErr::Failed(error.with_reason("paused").not_executed()))
     }
 
+    /// Whether a timer with this call must wait.
+    pub(super) fn holds_timer(&self, call: &str) -> bool {
+        self.find(call).is_some_and(|(_, pause)| pause.holds_timers)
+    }
+
     /// A message for the operator. `None` if nothing is paused.
-    pub(in crate::rsm) fn describe(&self) -> Option<String> {
+    pub(crate) fn describe(&self) -> Option<String> {
         if self.is_empty() {
             return None;
         }
-        let each: Vec<_> =
-            self.0.iter().map(|(name, pause)| format!("`{name}` is paused ({})", pause.reason)).collect();
-        Some(format!("{}: `{} method resume` ends that", each.join(", "), program_name()))
+        let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+        for (name, pause) in &self.0 {
+            by_reason.entry(&pause.reason).or_default().push(format!("`{name}`"));
+        }
+        let mut groups = Vec::new();
+        for (reason, names) in by_reason {
+            let verb = if names.len() == 1 { "is" } else { "are" };
+            groups.push(format!("{} {verb} paused ({reason})", names.join(", ")));
+        }
+        Some(format!("{}: `{} method resume` ends that", groups.join(", "), program_name()))
     }
 }
 
@@ -73,19 +129,33 @@ impl Pauses {
 mod tests {
     use super::*;
 
+    fn hold(method: &str, alias: &str, reason: Option<&str>) -> Decision {
+        let methods = MethodNames::from([(method.to_owned(), vec![alias.to_owned()])]);
+        Decision::Hold { methods, reason: reason.map(str::to_owned), by: None }
+    }
+
     #[test]
-    fn a_command_is_paused_under_each_of_its_names_and_however_it_is_written() {
+    fn a_method_is_paused_under_each_of_its_names_and_however_it_is_written() {
         let mut pauses = Pauses::default();
-        pauses.set("finish".into(), vec!["done".into()], Some("a bug".into()));
-        for (command, is_refused) in [
+        pauses.apply(hold("finish", "done", Some("a bug")));
+        for (call, is_paused) in [
             (r#"{"finish":{}}"#, true),
             (r#"{ "finish" : {} }"#, true),
             (r#"{"done":{}}"#, true),
             (r#"{"add":{"finish":1}}"#, false),
         ] {
-            assert_eq!(pauses.refusal(command).is_some(), is_refused, "{command}");
+            assert_eq!([pauses.refusal(call).is_some(), pauses.holds_timer(call)], [is_paused; 2], "{call}");
         }
-        pauses.set("complete".into(), vec!["finish".into()], None);
-        assert!(pauses.is_empty(), "a renamed command resumes");
+        pauses.apply(hold("complete", "finish", None));
+        assert!(pauses.is_empty(), "a renamed method resumes");
+    }
+
+    #[test]
+    fn a_pause_of_an_earlier_release_lets_timers_run_and_is_stored_as_it_was() {
+        let mut pauses = Pauses::default();
+        pauses.apply(Decision::Pause { method: "finish".into(), aliases: Vec::new(), reason: Some("a bug".into()) });
+        let call = r#"{"finish":{}}"#;
+        assert!(pauses.refusal(call).is_some() && !pauses.holds_timer(call));
+        assert_eq!(serde_json::to_string(&pauses).unwrap(), r#"{"finish":{"reason":"a bug","aliases":[]}}"#);
     }
 }

@@ -7,10 +7,13 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use serde_json::value::RawValue;
+use traitwire::RpcError;
 use traitwire::log::Excerpt;
+use traitwire_raft_client::replicated::call::read_outcome;
 
 use self::comparisons::{Comparisons, EndedCheck};
-use super::dyn_machine::DynMachine;
+use super::dyn_machine::{DynMachine, MachineType};
 use super::halt::Halt;
 use super::run::silence_tracing;
 use super::{AppliedState, Lookahead, PreparedEntry};
@@ -115,6 +118,14 @@ impl From<Halt> for PlaybackError {
             }
             Halt::Unreadable(error) => Self::Disk(error.to_string()),
         }
+    }
+}
+
+impl Outcome {
+    /// The error that the service has replied with.
+    pub(crate) fn error(&self) -> Option<RpcError> {
+        let Self::Ran(stored) = self else { return None };
+        read_outcome(RawValue::from_string(stored.clone()).ok()?).err()
     }
 }
 
@@ -266,8 +277,7 @@ impl Playback {
     /// What a backup of this revision must equal. This reads every row.
     pub(crate) fn fingerprint(&self) -> Fingerprint {
         let has_played_calls = self.comparisons.last_call > 0;
-        let is_in_force = self.binaries_in_force().contains(&self.binary());
-        Fingerprint { sums: self.whole_sums(), may_have_new_fields: has_played_calls && !is_in_force }
+        Fingerprint { sums: self.whole_sums(), may_have_new_fields: has_played_calls && !self.is_in_force() }
     }
 
     /// A field in which this state differs from another one. This reads every row.
@@ -290,6 +300,11 @@ impl Playback {
         binary_id((self.state.machine.machine_type().name)())
     }
 
+    /// Whether the log names this very binary as one in force.
+    pub(crate) fn is_in_force(&self) -> bool {
+        self.binaries_in_force().contains(&self.binary())
+    }
+
     /// The checksums of the binaries in force. It is empty if the log names none.
     pub(crate) fn binaries_in_force(&self) -> Vec<u64> {
         self.state.in_force.iter().flat_map(|binaries| binaries.iter().copied()).collect()
@@ -309,9 +324,8 @@ impl Playback {
         self.state.position.term
     }
 
-    /// Says which commands are paused, if any are.
-    pub(crate) fn pauses(&self) -> Option<String> {
-        self.state.pauses.describe()
+    pub(crate) fn machine_type(&self) -> &'static MachineType {
+        self.state.machine.machine_type()
     }
 
     /// Forgets the changes of rows that no check has compared. A new cluster has no other node that could differ.

@@ -4,26 +4,53 @@
 //! the commands that ran there, so a retry of a skipped call stays out too, and so does a call whose caller was told
 //! that it has no effect. Each keeps its revision, seed, caller and time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use traitwire::Executed;
 
 use super::halt::Halt;
 use super::playback::{Mode, Outcome, Playback, PlaybackError, Played, Step, parse_call};
 use super::run::{KeyedCommand, silence_tracing};
+pub(crate) use super::trace::Difference;
+use super::trace::{Trace, Tracer};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::Timer;
 use crate::rsm::log::entry::Action;
 use crate::rsm::machine::digest::mix;
+use crate::rsm::outcome::CommandOutcome;
 use crate::rsm::runner;
 use crate::services::raft::Index;
 
-pub(crate) struct Rerun {
-    original: Playback,
-    new: Playback,
-    skipped: BTreeSet<Index>,
+/// How a rerun departs from history.
+pub(crate) struct Plan {
+    pub(crate) skipped: BTreeSet<Index>,
     /// The first revision that runs by the newest versions of this binary.
-    upgrade_at: Option<Index>,
+    pub(crate) upgrade_at: Option<Index>,
+    pub(crate) refused: Refused,
+}
+
+/// What becomes of a call that its own service has refused as not executed.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) enum Refused {
+    /// Its caller has tried again, or has gone elsewhere.
+    #[default]
+    StaysOut,
+    Runs,
+}
+
+pub(crate) struct Rerun {
+    original: Side,
+    new: Side,
+    plan: Plan,
     /// How the original state first differed from the cluster's. Its replies may be wrong from then on.
     doubt: Option<String>,
+}
+
+/// One of the two histories.
+struct Side {
+    playback: Playback,
+    tracer: Tracer,
 }
 
 /// What one entry has done in both histories.
@@ -31,113 +58,208 @@ pub(crate) struct Rerun {
 pub(crate) struct Compared {
     pub(crate) before: Option<Played>,
     pub(crate) after: Option<Played>,
+    /// How the changes of those two differ.
+    pub(crate) difference: Option<Difference>,
+    /// Whether it is a refused call that has not run again.
+    pub(crate) stays_refused: bool,
     /// The timers that only the new history has, and that became due. They have run first.
     pub(crate) own_timers: Vec<Played>,
 }
 
-impl Rerun {
-    /// Both playbacks have restored the same backup.
-    pub(crate) fn new(original: Playback, new: Playback, skipped: BTreeSet<Index>, upgrade_at: Option<Index>) -> Self {
-        Self { original, new, skipped, upgrade_at, doubt: None }
+impl Plan {
+    /// Up to there, both histories are equal by construction.
+    fn has_departed(&self, index: Index) -> bool {
+        self.skipped.first().is_some_and(|first| *first <= index) || self.has_upgraded(index)
     }
 
-    pub(crate) fn apply(&mut self, step: Step<'_>) -> Result<Compared, PlaybackError> {
+    fn has_upgraded(&self, index: Index) -> bool {
+        self.upgrade_at.is_some_and(|first| first <= index)
+    }
+
+    /// A refusal that has changed the state must run, or that change would be lost. Under other rules it runs too,
+    /// since the old ones may have refused wrongly.
+    fn leaves_out(&self, index: Index, outcome: &Outcome, trace: Option<&Trace>) -> bool {
+        self.refused == Refused::StaysOut
+            && !self.has_upgraded(index)
+            && trace.is_some_and(Trace::is_known_to_be_empty)
+            && outcome.error().is_some_and(|error| error.executed() == Executed::No)
+    }
+}
+
+impl Side {
+    /// Calls `run`, and returns its trace if one is wanted.
+    fn run<T>(&mut self, is_traced: bool, run: impl FnOnce(&mut Playback) -> T) -> (T, Option<Trace>) {
+        if !is_traced {
+            return (run(&mut self.playback), None);
+        }
+        let (result, trace) = self.tracer.trace(&mut self.playback, run);
+        (result, Some(trace))
+    }
+}
+
+impl Rerun {
+    /// Both playbacks have restored the same backup.
+    pub(crate) fn new(original: Playback, new: Playback, plan: Plan) -> Self {
+        let side = |playback| Side { playback, tracer: Tracer::default() };
+        Self { original: side(original), new: side(new), plan, doubt: None }
+    }
+
+    /// `at_ms` is the log time of the entry, if it has one.
+    pub(crate) fn apply(&mut self, step: Step<'_>, at_ms: Option<u64>) -> Result<Compared, PlaybackError> {
         let _silence = silence_tracing();
         let index = step.index;
-        if self.upgrade_at == Some(index) && self.new.upgrade(index)?.is_empty() {
+        if self.plan.upgrade_at == Some(index) {
+            self.upgrade(index)?;
+        }
+        let mut own_timers = self.run_own_timers_before(step, at_ms)?;
+        let Some(call) = parse_call(step.entry()) else { return self.apply_other(step, own_timers) };
+        let has_departed = self.plan.has_departed(index);
+        let mut cx = self.new.playback.enter(index, step.entry().term, &call);
+        self.run_due_own_timers(step, &mut own_timers)?;
+        let first_due = self.original.playback.state.handles.effects.first_due(cx.time_ms());
+        let (before, original_trace) = self.apply_to_original(step, has_departed)?;
+
+        let mut stays_refused = false;
+        let (after, new_trace) = match (&before, call.action) {
+            (Some(played), _) if self.plan.skipped.contains(&index) => (Some(self.skip(played)), None),
+            (
+                Some(Played { outcome: ran @ Outcome::Ran(reply), .. }),
+                Action::Run { command, key, frees_space, .. },
+            ) => {
+                stays_refused = self.plan.leaves_out(index, ran, original_trace.as_ref());
+                let run = |new: &mut Playback| new.state.run(&mut cx, runner::Step::Command, command.get());
+                let (outcome, trace) = if stays_refused {
+                    (Ok(CommandOutcome::Reply(reply.clone())), None)
+                } else {
+                    self.new.run(has_departed, run)
+                };
+                let outcome = outcome?;
+                if let Some(key) = key {
+                    self.new.playback.state.keep_reply(&cx, KeyedCommand { key, frees_space }, &outcome);
+                }
+                (Some(Played { timer: None, outcome: outcome.into() }), trace)
+            }
+            // The next timer of the new history waits for its own entry, so that its revision stays the same.
+            (_, Action::Timer) if has_departed && self.lacks(first_due.as_ref()) => (None, None),
+            (_, Action::Timer) => {
+                let (played, trace) = self.new.run(has_departed, |new| run_timer(new, step, &mut cx, before.as_ref()));
+                (played?, trace)
+            }
+            _ => (before.clone(), None),
+        };
+        self.new.playback.flush_if_due()?;
+        let difference = original_trace.zip(new_trace).and_then(|(original, new)| original.difference(&new));
+        Ok(Compared { before, after, difference, stays_refused, own_timers })
+    }
+
+    fn upgrade(&mut self, index: Index) -> Result<(), PlaybackError> {
+        self.new.tracer.forget();
+        if self.new.playback.upgrade(index)?.is_empty() {
             let reason = "this binary has no newer version to upgrade to: use the fixed release".to_owned();
             return Err(PlaybackError::Stopped { revision: index, reason });
         }
-        let Some(call) = parse_call(step.entry()) else { return self.apply_other(step) };
-        let mut cx = self.new.enter(index, step.entry().term, &call);
-        let own_timers = self.run_own_timers(step)?;
-        let before = self.apply_to_original(step)?;
-        let after = match (&before, call.action) {
-            (Some(played), _) if self.skipped.contains(&index) => Some(self.skip(played)),
-            (Some(Played { outcome: Outcome::Ran(_), .. }), Action::Run { command, key, frees_space, .. }) => {
-                let outcome = self.new.state.run(&mut cx, runner::Step::Command, command.get())?;
-                if let Some(key) = key {
-                    self.new.state.keep_reply(&cx, KeyedCommand { key, frees_space }, &outcome);
-                }
-                Some(Played { timer: None, outcome: outcome.into() })
-            }
-            (_, Action::Timer) => self.run_timer_of_entry(step, &mut cx, before.as_ref())?,
-            _ => before.clone(),
-        };
-        self.new.flush_if_due()?;
-        Ok(Compared { before, after, own_timers })
+        Ok(())
     }
 
     /// Applies an entry that runs no call. An upgrade that the cluster has aborted stays aborted.
-    fn apply_other(&mut self, step: Step<'_>) -> Result<Compared, PlaybackError> {
-        self.new.apply(step, Mode::Ignore)?;
-        let own_timers = self.run_own_timers(step)?;
-        self.apply_to_original(step)?;
+    fn apply_other(&mut self, step: Step<'_>, mut own_timers: Vec<Played>) -> Result<Compared, PlaybackError> {
+        self.new.playback.apply(step, Mode::Ignore)?;
+        // The entry may make paused or failed timers due, and those that both histories have wait for their entries.
+        self.apply_to_original(step, false)?;
+        self.run_due_own_timers(step, &mut own_timers)?;
+        self.original.tracer.forget();
+        self.new.tracer.forget();
         Ok(Compared { own_timers, ..Compared::default() })
     }
 
-    fn apply_to_original(&mut self, step: Step<'_>) -> Result<Option<Played>, PlaybackError> {
+    fn apply_to_original(
+        &mut self,
+        step: Step<'_>,
+        is_traced: bool,
+    ) -> Result<(Option<Played>, Option<Trace>), PlaybackError> {
         let mode = if self.doubt.is_some() { Mode::Ignore } else { Mode::Compare };
-        match self.original.apply(step, mode) {
+        match self.original.run(is_traced, |original| original.apply(step, mode)) {
             // Only the result of a check finds that, and it runs no call.
-            Err(error @ PlaybackError::Differs(_)) => {
+            (Err(error @ PlaybackError::Differs(_)), _) => {
                 self.doubt = Some(error.to_string());
-                Ok(None)
+                Ok((None, None))
             }
-            played => played,
+            (played, trace) => Ok((played?, trace)),
         }
+    }
+
+    /// Whether this timer of the original history is none of the new one.
+    fn lacks(&self, timer: Option<&Arc<Timer>>) -> bool {
+        timer.is_some_and(|timer| !self.new.playback.has_timer(timer))
     }
 
     /// Leaves a call out. A timer is dropped, or it would run a moment later.
     fn skip(&mut self, played: &Played) -> Played {
         if let Some(timer) = &played.timer {
-            self.new.state.handles.effects.take(timer.key());
+            self.new.playback.state.handles.effects.take(timer.key());
         }
         Played { timer: played.timer.clone(), outcome: Outcome::Skipped }
     }
 
-    /// Runs the first timer, as the entry did. If the cluster has aborted that very timer, it is aborted again.
-    fn run_timer_of_entry(
-        &mut self,
-        step: Step<'_>,
-        cx: &mut ApplyContext,
-        before: Option<&Played>,
-    ) -> Result<Option<Played>, Halt> {
-        let first = self.new.state.handles.effects.first_due(cx.time_ms());
-        let is_aborted = match before {
-            Some(Played { timer: Some(timer), outcome: Outcome::NotExecuted(_) }) => {
-                first.is_some_and(|first| first.key() == timer.key())
+    /// Runs the timers for which the log has no entries, each at its own time, up to the log time of an entry. A quiet
+    /// log has seconds between its entries, in which a timer may recur.
+    fn run_own_timers_before(&mut self, step: Step<'_>, at_ms: Option<u64>) -> Result<Vec<Played>, PlaybackError> {
+        let mut played = Vec::new();
+        let Some(end_ms) = at_ms.filter(|_| self.plan.has_departed(step.index)) else { return Ok(played) };
+        let handles = &self.new.playback.state.handles;
+        let next_due_ms = handles.effects.next_due_ms();
+        let mut earliest_ms = handles.clock.applied_ms();
+        loop {
+            let Some(due_ms) = *next_due_ms.borrow() else { return Ok(played) };
+            let now_ms = due_ms.max(earliest_ms);
+            if now_ms >= end_ms || !self.is_own_timer_due(now_ms) {
+                return Ok(played);
             }
-            Some(_) | None => false,
-        };
-        self.new.prepare(Step { is_aborted, ..step }, Mode::Ignore);
-        self.new.run_first_timer(cx)
+            self.new.playback.state.handles.clock.advance(now_ms);
+            self.run_due_own_timers(step, &mut played)?;
+            earliest_ms = now_ms + 1;
+        }
     }
 
-    /// Runs the due timers for which the log has no entries, at the revision of the entry that is next. One that the
-    /// original state has too waits for its entry, so that equal histories stay equal.
-    fn run_own_timers(&mut self, step: Step<'_>) -> Result<Vec<Played>, PlaybackError> {
+    /// Runs those that are due now, at the revision of the entry that is next.
+    fn run_due_own_timers(&mut self, step: Step<'_>, played: &mut Vec<Played>) -> Result<(), PlaybackError> {
         let index = step.index;
         // The log aborts only the call of the entry itself.
-        self.new.prepare(Step { is_aborted: false, ..step }, Mode::Ignore);
-        let effects = self.new.state.handles.effects.clone();
-        let now_ms = self.new.state.handles.clock.applied_ms();
-        let is_own = |original: &Playback| effects.first_due(now_ms).is_some_and(|first| !original.has_timer(&first));
-        let mut played = Vec::new();
-        if !is_own(&self.original) {
-            return Ok(played);
+        self.new.playback.prepare(Step { is_aborted: false, ..step }, Mode::Ignore);
+        let now_ms = self.new.playback.state.handles.clock.applied_ms();
+        if !self.is_own_timer_due(now_ms) {
+            return Ok(());
         }
-        // A timer may keep setting itself, so those that become due meanwhile wait for the next entry.
-        for number in 0..effects.count_due(now_ms, usize::MAX) {
-            if !is_own(&self.original) {
+        // A timer may keep setting itself, so those that become due meanwhile wait for a later time.
+        for _ in 0..self.new.playback.state.handles.effects.count_due(now_ms, usize::MAX) {
+            if !self.is_own_timer_due(now_ms) {
                 break;
             }
-            let seed = mix(index).wrapping_add(number as u64);
-            let mut cx = self.new.state.command_context(index, now_ms, mix(seed));
-            played.extend(self.new.run_first_timer(&mut cx)?);
-            self.new.flush_if_due()?;
+            let new = &mut self.new.playback;
+            let seed = mix(index).wrapping_add(played.len() as u64);
+            let mut cx = new.state.command_context(index, now_ms, mix(seed));
+            played.extend(new.run_first_timer(&mut cx).map_err(blame_own_timer)?);
+            new.flush_if_due()?;
         }
-        Ok(played)
+        Ok(())
+    }
+
+    /// A timer that the original state has too waits for its entry, so that equal histories stay equal.
+    fn is_own_timer_due(&self, now_ms: u64) -> bool {
+        let first = self.new.playback.state.handles.effects.first_due(now_ms);
+        first.is_some_and(|first| !self.original.playback.has_timer(&first))
+    }
+
+    /// The methods of which the two histories have different numbers of timers left, each with both numbers.
+    pub(crate) fn unequal_timers(&self) -> BTreeMap<String, [u64; 2]> {
+        let mut counts = BTreeMap::<String, [u64; 2]>::new();
+        for (place, side) in [&self.original, &self.new].into_iter().enumerate() {
+            for count in side.playback.state.handles.effects.timer_counts() {
+                counts.entry(count.method).or_default()[place] = count.pending + count.failed;
+            }
+        }
+        counts.retain(|_, [original, new]| original != new);
+        counts
     }
 
     /// Says how this binary fails to repeat the original history, if it does.
@@ -145,9 +267,49 @@ impl Rerun {
         self.doubt.as_deref()
     }
 
-    pub(crate) fn into_new(self) -> Playback {
-        self.new
+    /// The revision from which on the fields outside of tables were too much work to compare.
+    pub(crate) fn fields_uncompared_from(&self) -> Option<Index> {
+        [&self.original, &self.new].into_iter().filter_map(|side| side.tracer.gave_up_at).min()
     }
+
+    /// The new state. It has no events, like the cluster that is restored from it: nobody has subscribed to them.
+    pub(crate) fn into_new(self) -> Playback {
+        let new = self.new.playback;
+        new.state.handles.effects.begin_at(new.revision());
+        new
+    }
+}
+
+/// The revision of such a timer is that of another call, which must not be skipped for it.
+fn blame_own_timer(halt: Halt) -> PlaybackError {
+    match halt {
+        Halt::Panicked { index, command } => {
+            let reason = format!(
+                "a timer that only the rerun has panics just before it: {command}. Correct its method, or skip the \
+                 call that has set it"
+            );
+            PlaybackError::Stopped { revision: index, reason }
+        }
+        halt => halt.into(),
+    }
+}
+
+/// Runs the first timer, as the entry did. If the cluster has aborted that very timer, it is aborted again.
+fn run_timer(
+    new: &mut Playback,
+    step: Step<'_>,
+    cx: &mut ApplyContext,
+    before: Option<&Played>,
+) -> Result<Option<Played>, Halt> {
+    let first = new.state.handles.effects.first_due(cx.time_ms());
+    let is_aborted = match before {
+        Some(Played { timer: Some(timer), outcome: Outcome::NotExecuted(_) }) => {
+            first.is_some_and(|first| first.key() == timer.key())
+        }
+        Some(_) | None => false,
+    };
+    new.prepare(Step { is_aborted, ..step }, Mode::Ignore);
+    new.run_first_timer(cx)
 }
 
 impl Playback {

@@ -185,8 +185,8 @@ impl AppliedState {
         outcome
     }
 
-    /// Removes the first timer and runs it, if it is due. If its method is refused for its panics, the timer is
-    /// postponed until that ends. If the log aborts it, it is kept as failed, from version 4 of `rsm` on.
+    /// Removes the first timer and runs it, if it is due. If its method is paused, or refused for its panics, the
+    /// timer is postponed until that ends. If the log aborts it, it is kept as failed, from version 4 of `rsm` on.
     /// Returns the timer and its outcome, unless none was due or it is postponed.
     pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<Option<(Arc<Timer>, CommandOutcome)>, Halt> {
         let index = cx.revision();
@@ -198,6 +198,10 @@ impl AppliedState {
         // The key enters the digest, so that a node that runs another timer here differs.
         self.digest_own_step(index, &timer.key());
 
+        if self.pauses.holds_timer(timer.call()) {
+            self.handles.effects.put_back(&timer, Queue::Paused, now_ms);
+            return Ok(None);
+        }
         let source = self.panic_source(cx, timer.call());
         if let Some(until_ms) = self.panics.refused_until(timer.call(), source, now_ms) {
             self.handles.effects.put_back(&timer, Queue::Time, until_ms);

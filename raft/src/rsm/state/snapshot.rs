@@ -159,7 +159,7 @@ impl AppliedState {
         header.commands = self.handles.commands.get();
         header.panics = self.panics.clone();
         header.failed_upgrade.clone_from(&self.failed_upgrade);
-        header.pauses = self.pauses.clone();
+        header.set_pauses(self.pauses.clone());
         header.in_force = self.in_force.as_ref().map(|binaries| SavedRelease::new(binaries, self.position.index));
         header.row_sums = self.digests.row_sums(&self.supported).into_saved();
         if self.versions.rsm().names_state_parts() {

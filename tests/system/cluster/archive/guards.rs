@@ -8,7 +8,7 @@ use traitwire::http::{HeaderValue, header};
 use traitwire::{Code, Executed, RpcClient};
 use traitwire_raft::services::member::MEMBERS_SERVICE;
 
-use super::Site;
+use super::{Site, stop};
 use crate::common::credentials::Credentials;
 use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program};
@@ -16,6 +16,12 @@ use crate::common::wait::{until, within};
 
 /// A call to a frozen node fails after 30 s. A command that waits for that succeeds too, but later than this.
 const BEFORE_TIMEOUT: Duration = Duration::from_secs(25);
+
+impl Site {
+    async fn wait_for_timers(&self, count: &str) {
+        until(PATIENCE, count, async || self.run("state tables").await.out.contains(count).then_some(())).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_command_is_refused_with_the_reason_until_it_is_resumed() {
@@ -39,6 +45,69 @@ async fn a_paused_command_is_refused_with_the_reason_until_it_is_resumed() {
     until(PATIENCE, "a status with the pause", async || is_shown().await.then_some(())).await;
     site.out("method resume jobs.add").await;
     assert_eq!(site.jobs().add("after".to_owned()).await, Ok(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paused_timers_wait_through_a_restart_and_run_in_their_order() {
+    let mut site = Site::start(1, &["--snapshot-log-bytes", "1"]).await;
+    let archiver = site.follow().await;
+    let jobs = site.jobs();
+    site.out("method pause jobs.give_back --reason late").await;
+    for _ in 0..3 {
+        jobs.add("task".to_owned()).await.unwrap();
+        jobs.take(0).await.unwrap().unwrap();
+    }
+    site.wait_for_timers("3 pending (3 due and paused)").await;
+    site.machines.crash_and_restart(1).await;
+    assert!(jobs.take(0).await.unwrap().is_none(), "no timer has freed a job");
+    assert!(site.lines("state timers").await.iter().all(|timer| timer["paused"] == true));
+
+    site.out("method pause --all").await;
+    site.assert_fails(r#"call jobs.add {"task":"refused"}"#, exit::FAILED, &["`jobs.add` is paused"]).await;
+    site.out("method resume --all").await;
+    site.wait_for_timers("timers: none").await;
+    stop(archiver).await;
+    let timers = site.lines("log archive --method jobs.give_back").await;
+    assert_eq!(timers.iter().map(|timer| &timer["arguments"]["number"]).collect::<Vec<_>>(), [1, 2, 3]);
+    assert_eq!(site.lines("log archive --method rsm.pause").await.len(), 3);
+    assert_eq!(site.out("log archive --rerun").await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_is_restored_paused_runs_nothing_until_it_is_resumed() {
+    let mut site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.jobs().add("task".to_owned()).await.unwrap();
+    site.jobs().take(0).await.unwrap().unwrap();
+    site.wait_for_timers("timers: none").await;
+    stop(archiver).await;
+    let taken = &site.lines("log archive --method jobs.take").await[0]["revision"];
+
+    site.out(&format!("restore archive --until {taken} --paused --data restored")).await;
+    site.replace_data("restored").await;
+    site.wait_for_timers("1 pending (1 due and paused)").await;
+    assert_eq!(site.jobs().take(600).await.unwrap_err().code(), Code::FailedPrecondition);
+    site.out("method resume --all").await;
+    site.wait_for_timers("timers: none").await;
+    assert_eq!(site.jobs().take(600).await.unwrap().unwrap().attempt, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_names_who_has_paused_and_the_status_does_not() {
+    let credentials = Credentials::create(1).await;
+    let token = credentials.token(&["add", "on-call-ada", "--admin"]).await;
+    std::fs::write(credentials.file("ada.token"), &token).unwrap();
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await.with_certificates();
+    machines.start_together(&[1], |id| credentials.arguments(id)).await;
+    let mut site = Site::beside(machines);
+    let file = |name: &str| credentials.file(name).display().to_string();
+    site.variables.extend([("JOBS_CA", file("ca.pem")), ("JOBS_TOKEN_FILE", file("ada.token"))]);
+
+    site.out("method pause jobs.add").await;
+    assert_eq!(site.lines("log --method rsm.pause").await[0]["caller"], "on-call-ada");
+    let calls = site.run("log").await;
+    assert!(calls.out.is_empty() && calls.error.contains("on-call-ada"), "{calls:?}");
+    assert!(!site.run("status --json").await.out.contains("on-call-ada"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,8 +2,10 @@
 
 mod archiver;
 mod guards;
+mod incident;
 mod past;
 mod proofs;
+mod rerun;
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -16,12 +18,14 @@ use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
 
 use super::jobs::{JobsStub, connect};
 use crate::common::exit;
-use crate::common::machines::{Machines, PATIENCE, Program, binary};
+use crate::common::machines::{Machines, PATIENCE, Program, binary, copy_directory};
 use crate::common::process::{Process, new_command};
 use crate::common::wait::{until, within};
 
-/// A cluster of the job queue, and a directory in which its operator works.
+/// A cluster, by default of the job queue, and a directory in which its operator works.
 struct Site {
+    /// The example that it runs.
+    program: &'static str,
     machines: Machines,
     directory: TempDir,
     /// The variables of the operator's shell.
@@ -38,7 +42,11 @@ struct Ran {
 
 impl Site {
     async fn start(nodes: u64, options: &[&str]) -> Self {
-        let mut machines = Machines::with_program(nodes, Program::Example("jobs")).await;
+        Self::start_example("jobs", nodes, options).await
+    }
+
+    async fn start_example(program: &'static str, nodes: u64, options: &[&str]) -> Self {
+        let mut machines = Machines::with_program(nodes, Program::Example(program)).await;
         machines.start_all(options).await;
         machines.settled().await;
         // A pause needs the newest version, and each rise would make the archiver take another backup.
@@ -48,12 +56,14 @@ impl Site {
             versions.iter().all(|info| info.version == info.newest).then_some(())
         })
         .await;
-        Self::beside(machines)
+        Self { program, ..Self::beside(machines) }
     }
 
     fn beside(machines: Machines) -> Self {
-        let variables = vec![("JOBS_ENDPOINTS", machines.urls().join(","))];
-        let site = Self { machines, directory: tempfile::tempdir().unwrap(), variables };
+        let variables = ["JOBS_ENDPOINTS", "LEDGER_ENDPOINTS", "NOTES_ENDPOINTS"]
+            .map(|name| (name, machines.urls().join(",")))
+            .into();
+        let site = Self { program: "jobs", machines, directory: tempfile::tempdir().unwrap(), variables };
         std::fs::create_dir(site.path("archive")).unwrap();
         site
     }
@@ -68,7 +78,7 @@ impl Site {
 
     /// `line` has the arguments, separated by spaces.
     fn command(&self, line: &str) -> Command {
-        let mut command = new_command(binary("jobs"));
+        let mut command = new_command(binary(self.program));
         command.args(line.split(' ')).current_dir(self.directory.path()).envs(self.variables.iter().cloned());
         command.stdin(Stdio::null()).kill_on_drop(true);
         command
@@ -143,12 +153,26 @@ impl Site {
         lines[1..lines.len() - 1].to_vec()
     }
 
+    /// Stops the only node, and starts it with a copy of this directory.
+    async fn replace_data(&mut self, with: &str) {
+        self.machines.kill(1).await;
+        self.machines.wipe(1);
+        copy_directory(&self.path(with), &self.machines.data(1));
+        self.machines.start(1, &[]).await;
+        self.machines.leader().await;
+    }
+
     /// The data of the cluster that `restore` has written to a directory.
     async fn data_of_restored(&self, directory: &str) -> Vec<Value> {
         let names = std::fs::read_dir(self.path(directory)).unwrap().map(|entry| entry.unwrap().file_name());
         let snapshot = names.map(|name| name.into_string().unwrap()).find(|name| name.contains(".snap")).unwrap();
         self.data(&format!("--from {directory}/{snapshot}")).await
     }
+}
+
+async fn stop(mut archiver: Process) {
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::SUCCESS));
 }
 
 fn json_lines(text: &str) -> Vec<Value> {

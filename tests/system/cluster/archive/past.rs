@@ -118,7 +118,7 @@ async fn a_damaged_missing_or_foreign_file_and_a_moment_outside_name_the_nearest
         }
         site.assert_fails("backup verify archive", verify_code, &[]).await;
         site.assert_fails("restore archive --data restored", exit::FAILED, &[reason, "The nearest moment is"]).await;
-        assert!(!site.path("restored").exists());
+        site.assert_fails("serve --listen 127.0.0.1:0 --data restored", exit::FAILED, &["has not finished"]).await;
         assert_eq!(site.out(&format!("state get added --backup archive --until {first}")).await, "1\n");
     }
 }

@@ -3,12 +3,11 @@
 
 use std::fs;
 
-use super::Site;
+use super::{Site, stop};
 use crate::alerts::gauge;
 use crate::common::credentials::Credentials;
 use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program, copy_directory};
-use crate::common::process::Process;
 use crate::common::wait::until;
 
 impl Site {
@@ -28,25 +27,12 @@ impl Site {
         until(2 * PATIENCE, part, async || self.run("status").await.error.contains(part).then_some(())).await;
     }
 
-    async fn replace_data(&mut self, with: &str) {
-        self.machines.kill(1).await;
-        self.machines.wipe(1);
-        copy_directory(&self.path(with), &self.machines.data(1));
-        self.machines.start(1, &[]).await;
-        self.machines.settled().await;
-    }
-
     async fn copy_data(&mut self, to: &str) {
         self.machines.kill(1).await;
         copy_directory(&self.machines.data(1), &self.path(to));
         self.machines.start(1, &[]).await;
         self.machines.settled().await;
     }
-}
-
-async fn stop(mut archiver: Process) {
-    archiver.signal("TERM").await;
-    assert_eq!(archiver.exited().await.code(), Some(exit::SUCCESS));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,6 +68,52 @@ async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
     stop(archiver).await;
     assert_eq!([site.archived_jobs("").await, site.archived_jobs(" --from-fork 0").await], [55, 25]);
     site.out("backup verify archive").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_beyond_the_log_is_not_joined_to_the_log_of_another_history() {
+    let mut site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.add_jobs(5).await;
+    stop(archiver).await;
+    site.copy_data("copy").await;
+    site.add_jobs(20).await;
+    site.out("backup --out archive --keep 7d").await;
+    site.replace_data("copy").await;
+    site.add_jobs(90).await;
+
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["the cluster has gone back", "fork-1"]).await;
+    archiver.logged(&["saved revision", "fork-1"]).await;
+    stop(archiver).await;
+    assert_eq!([site.archived_jobs(" --from-fork 0").await, site.archived_jobs(" --from-fork 1").await], [25, 95]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_beyond_the_log_of_its_own_history_is_joined_to_it() {
+    let site = Site::start(1, &[]).await;
+    stop(site.follow().await).await;
+    site.add_jobs(20).await;
+    site.out("backup --out archive --keep 7d").await;
+    site.add_jobs(5).await;
+    stop(site.follow().await).await;
+    assert_eq!(site.lines("log archive").await.len(), 25);
+    assert!(!site.path("archive/fork-1").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archiver_fails_if_another_cluster_has_come_between_its_last_call_and_the_signal() {
+    let mut site = Site::start(1, &[]).await;
+    let mut archiver = site.follow().await;
+    site.add_archived("first").await;
+    archiver.signal("STOP").await;
+    site.machines.kill(1).await;
+    site.machines.wipe(1);
+    site.machines.start(1, &[]).await;
+    site.machines.settled().await;
+    archiver.signal("TERM").await;
+    archiver.signal("CONT").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::FAILED));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,6 +168,11 @@ async fn an_archive_outlasts_a_short_series_and_a_damaged_file_and_misses_its_la
 
     fs::remove_file(log_files().pop().unwrap()).unwrap();
     site.assert_fails("restore archive --data restored", exit::FAILED, &["are missing", "The nearest moment"]).await;
+    site.assert_fails("log archive --until 2001-01-01T00:00Z", exit::FAILED, &["not reliable"]).await;
+    assert!(site.run("log archive --since 999999").await.error.contains("the archive ends at"));
+    fs::write(site.path("archive/archive.json"), "").unwrap();
+    let report = site.verify().await.unwrap();
+    assert!(report["damaged"].to_string().contains("archive.json"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -82,7 +82,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["recover"], &["--force-new-cluster", "never reached this node"]),
     (&["log"], &["timers are listed too"]),
     (&["replay"], &["does not test the rules of a new version"]),
-    (&["method"], &["an unknown command"]),
+    (&["method"], &["an unknown method"]),
     (&["method", "pause"], &["as not executed", "survives restarts"]),
     (&["method", "resume"], &[]),
     (&["debug"], &["`wal` and `snapshot` change nothing"]),

@@ -17,6 +17,8 @@ pub(crate) struct Comparisons {
     pub(crate) check_count: u64,
     /// The last of those that the latest check covers.
     pub(crate) last_call_before_check: Index,
+    /// The last call before the first check, which cannot compare their replies; 0 without one.
+    pub(crate) last_call_without_replies: Index,
     replies: Replies,
 }
 
@@ -40,7 +42,15 @@ pub(super) struct EndedCheck {
 impl Comparisons {
     pub(super) fn after(backup: Index) -> Self {
         let replies = Replies::BeforeFirstCheck;
-        Self { agreed: backup, last_call: 0, confirmed: 0, check_count: 0, last_call_before_check: 0, replies }
+        Self {
+            agreed: backup,
+            last_call: 0,
+            confirmed: 0,
+            check_count: 0,
+            last_call_before_check: 0,
+            last_call_without_replies: 0,
+            replies,
+        }
     }
 
     /// Whether the playback has made all replies that the next check covers.
@@ -65,6 +75,9 @@ impl Comparisons {
         let has_equal_replies = confirms_replies && self.has_all_replies();
         if has_equal_replies && self.last_call_before_check > self.confirmed {
             self.check_count += 1;
+        }
+        if !self.has_all_replies() {
+            self.last_call_without_replies = self.last_call_before_check;
         }
         if has_equal_data || (confirms_replies && self.replies == Replies::All) {
             self.agreed = check;
