@@ -14,7 +14,7 @@
 //! | `lines`, `changes` | calls as JSON, and how a rerun changes them |
 //! | `pauses` | what a restore keeps paused |
 //! | `prune`, `merge` | which files go |
-//! | `batches`, `chain` | the log of a node, and whether it continues a history |
+//! | `batches`, `chain`, `overlaps` | the log of a node, and whether it continues a history |
 //! | `archiver`, `series` | who adds files |
 #![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the simulator uses a part of this"))]
 #![allow(missing_debug_implementations)]
@@ -41,6 +41,7 @@ mod log_file;
 pub mod memory;
 mod merge;
 pub mod moment;
+mod overlaps;
 #[cfg(feature = "cli")]
 mod pauses;
 pub(crate) mod progress;

@@ -47,7 +47,7 @@ pub(super) struct Tail {
 
 /// What a backup says about its last entry.
 #[derive(Clone, Copy)]
-struct BackupEnd {
+pub(super) struct BackupEnd {
     revision: Index,
     term: Term,
     /// The log time, which is the latest of all entries up to there. `None` if the backup does not say.
@@ -56,7 +56,7 @@ struct BackupEnd {
 
 /// What a backup has to do with the log of a node. The worst comes last.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Eq, Ord)]
-enum Fit {
+pub(super) enum Fit {
     /// The log leads to it.
     Safe,
     Unknown,
@@ -94,7 +94,7 @@ pub(super) enum Opened {
     Incomparable,
 }
 
-fn checksum(entry: &Entry) -> u32 {
+pub(super) fn checksum(entry: &Entry) -> u32 {
     let mut record = Vec::new();
     write_record(entry, &mut record);
     crc32fast::hash(&record)
@@ -125,13 +125,13 @@ impl History {
 }
 
 impl BackupEnd {
-    fn of(backup: &BackupFile) -> Self {
+    pub(super) fn of(backup: &BackupFile) -> Self {
         let time_ms = backup.clocks().ok().map(|clocks| clocks.time_ms);
         Self { revision: backup.revision(), term: backup.header.term, time_ms }
     }
 
     /// `term` is that of the node's entry with this revision, and `time_ms` the latest log time of its last entries.
-    fn fit(self, term: Option<Term>, time_ms: Option<u64>) -> Fit {
+    pub(super) fn fit(self, term: Option<Term>, time_ms: Option<u64>) -> Fit {
         match (term, time_ms.zip(self.time_ms)) {
             (Some(term), _) if term != self.term => Fit::Differs,
             (Some(_), Some((logged, saved))) if logged != saved => Fit::Differs,

@@ -31,7 +31,7 @@ pub enum ArchiveError {
     /// The log has ended while it was read.
     #[error(transparent)]
     Interrupted(#[from] Obstacle),
-    #[error("{name}: this binary cannot restore its state: {error}")]
+    #[error("{name}: this binary cannot restore its state, which may be that of another service: {error}")]
     State { name: String, error: io::Error },
     /// This binary fails at calls up to the target.
     #[error("{0}")]

@@ -79,6 +79,9 @@ impl History {
         if begins_after_end {
             visit(Listed::EndsAt(self.end()))?;
         }
+        if let Some(file) = self.contradiction(Revisions { first: start + 1, last: end }) {
+            visit(Listed::Hole(Obstacle::Unreadable(file)))?;
+        }
         let repeats = Repeats::default();
         let mut lister =
             Lister { history: self, playback, is_in_step: false, mode: Mode::Compare, repeats, progress, visit };

@@ -3,7 +3,7 @@
 use super::backup_file::BackupFile;
 use super::error::ArchiveError;
 use super::history::History;
-use super::moment::Point;
+use super::moment::{Point, Revisions};
 use super::progress::Progress;
 use super::restore::{blame_binary, load_file};
 use super::route::Route;
@@ -41,6 +41,9 @@ impl History {
         progress: &dyn Progress,
     ) -> Result<Replayed, ArchiveError> {
         let start = self.start_for(since);
+        if let Some(file) = self.contradiction(Revisions { first: start + 1, last: self.end() }) {
+            return Err(ArchiveError::Unreadable(file));
+        }
         let mut segments = self.segments();
         segments.retain(|segment| segment.after >= start && self.backup_at(segment.after).is_some());
         let mut replayed = Replayed::default();

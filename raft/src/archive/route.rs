@@ -57,6 +57,9 @@ impl History {
         };
         let survey = self.survey(base.revision(), base.dates(), reach.min(revision));
         let reached = survey.reached;
+        if let Some(file) = self.contradiction(Revisions { first: base.revision() + 1, last: reached.revision }) {
+            return Err(self.out_of_reach(wanted, Obstacle::Unreadable(file), Some(base.moment())));
+        }
         let obstacle = if place == Place::At(reached.revision) {
             self.later_backup(reached).filter(|_| wanted.is_none())
         } else {
@@ -127,6 +130,7 @@ impl History {
         let mut damaged = [&self.unreadable[..], &coverage.damaged].concat();
         // Without the record, nothing would show that the last files are missing.
         damaged.extend(self.archive.record().err());
+        damaged.extend(self.contradiction(Revisions { first: 1, last: self.end() }));
         Ok(Report { spans, gaps: coverage.gaps, damaged, uncompared })
     }
 }

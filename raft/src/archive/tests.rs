@@ -122,6 +122,28 @@ fn read(history: &History, after: Index) -> (Index, Obstacle) {
 }
 
 #[test]
+fn entries_are_admitted_only_where_no_file_contradicts_them() {
+    let files = Files::new();
+    files.add_backups("a30@1");
+    files.add_log(11, 20);
+    // The entry with the index `odd` has another term than in the log file, and the same as in the backup.
+    for (first, last, odd, expected) in [
+        (11, 25, 0, true),
+        (5, 12, 12, false),
+        (15, 25, 20, false),
+        (15, 25, 21, true),
+        (21, 31, 0, false),
+        (21, 31, 30, true),
+    ] {
+        let mut records = Vec::new();
+        for index in first..=last {
+            write_record(&Entry { term: if index == odd { 1 } else { index }, payload: Payload::Blank }, &mut records);
+        }
+        assert_eq!(files.history().admits(Revisions { first, last }, &records), expected, "{first} to {last}, {odd}");
+    }
+}
+
+#[test]
 fn a_damaged_file_ends_the_log_unless_another_one_has_its_entries() {
     let files = Files::new();
     let paths = [(1, 4), (3, 6), (5, 8), (12, 13)].map(|(first, last)| files.add_log(first, last));

@@ -88,11 +88,26 @@ impl<'a> Archiver<'a> {
     /// Writes the entries that have no file yet. If that fails, the stream no longer fits them, and must be opened
     /// again.
     pub(super) fn save_entries(&self) -> Result<(), Trouble> {
+        self.drop_contradicted_entries()?;
         let saved = self.with_followed(Followed::save_entries).unwrap_or(Ok(()));
         if saved.as_ref().is_err_and(ArchiveError::is_disk_full) {
             self.tidy_now.notify_one();
         }
         Ok(saved?)
+    }
+
+    /// The cluster may have gone back since the entries came, and somebody else may have saved its new ones.
+    fn drop_contradicted_entries(&self) -> Result<(), Trouble> {
+        let mut followed = self.followed.borrow_mut();
+        let has_entries = |followed: &&mut Followed| followed.unsaved.last() > followed.unsaved.last_saved();
+        let Some(Followed { run, unsaved, .. }) = followed.as_mut().filter(has_entries) else { return Ok(()) };
+        // The write that follows reports a directory that cannot be used.
+        let Ok(history) = self.archive.history(run.history) else { return Ok(()) };
+        if !unsaved.drop_if_contradicted(&history) {
+            return Ok(());
+        }
+        self.last_fork.set(Some(Instant::now()));
+        Err(Trouble::Contradicted(unsaved.last_saved()))
     }
 
     /// Runs work on the files while the other loops go on.

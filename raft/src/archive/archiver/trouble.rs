@@ -13,6 +13,8 @@ pub enum Trouble {
     NoNode,
     #[error("no node that answers has the entry after revision {0}")]
     Gap(Index),
+    #[error("the cluster has gone back: the files have other entries after revision {0} than a node has sent")]
+    Contradicted(Index),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     #[error("the log of the cluster has broken off while the backup was taken")]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::archive::history::History;
 use crate::archive::log_file::{FULL_BYTES, Log};
 use crate::archive::moment::Revisions;
 use crate::rsm::inspect::facts::Kind;
@@ -115,7 +116,20 @@ impl UnsavedEntries {
             return Ok(());
         }
         let written = log.write(Revisions { first: self.after + 1, last: self.last }, &self.records);
-        let after = if written.is_ok() { self.last } else { self.after };
+        self.begin_after(if written.is_ok() { self.last } else { self.after });
+        written
+    }
+
+    /// Drops the entries if the files, as they are now, have others in their place. Returns whether it has.
+    pub(super) fn drop_if_contradicted(&mut self, history: &History) -> bool {
+        let is_contradicted = !history.admits(Revisions { first: self.after + 1, last: self.last }, &self.records);
+        if is_contradicted {
+            self.begin_after(self.after);
+        }
+        is_contradicted
+    }
+
+    fn begin_after(&mut self, after: Index) {
         // After a full file, more are likely to follow at once, and the allocator keeps each freed buffer for a while.
         let mut records = std::mem::take(&mut self.records);
         if (records.len() as u64) < FULL_BYTES {
@@ -129,7 +143,6 @@ impl UnsavedEntries {
             stream_start: self.stream_start,
             ..Self::new(after)
         };
-        written
     }
 }
 

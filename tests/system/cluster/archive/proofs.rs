@@ -90,6 +90,33 @@ async fn a_backup_beyond_the_log_is_not_joined_to_the_log_of_another_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_has_collected_the_log_files_of_two_histories_is_refused() {
+    let mut site = Site::start(1, &[]).await;
+    stop(site.follow().await).await;
+    site.copy_data("copy").await;
+    copy_directory(&site.path("archive"), &site.path("earlier"));
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["following cluster"]).await;
+    site.add_jobs(30).await;
+    stop(archiver).await;
+
+    fs::rename(site.path("archive"), site.path("mixed")).unwrap();
+    fs::rename(site.path("earlier"), site.path("archive")).unwrap();
+    site.replace_data("copy").await;
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["following cluster"]).await;
+    site.add_jobs(5).await;
+    stop(archiver).await;
+    for file in fs::read_dir(site.path("archive/log")).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), site.path("mixed/log").join(file.file_name())).unwrap();
+    }
+    for line in ["backup verify mixed", "restore mixed --data restored", "log mixed", "replay mixed"] {
+        let ran = site.run(line).await;
+        assert!(ran.code == exit::FAILED && (ran.out + &ran.error).contains("two histories"), "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_beyond_the_log_of_its_own_history_is_joined_to_it() {
     let site = Site::start(1, &[]).await;
     stop(site.follow().await).await;
