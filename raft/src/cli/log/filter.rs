@@ -104,9 +104,9 @@ impl Printer {
         }
         if self.printed == 0 {
             // An old release may have had the method, so an unknown name is not refused.
-            let services = &application().services;
-            let is_known =
-                |name: &str| services.iter().any(|service| service.methods.iter().any(|method| method.name == name));
+            let services = application().services.iter();
+            let methods = services.flat_map(|service| service.methods.iter().chain(service.extensions().timers()));
+            let is_known = |name: &str| methods.clone().any(|method| method.name == name);
             match self.filter.method.iter().find(|name| !is_known(name) && *name != PAUSE_METHOD) {
                 Some(name) => note(format_args!("no call matches, and this binary has no method `{name}`")),
                 None => note("no call matches"),

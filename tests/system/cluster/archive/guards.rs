@@ -49,9 +49,11 @@ async fn a_paused_command_is_refused_with_the_reason_until_it_is_resumed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paused_timers_wait_through_a_restart_and_run_in_their_order() {
-    let mut site = Site::start(1, &["--snapshot-log-bytes", "1"]).await;
+    let mut site = Site::start(1, &[]).await;
     let archiver = site.follow().await;
     let jobs = site.jobs();
+    let none = site.run("log --method jobs.give_back").await;
+    assert!(!none.error.contains("has no method"), "{none:?}");
     site.out("method pause jobs.give_back --reason late").await;
     for _ in 0..3 {
         jobs.add("task".to_owned()).await.unwrap();
@@ -60,7 +62,9 @@ async fn paused_timers_wait_through_a_restart_and_run_in_their_order() {
     site.wait_for_timers("3 pending (3 due and paused)").await;
     site.machines.crash_and_restart(1).await;
     assert!(jobs.take(0).await.unwrap().is_none(), "no timer has freed a job");
-    assert!(site.lines("state timers").await.iter().all(|timer| timer["paused"] == true));
+    site.out("backup --out file").await;
+    let saved = site.lines("state timers --backup file").await;
+    assert_eq!(saved.iter().map(|timer| &timer["paused"]).collect::<Vec<_>>(), [true; 3]);
 
     site.out("method pause --all").await;
     site.assert_fails(r#"call jobs.add {"task":"refused"}"#, exit::FAILED, &["`jobs.add` is paused"]).await;

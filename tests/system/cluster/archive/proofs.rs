@@ -196,7 +196,7 @@ async fn an_archive_outlasts_a_short_series_and_a_damaged_file_and_misses_its_la
     fs::remove_file(log_files().pop().unwrap()).unwrap();
     site.assert_fails("restore archive --data restored", exit::FAILED, &["are missing", "The nearest moment"]).await;
     site.assert_fails("log archive --until 2001-01-01T00:00Z", exit::FAILED, &["not reliable"]).await;
-    assert!(site.run("log archive --since 999999").await.error.contains("the archive ends at"));
+    assert!(site.run("log archive --since 999999").await.error.contains("ends before --since"));
     fs::write(site.path("archive/archive.json"), "").unwrap();
     let report = site.verify().await.unwrap();
     assert!(report["damaged"].to_string().contains("archive.json"), "{report}");

@@ -280,14 +280,18 @@ async fn files_that_are_damaged_or_cut_off_are_refused_with_the_position_and_not
                 "changed at {at}: {arguments:?}: {out}{error}"
             );
         }
-        assert!(!desk.path("data").exists(), "changed at {at}");
-        // An empty folder that was there stays, and stays empty.
-        fs::create_dir(desk.path("data")).unwrap();
-        assert_eq!(desk.traitwire(&["restore", "bad", "--data", "data"]).await.0, exit::FAILED);
-        fs::remove_dir(desk.path("data")).unwrap();
+        assert_only_marked(&desk.path("data"));
     }
+    assert_eq!(desk.traitwire(&["restore", "good", "--data", "data"]).await.0, exit::SUCCESS);
     let (code, _, error) = desk.traitwire(&["restore", "good", "--data", "node"]).await;
     assert_eq!((code, error.contains("is not empty")), (exit::FAILED, true), "{error}");
+}
+
+/// A failed restore leaves no data, and only the mark that keeps a node from starting there.
+fn assert_only_marked(data: &std::path::Path) {
+    let mut contents: Vec<_> = fs::read_dir(data).unwrap().map(|it| fs::read(it.unwrap().path()).unwrap()).collect();
+    contents.retain(|content| !content.is_empty());
+    assert_eq!(contents, [b"restore\n"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -305,7 +309,8 @@ async fn a_backup_that_fails_leaves_no_file() {
 
     desk.json(&["backup", "--out", "b", "--json"]).await;
     let (code, _, error) = desk.shell(&format!("{limited} restore b --data data")).await;
-    assert_eq!((code, desk.path("data").exists()), (exit::FAILED, false), "{error}");
+    assert_eq!(code, exit::FAILED, "{error}");
+    assert_only_marked(&desk.path("data"));
 
     let before = fs::read(desk.path("b")).unwrap();
     for (out, reason) in [("b", "exists"), ("node", "not a regular file"), ("no/where", "cannot write")] {
