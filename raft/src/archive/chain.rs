@@ -14,6 +14,7 @@ use traitwire::{Code, RpcClient, RpcError, RpcResult};
 use super::backup_file::BackupFile;
 use super::batches::{Batch, Batches};
 use super::history::History;
+use super::moment::joined;
 use crate::backup::records::write_record;
 use crate::bugs::archive::ArchiveBug;
 use crate::rsm::inspect::facts::Facts;
@@ -24,6 +25,9 @@ use crate::services::state::{StateReader as _, StateReaderStub};
 
 /// How many entries are compared. One alone may be equal by chance, as the first entry of a term is.
 const TAIL_ENTRIES: u64 = 16;
+
+/// How far back a tail reaches for its witness.
+const WITNESS_DISTANCE_MAX: u64 = 1_024;
 
 /// How many of the last files are tried. The entries of a damaged one are fetched again.
 const TAIL_FILES_MAX: usize = 8;
@@ -38,6 +42,9 @@ pub(super) struct Tail {
     last: Option<Index>,
     /// Those of the entries up to there.
     checksums: Vec<u32>,
+    /// The last of them that has a log time. The blank entries of a node that keeps restarting are equal in any
+    /// history.
+    witness: Option<Index>,
     has_log: bool,
     /// The backups that those entries do not vouch for.
     later_backups: Vec<BackupEnd>,
@@ -105,22 +112,43 @@ impl History {
         let end = self.end();
         let mut files = self.log_files.clone();
         files.sort_unstable_by_key(|file| file.last);
+        let runs = joined(self.log_files.iter().copied());
         for file in files.iter().rev().take(TAIL_FILES_MAX) {
-            // The files before it may be damaged or gone.
-            for after in [file.last.saturating_sub(TAIL_ENTRIES), file.first - 1] {
-                let count = (file.last - after).min(TAIL_ENTRIES);
-                let entries = self.entries_after(file.last - count).take(count as usize);
-                let checksums: Vec<_> = entries.map(|(_, entry)| checksum(&entry)).collect();
-                if checksums.len() as u64 == count {
-                    let later = self.backups.iter().filter(|backup| backup.revision() > file.last);
-                    let later_backups = later.map(BackupEnd::of).collect();
-                    return Tail { last: Some(file.last), checksums, has_log: true, later_backups, end };
-                }
+            let run_first = runs.iter().find(|run| run.contains(file.last)).map_or(file.first, |run| run.first);
+            // The files before it may be damaged.
+            let Some((checksums, witness)) =
+                [run_first, file.first].into_iter().find_map(|first| self.last_entries(first, file.last))
+            else {
+                continue;
+            };
+            let later = self.backups.iter().filter(|backup| backup.revision() > file.last);
+            let mut later_backups = Vec::from_iter(later.map(BackupEnd::of));
+            if witness.is_none() && later_backups.is_empty() {
+                later_backups.extend(self.backups.last().map(BackupEnd::of));
             }
+            return Tail { last: Some(file.last), checksums, witness, has_log: true, later_backups, end };
         }
         let last = self.backups.last().map(BackupFile::revision);
         let later_backups = Vec::from_iter(self.backups.last().map(BackupEnd::of));
-        Tail { last, checksums: Vec::new(), has_log: false, later_backups, end }
+        Tail { last, later_backups, end, ..Tail::default() }
+    }
+
+    /// The checksums and the witness of a tail within these revisions. `None` unless all of it can be read.
+    pub(super) fn last_entries(&self, first: Index, last: Index) -> Option<(Vec<u32>, Option<Index>)> {
+        let after = last.saturating_sub(WITNESS_DISTANCE_MAX).max(first - 1);
+        let mut checksums = Vec::new();
+        let mut witness = None;
+        for (index, entry) in self.entries_after(after).take((last - after) as usize) {
+            checksums.push(checksum(&entry));
+            if Facts::of(&entry).at_ms.is_some() {
+                witness = Some(index);
+            }
+        }
+        if checksums.len() as u64 != last - after {
+            return None;
+        }
+        let count = witness.map_or(0, |witness| last - witness + 1).max(TAIL_ENTRIES);
+        Some((checksums.split_off(checksums.len().saturating_sub(count as usize)), witness))
     }
 }
 
@@ -211,8 +239,10 @@ impl Tail {
             batch.drop_up_to(compared);
             begun = Some(batch);
         }
-        let mut fit = if self.has_log && first.after == last { Fit::Unknown } else { Fit::Safe };
-        for backup in self.later_backups.iter().filter(|backup| backup.revision >= compared) {
+        let would_join = self.has_log && first.after <= last;
+        let lacks_witness = would_join && first.after >= self.witness.unwrap_or(last);
+        let mut fit = if lacks_witness { Fit::Unknown } else { Fit::Safe };
+        for backup in self.later_backups.iter().filter(|backup| would_join || backup.revision >= compared) {
             fit = fit.max(backup.compare(client).await?);
         }
         match fit {

@@ -79,7 +79,7 @@ impl History {
         if begins_after_end {
             visit(Listed::EndsAt(self.end()))?;
         }
-        if let Some(file) = self.contradiction(Revisions { first: start + 1, last: end }) {
+        if let Some(file) = self.contradiction(Revisions { first: start.saturating_add(1), last: end }) {
             visit(Listed::Hole(Obstacle::Unreadable(file)))?;
         }
         let repeats = Repeats::default();

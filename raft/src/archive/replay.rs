@@ -41,7 +41,7 @@ impl History {
         progress: &dyn Progress,
     ) -> Result<Replayed, ArchiveError> {
         let start = self.start_for(since);
-        if let Some(file) = self.contradiction(Revisions { first: start + 1, last: self.end() }) {
+        if let Some(file) = self.contradiction(Revisions { first: start.saturating_add(1), last: self.end() }) {
             return Err(ArchiveError::Unreadable(file));
         }
         let mut segments = self.segments();

@@ -57,7 +57,9 @@ impl History {
         };
         let survey = self.survey(base.revision(), base.dates(), reach.min(revision));
         let reached = survey.reached;
-        if let Some(file) = self.contradiction(Revisions { first: base.revision() + 1, last: reached.revision }) {
+        if let Some(file) =
+            self.contradiction(Revisions { first: base.revision().saturating_add(1), last: reached.revision })
+        {
             return Err(self.out_of_reach(wanted, Obstacle::Unreadable(file), Some(base.moment())));
         }
         let obstacle = if place == Place::At(reached.revision) {

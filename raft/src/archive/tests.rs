@@ -20,7 +20,7 @@ use super::store::Store as _;
 use crate::backup::Writer;
 use crate::backup::records::write_record;
 use crate::services::backup::BackupHeader;
-use crate::services::raft::{ClusterId, Entry, Index, Membership, Payload};
+use crate::services::raft::{ClusterId, Command, Entry, Index, Membership, Payload};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
@@ -141,6 +141,18 @@ fn entries_are_admitted_only_where_no_file_contradicts_them() {
         }
         assert_eq!(files.history().admits(Revisions { first, last }, &records), expected, "{first} to {last}, {odd}");
     }
+}
+
+#[test]
+fn a_tail_reaches_back_over_blank_entries_to_one_with_a_log_time() {
+    let files = Files::new();
+    let command = Command::from_json(r#"{"format":4,"term":1,"at":9,"decision":"free_keys"}"#.to_owned()).unwrap();
+    let mut record = Vec::new();
+    write_record(&Entry { term: 1, payload: Payload::Command(command) }, &mut record);
+    files.archive().empty_history(FIRST).log().write(Revisions { first: 10, last: 10 }, &record).unwrap();
+    files.add_log(11, 40);
+    let tail = |first| files.history().last_entries(first, 40).map(|(checksums, witness)| (checksums.len(), witness));
+    assert_eq!([tail(10), tail(11), tail(5)], [Some((31, Some(10))), Some((16, None)), None]);
 }
 
 #[test]

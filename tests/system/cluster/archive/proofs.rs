@@ -90,6 +90,22 @@ async fn a_backup_beyond_the_log_is_not_joined_to_the_log_of_another_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_finds_the_last_pause_behind_a_file_that_is_gone() {
+    let site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    let first = site.add_archived("first").await;
+    site.add_archived("second").await;
+    let files = fs::read_dir(site.path("archive/log")).unwrap().map(|it| it.unwrap().path());
+    let newest = files.filter(|path| path.extension().is_some()).max().unwrap();
+    site.add_archived("third").await;
+    site.out("method pause jobs.add").await;
+    stop(archiver).await;
+    fs::remove_file(newest).unwrap();
+    let restored = site.run(&format!("restore archive --until {first} --data restored")).await;
+    assert!(restored.code == exit::SUCCESS && restored.error.contains("`jobs.add` is paused"), "{restored:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_has_collected_the_log_files_of_two_histories_is_refused() {
     let mut site = Site::start(1, &[]).await;
     stop(site.follow().await).await;
