@@ -267,7 +267,7 @@ impl Chain {
 /// An index that a quorum of this cluster has confirmed to the node just now.
 async fn confirmed_index(client: &RpcClient, cluster_id: ClusterId) -> RpcResult<Index> {
     let position = position(client).await?;
-    let read_index = position.read_index.filter(|_| position.cluster_id == Some(cluster_id));
+    let read_index = if position.cluster_id == Some(cluster_id) { position.read_index } else { None };
     read_index.ok_or_else(|| RpcError::unavailable("the node lacks entries of the archive, and has no quorum"))
 }
 

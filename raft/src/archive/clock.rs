@@ -117,7 +117,7 @@ impl History {
         }
         // The log after the newest backup is read too if that is the one, since nothing vouches for its date.
         let later = count_in_order(&dates, until_ms);
-        self.backups.get(later).filter(|_| later + 1 < dates.len()).map(BackupFile::revision)
+        if later + 1 < dates.len() { self.backups.get(later).map(BackupFile::revision) } else { None }
     }
 }
 

@@ -28,7 +28,7 @@ struct State {
     capacity_bytes: Option<u64>,
     /// How many more files may appear or go before the process counts as killed.
     changes_left: Option<u64>,
-    /// What another process does after so many more calls.
+    /// The action of another process, and the number of calls before it runs.
     intruder: Option<(u64, Intruder)>,
 }
 
@@ -77,18 +77,18 @@ impl MemoryStore {
         }
     }
 
-    /// Leaves room for so many more bytes, or for any number.
+    /// Limits the free space to the given number of bytes. `None` removes the limit.
     pub fn leave_free(&self, bytes: Option<u64>) {
         let mut state = self.state.lock();
         state.capacity_bytes = bytes.map(|bytes| state.used_bytes() + bytes);
     }
 
-    /// Lets all changes fail after so many more, or none.
+    /// Makes all changes fail once the given number have succeeded. `None` lets all succeed.
     pub fn kill_after(&self, changes: Option<u64>) {
         self.state.lock().changes_left = changes;
     }
 
-    /// Runs `intruder` after so many more calls.
+    /// Runs `intruder` after the given number of calls.
     pub fn intrude_after(&self, calls: u64, intruder: impl FnOnce() + Send + 'static) {
         self.state.lock().intruder = Some((calls, Box::new(intruder)));
     }

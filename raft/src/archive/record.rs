@@ -22,7 +22,7 @@ const BYTES_MAX: u64 = 4 << 10;
 /// How many earlier histories are recorded. Each takes about 110 bytes.
 const EARLIER_MAX: usize = 16;
 
-/// What an archiver keeps unless it is told otherwise, now and in release 0.1.5.
+/// The default retention of an archiver. Release 0.1.5 has the same.
 pub(crate) const DEFAULT_KEEP: Keep = Keep::Time(Duration::from_secs(7 * 24 * 60 * 60));
 
 /// The retention of a series or an archive.

@@ -63,7 +63,7 @@ impl History {
             return Err(self.out_of_reach(wanted, Obstacle::Unreadable(file), Some(base.moment())));
         }
         let obstacle = if place == Place::At(reached.revision) {
-            self.later_backup(reached).filter(|_| wanted.is_none())
+            if wanted.is_none() { self.later_backup(reached) } else { None }
         } else {
             survey.obstacle.clone().or_else(|| Some(self.obstacle_after(reached.revision, &coverage)))
         };

@@ -160,7 +160,9 @@ impl Archiver<'_> {
         let stamp = published.await?.map_err(damaged)?;
         self.inventory.note_intact(&path, stamp);
         self.nodes.learn(&header.membership);
-        let (revision, node, bytes) = (header.revision, header.node, stamp.bytes);
+        let revision = header.revision;
+        let node = header.node;
+        let bytes = stamp.bytes;
         tracing::info!("saved revision {revision} from node {node} at {url} to {}: {bytes} bytes", path.display());
         // A node of release 0.1.5 learns of it only so.
         let _ = BackupStub::new(client).confirm().await;

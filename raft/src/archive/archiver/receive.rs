@@ -1,4 +1,4 @@
-//! Saves the log. Each stream begins where the files end, whoever has written them.
+//! Saves the log. Each stream begins where the files end, even if another archiver wrote them.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -37,8 +37,8 @@ impl Archiver<'_> {
         let proof = stock.and_then(Stock::proof);
         let reach = proof.map(|(revision, mark)| ArchiveReach { revision, age_ms: age_ms(mark.asked_at) });
         // The log counts as failing until its next file, which an idle cluster does not need.
-        let log_problem =
-            self.log_problem.borrow().clone().filter(|_| reach.is_none_or(|it| it.age_ms > CURRENT_AGE_MS_MAX));
+        let is_behind = reach.is_none_or(|reach| reach.age_ms > CURRENT_AGE_MS_MAX);
+        let log_problem = if is_behind { self.log_problem.borrow().clone() } else { None };
         ArchiveReport {
             name: self.name.clone(),
             reach,

@@ -104,7 +104,7 @@ impl Sources {
 
     pub(super) fn rank(&self, url: &str, now: Instant) -> Rank {
         let Some((at, position)) = self.answer(url, now) else { return Rank::Silent };
-        let Some(cluster_id) = position.cluster_id.filter(|_| position.read_index.is_some()) else {
+        let (Some(cluster_id), Some(_)) = (position.cluster_id, position.read_index) else {
             return Rank::NoQuorum;
         };
         if !position.is_ready || self.lags(cluster_id, position.applied, *at) {

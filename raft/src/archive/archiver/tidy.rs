@@ -18,7 +18,7 @@ use crate::services::raft::Index;
 const ROUND_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Reading the files again takes at most one part in so many of the time.
+/// The wait before the files are read again is at least this multiple of the time that reading them took.
 const READING_PART: u32 = 100;
 
 /// How far the files had come in earlier rounds.

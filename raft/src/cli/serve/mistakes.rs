@@ -22,7 +22,7 @@ impl Serve {
         self.refuse_odd_data_path()
     }
 
-    /// Fails for the directory of an archive or of a series of backups. Whoever names it expects its data, and would
+    /// Fails for the directory of an archive or of a series of backups. The operator expects its data, and would
     /// get an empty cluster.
     fn refuse_archive(&self) -> Result<(), Failure> {
         let archive = Archive::new(Arc::new(DiskStore), &self.data);

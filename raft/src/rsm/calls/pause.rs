@@ -47,7 +47,10 @@ impl DynRsm {
         }
         let needs =
             |version| ReplyErr::NotYetKnown(format!("this needs version {version} of `rsm`: {UPGRADE_THE_REST}"));
-        let Some((method, aliases)) = methods.pop_first().filter(|_| methods.is_empty()) else { return Err(needs(7)) };
+        if methods.len() > 1 {
+            return Err(needs(7));
+        }
+        let Some((method, aliases)) = methods.pop_first() else { return Err(needs(7)) };
         let is_command = (self.machine_type.command_names)().contains(&method.as_str());
         if reason.is_some() && !is_command {
             return Err(needs(7));

@@ -30,7 +30,7 @@ const ROOM_GAIN_BYTES_MIN: u64 = 64 << 20;
 /// milliseconds, and a cluster on slower ones should keep its leader.
 const SLOW_READ_TIME: Duration = Duration::from_millis(30);
 
-/// Its calls must also have waited for rows in so many looks in a row, so that one hiccup costs no change of the
+/// Its calls must also have waited for rows in this many looks in a row, so that one hiccup costs no change of the
 /// leader.
 const SLOW_LOOKS_MIN: u32 = 3;
 const SLOW_LOOK_INTERVAL: Duration = Duration::from_secs(2);

@@ -199,7 +199,10 @@ impl Playback {
             }
             is_command = true;
         }
-        let applied = self.state.apply(index, prepared)?.filter(|_| is_command);
+        let applied = self.state.apply(index, prepared)?;
+        if !is_command {
+            return Ok(None);
+        }
         Ok(applied.map(|applied| Played { timer: None, outcome: applied.outcome.into() }))
     }
 

@@ -205,7 +205,10 @@ impl Rerun {
     /// log has seconds between its entries, in which a timer may recur.
     fn run_own_timers_before(&mut self, step: Step<'_>, at_ms: Option<u64>) -> Result<Vec<Played>, PlaybackError> {
         let mut played = Vec::new();
-        let Some(end_ms) = at_ms.filter(|_| self.plan.has_departed(step.index)) else { return Ok(played) };
+        if !self.plan.has_departed(step.index) {
+            return Ok(played);
+        }
+        let Some(end_ms) = at_ms else { return Ok(played) };
         let handles = &self.new.playback.state.handles;
         let next_due_ms = handles.effects.next_due_ms();
         let mut earliest_ms = handles.clock.applied_ms();

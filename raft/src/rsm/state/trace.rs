@@ -9,7 +9,7 @@ use crate::rsm::machine::written::RowTrace;
 use crate::services::raft::Index;
 
 /// Only a hash of all plain fields shows how a call has changed them. A rerun hashes at most this many values for each
-/// history, which takes about a minute.
+/// history.
 const PLAIN_VALUES_MAX: u64 = 4_000_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -71,7 +71,7 @@ pub fn run(seed: u64, incidents: &[Incident], bug: Option<ArchiveBug>) -> Outcom
     run_and_then(seed, incidents, bug, Scene::audit)
 }
 
-/// Runs these incidents, and then reads so many mangled copies of the archive. Nothing may panic.
+/// Runs these incidents, and then reads the given number of mangled copies of the archive. Nothing may panic.
 pub fn fuzz(seed: u64, incidents: &[Incident], copies: usize) -> Outcome {
     run_and_then(seed, incidents, None, |scene| (0..copies).try_for_each(|_| scene.read_mangled_copy()))
 }

@@ -34,7 +34,7 @@ pub(super) const DIRECTORY: &str = "archive";
 const CALL_TIME: Duration = Duration::from_secs(3);
 const THINK_MS_MAX: u64 = 150;
 
-/// One call in so many panics.
+/// One call in this many panics.
 const CALLS_PER_PANIC: u32 = 500;
 
 pub(super) struct Scene {
