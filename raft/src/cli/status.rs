@@ -1,6 +1,7 @@
 //! `status`: shows the state of each node.
 
 mod backups;
+mod disk;
 mod in_force;
 mod survey;
 
@@ -43,8 +44,8 @@ pub(super) struct Status {
     /// How long to wait for the answer of each node, such as 5, 0.5 or 500ms.
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     timeout: Duration,
-    /// Also exit with 1 if any node is not ready, has a problem, knows no leader or cannot reach another member,
-    /// although the cluster serves.
+    /// Also exit with 1 if any node is not ready, has a problem, has a nearly full disk, knows no leader or cannot
+    /// reach another member, although the cluster serves.
     #[arg(long)]
     strict: bool,
     /// Print one JSON object per line.
@@ -131,7 +132,7 @@ impl Status {
 /// Whether `--strict` fails because of this node.
 fn needs_attention(node: &OverviewReply, survey: &Survey) -> bool {
     let is_cut_off = node.status.leader.is_none() || !node.unreachable.is_empty();
-    let has_warning = !warning(&node.status).is_empty();
+    let has_warning = !warning(node).is_empty();
     // An outsider is a node that the list of the members lacks.
     is_cut_off || has_warning || node.is_ready == Some(false) || survey.is_outsider(&node.status)
 }
@@ -148,7 +149,7 @@ fn print_table(survey: &Survey) -> Result<(), Failure> {
         match answer {
             Ok(Answer::Node(node)) => {
                 let row = row(&node.status, survey, widths);
-                let warning = warning(&node.status);
+                let warning = warning(node);
                 let peers: String = node.unreachable.iter().map(cannot_reach).collect();
                 let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
                 let has_no_other_reason = warning.is_empty() && snapshot.is_empty();
@@ -250,15 +251,7 @@ fn sizes(space: &SpaceReply) -> String {
         Some(bytes) => format!("a quota of {}", HumanBytes(bytes)),
         None => "no quota".to_owned(),
     };
-    let free = match space.disk_free_bytes {
-        Some(bytes) => HumanBytes(bytes).to_string(),
-        None => "unknown".to_owned(),
-    };
-    let room = match space.disk_room_bytes {
-        Some(bytes) => format!(", which is room for about {} more", HumanBytes(bytes)),
-        None => String::new(),
-    };
-    format!("state: {state}{tables}, with {quota}; free on the leader's disk: {free}{room}")
+    format!("state: {state}{tables}, with {quota}; free on the leader's disk: {}", disk::free_space(space))
 }
 
 /// The lines with the size of all idempotency keys, and of those of the largest holders.
@@ -351,7 +344,8 @@ fn newest_index<'a>(nodes: impl Iterator<Item = &'a OverviewReply>) -> u64 {
 }
 
 /// The reason why a node needs attention, or an empty text.
-fn warning(status: &StatusReply) -> String {
+fn warning(node: &OverviewReply) -> String {
+    let status = &node.status;
     // If the state of a node with a problem differs, the problem says so already.
     if let Some(problem) = &status.problem {
         return format!("  ({})", readable(problem));
@@ -363,7 +357,12 @@ fn warning(status: &StatusReply) -> String {
         Some(StateCheck { index, agreement: Agreement::Differs }) => {
             format!("  (its state at index {index} differs from that of the majority)")
         }
-        Some(StateCheck { agreement: Agreement::Agreed, .. }) | None => String::new(),
+        Some(StateCheck { agreement: Agreement::Agreed, .. }) | None => {
+            match node.space.as_ref().and_then(disk::shortage) {
+                Some(shortage) => format!("  ({shortage})"),
+                None => String::new(),
+            }
+        }
     }
 }
 

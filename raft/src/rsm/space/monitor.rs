@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::budget::Allowance;
 use super::policy::{
-    Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits, SpaceMeasurement,
-    StateSize, commands_that_fit, disk_room, early_snapshot, grant, marked_room, missing_bytes, missing_for_growth,
-    missing_for_snapshot, quorum_room, should_spend_reserve,
+    Demand, EarlySnapshotInputs, Fullness, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits,
+    SpaceMeasurement, StateSize, commands_that_fit, disk_room, early_snapshot, grant, marked_room, missing_bytes,
+    missing_for_growth, missing_for_snapshot, quorum_room, should_spend_reserve,
 };
 use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
@@ -284,8 +284,8 @@ impl SpaceMonitor {
         let is_snapshot_pending = self.request_snapshot_if_useful(&grant, size.plain);
 
         let raft = &self.rsm.raft;
-        // A node is not reported as full while a snapshot is about to make room.
-        let is_full = grant.is_full && !is_snapshot_pending;
+        let was_reported = raft.problems().has(MachineProblem::Space);
+        let is_full = Fullness { is_full: grant.is_full, is_snapshot_pending, was_reported }.is_reported();
         raft.problems().set(raft.id(), MachineProblem::Space, is_full.then(|| grant.obstacle.message()));
         let mut status = SpaceReply::default();
         // Before the first snapshot, the least size may be 0 however much was written.

@@ -229,7 +229,7 @@ pub(super) struct Grant {
     pub(super) obstacle: Obstacle,
     /// Whether the demand is recent, and still does not fit.
     pub(super) refuses_demand: bool,
-    /// Whether the node is nearly full and turns commands away. That is a problem, unless a snapshot is pending.
+    /// Whether the node is nearly full and turns commands away. See [`Fullness`] for when that is a problem.
     pub(super) is_full: bool,
     /// Whether a snapshot would free at least as much of the disk as is left.
     pub(super) is_disk_low: bool,
@@ -320,15 +320,15 @@ impl Obstacle {
                  or raise `--quota-bytes` on all nodes. Without that option, the quota falls while memory is short"
             ),
             Self::Disk { free, needed } => format!(
-                "the disk is full: it has {} MiB free, and the next snapshot and compaction need {} MiB. Only commands \
-                 that free space run: delete data, or add space",
+                "the disk is full except for reserved space: it has {} MiB free, and the next snapshot and compaction \
+                 need {} MiB. Only commands that free space run: delete data, or add space",
                 free >> 20,
                 needed >> 20
             ),
             Self::OtherDisks { budget } => format!(
-                "the disk is full on voters that the quorum needs, which have room for {budget} bytes beside the free \
-                 space that their next snapshot and compaction need. Only commands that free space run, and none once \
-                 their logs are full too: delete data, or add space"
+                "the disk is full except for reserved space, on voters that the quorum needs: what they have free is \
+                 reserved for their next snapshot and compaction, which leaves {budget} bytes for new data. Only \
+                 commands that free space run, and none once their logs are full too: delete data, or add space"
             ),
             Self::LoneVoterRepairing => "the only voter is repairing its files: try again".into(),
             Self::LoneVoterDamaged => "the only voter has damaged tables: see `status`".into(),
@@ -381,6 +381,23 @@ pub(super) fn early_snapshot(inputs: &EarlySnapshotInputs) -> EarlySnapshot {
         return EarlySnapshot { request: false, is_pending: true };
     }
     EarlySnapshot { request: is_useful, is_pending: is_useful }
+}
+
+/// What decides whether a node reports that it is full.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fullness {
+    pub(super) is_full: bool,
+    pub(super) is_snapshot_pending: bool,
+    /// Whether the last measurement has reported it.
+    pub(super) was_reported: bool,
+}
+
+impl Fullness {
+    /// A pending snapshot delays the report, because it may make room. It does not end one: a short disk takes one
+    /// snapshot after another, so the problem would be hidden most of the time while callers are refused.
+    pub(super) fn is_reported(self) -> bool {
+        self.is_full && (self.was_reported || !self.is_snapshot_pending)
+    }
 }
 
 #[cfg(test)]

@@ -202,6 +202,37 @@ async fn the_replies_of_sessions_do_not_keep_an_empty_store_full() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs user namespaces, to mount small file systems"]
+async fn status_reports_a_disk_whose_free_space_is_reserved() {
+    let mut machines = Machines::new(1).await;
+    machines.mount_small_disks().await;
+    machines.start(1, &[]).await;
+    create(&machines, "first", 10).await.unwrap();
+    let url = machines.url(1);
+    let space = async || super::run(&url, &["status", "--timeout", "20"]).await.1["space"].take();
+    let other = std::fs::File::create(machines.data(1).join("other")).unwrap();
+
+    // Another program takes the disk in steps that the node sees, until less than 1 MiB of room is left.
+    until(PATIENCE, "a nearly full disk", async || {
+        let before = space().await;
+        if before["disk_room_bytes"].as_u64()? < 1 << 20 {
+            return Some(());
+        }
+        (&other).write_all(&vec![0; 1 << 20]).unwrap();
+        until(PATIENCE, "a measurement", async || (space().await != before).then_some(())).await;
+        None
+    })
+    .await;
+    create(&machines, "small", 10).await.unwrap();
+    assert_eq!(status(&url, &[]).await, (exit::SUCCESS, None));
+    assert_eq!(status(&url, &["--strict"]).await.1.as_deref(), Some("problem"));
+
+    (&other).write_all(&vec![0; 3 << 20]).unwrap();
+    machines.problem(1, &["the disk is full except for reserved space"]).await;
+    until(PATIENCE, "no_space", async || status(&url, &[]).await.1.filter(|code| code == "no_space")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
 async fn the_room_of_a_dead_voter_does_not_count() {
     let mut machines = Machines::new(3).await;
     machines.mount_small_disks().await;

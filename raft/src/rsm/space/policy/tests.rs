@@ -164,6 +164,20 @@ fn a_node_is_full_only_if_little_is_left_and_commands_do_not_fit() {
 }
 
 #[test]
+fn a_pending_snapshot_delays_the_report_of_a_full_node_and_does_not_end_it() {
+    for (is_full, is_snapshot_pending, was_reported, expected) in [
+        (true, false, false, true),
+        (true, true, false, false),
+        (true, true, true, true),
+        (false, true, true, false),
+        (false, false, true, false),
+    ] {
+        let fullness = Fullness { is_full, is_snapshot_pending, was_reported };
+        assert_eq!(fullness.is_reported(), expected, "{fullness:?}");
+    }
+}
+
+#[test]
 fn a_snapshot_gains_the_old_files_on_a_low_disk_and_the_uncertainty_at_the_quota() {
     use SnapshotReason::{LowDisk, Quota};
     // This takes 12,500 bytes on the disk.
