@@ -1,4 +1,5 @@
-//! How often a node has run each method. The metrics of its server cannot tell: they see `rsm.submit`, and no timers.
+//! How often a node has run each method, and how often that has failed. The metrics of its server cannot tell: they see
+//! `rsm.submit`, and no timers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,21 +11,40 @@ use traitwire::prometheus_client::metrics::MetricType;
 use traitwire::prometheus_client::metrics::counter::ConstCounter;
 use traitwire::{MethodDescriptor, ServiceDescriptor};
 
-/// A counter for each command, query and timer.
+/// The counters of each command, query and timer.
 #[derive(Debug)]
-pub(super) struct CallCounts(Vec<(&'static MethodDescriptor, AtomicU64)>);
+pub(super) struct CallCounts(Vec<(&'static MethodDescriptor, MethodCounts)>);
+
+#[derive(Debug, Default)]
+struct MethodCounts {
+    calls: AtomicU64,
+    /// The calls that have returned an error.
+    errors: AtomicU64,
+}
 
 impl CallCounts {
     pub(super) fn new(services: &[&'static ServiceDescriptor]) -> Self {
         let methods = services.iter().flat_map(|service| service.methods.iter().chain(service.extensions().timers()));
-        Self(methods.filter(|method| !method.is_stream()).map(|method| (*method, AtomicU64::new(0))).collect())
+        Self(methods.filter(|method| !method.is_stream()).map(|method| (*method, MethodCounts::default())).collect())
     }
 
     /// Counts a call of the method with this name or alias.
     pub(super) fn add(&self, name: &str) {
-        if let Some((_, count)) = self.0.iter().find(|(method, _)| method.answers_to(name)) {
-            count.fetch_add(1, Ordering::Relaxed);
+        if let Some(counts) = self.find(name) {
+            counts.calls.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Counts an error that the method with this name or alias has returned.
+    pub(super) fn add_error(&self, name: &str) {
+        if let Some(counts) = self.find(name) {
+            counts.errors.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn find(&self, name: &str) -> Option<&MethodCounts> {
+        let (_, counts) = self.0.iter().find(|(method, _)| method.answers_to(name))?;
+        Some(counts)
     }
 }
 
@@ -44,7 +64,14 @@ impl<F: Fn() -> Option<Arc<CallCounts>> + Send + Sync + 'static> Collector for C
         let mut family = encoder.encode_descriptor("traitwire_service_calls", help, None, MetricType::Counter)?;
         for (method, count) in &counts.0 {
             let labels = [("method", method.name)];
-            ConstCounter::new(count.load(Ordering::Relaxed)).encode(family.encode_family(&labels)?)?;
+            ConstCounter::new(count.calls.load(Ordering::Relaxed)).encode(family.encode_family(&labels)?)?;
+        }
+
+        let help = "Commands, timers and queries that have returned an error on this node.";
+        let mut family = encoder.encode_descriptor("traitwire_service_errors", help, None, MetricType::Counter)?;
+        for (method, count) in &counts.0 {
+            let labels = [("method", method.name)];
+            ConstCounter::new(count.errors.load(Ordering::Relaxed)).encode(family.encode_family(&labels)?)?;
         }
         Ok(())
     }

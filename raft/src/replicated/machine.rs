@@ -90,7 +90,12 @@ impl<R: Replicated> Machine<R> {
     fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
         self.counts.add(method);
         // `meter::query` turns a panic, a timeout or a failed read of a table into an error.
-        meter::query(method, || R::answer(&self.state, cx, method, arguments)).unwrap_or_else(|error| Ok(Err(error)))
+        let answered = meter::query(method, || R::answer(&self.state, cx, method, arguments));
+        let result = answered.unwrap_or_else(|error| Ok(Err(error)))?;
+        if result.is_err() {
+            self.counts.add_error(method);
+        }
+        Ok(result)
     }
 }
 
@@ -199,6 +204,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
             // Nodes compare digests of their replies. For an error, only its code enters the digest, not its message.
             if let Err(error) = &result {
                 cx.add_reply(name, error.code().as_str());
+                self.counts.add_error(name);
             }
             Ok(write_outcome(name, result))
         })

@@ -55,9 +55,23 @@ async fn queue(browser: Arc<Browser>) {
     assert_eq!(browser.run(age).await, "The last backup was taken 2 hours ago.");
     browser.until(&format!("{} && {}", shows("#tiles", "Pending timers1"), shows("#methods", "jobs.take"))).await;
 
+    // The job does not exist. A call without an error counts as none.
+    let finish = json!({ "number": 7, "attempt": 1, "result": "" });
+    client.try_call::<_, Value>("jobs.finish", &finish).await.unwrap_err();
+    let errors = "[...$('#methods tbody').rows].map(({ cells }) => `${cells[0].textContent} ${cells[3].textContent}`)";
+    browser.until(&format!("['jobs.finish 1', 'jobs.take 0'].every((line) => {errors}.includes(line))")).await;
+
     let pause = json!({ "method": "jobs.add", "reason": "<b>a bad deploy</b>" });
     until(PATIENCE, "the pause", async || client.try_call::<_, Value>("rsm.pause", &pause).await.ok()).await;
-    browser.until(&shows("#health", "“jobs.add” is paused (<b>a bad deploy</b>)")).await;
+    browser.until(&shows("#health", "Paused by an operator: “jobs.add” is paused (<b>a bad deploy</b>)")).await;
+    browser.until(&format!("$('#health.warn') && !{}", shows("#health", "problem"))).await;
+    // A pause hides no fault.
+    let with_fault = "const said = seen.get(1);
+        said.problem = `the disk fails; ${said.problem}; the mail is late`;
+        return health(cluster).join(' ')";
+    let text = browser.run(with_fault).await;
+    let expected = "bad This node has a problem: the disk fails; the mail is late. Paused by an operator: `jobs.add`";
+    assert!(text.as_str().unwrap().starts_with(expected), "{text}");
     assert_eq!(browser.console().await, Vec::<String>::new());
 }
 

@@ -1,7 +1,9 @@
 //! The data, timers and events of a service in the console, as `docs/operating/console.md` describes them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::console::shows;
@@ -201,5 +203,91 @@ async fn timers_and_events(browser: Arc<Browser>) {
     }
     browser.run("history.back()").await;
     browser.until(&newest_is(r#"{"taken":35}"#)).await;
+    assert_eq!(browser.console().await, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
+async fn events_are_found_by_a_text_and_by_a_time() {
+    with_browser(find_events).await;
+}
+
+async fn find_events(browser: Arc<Browser>) {
+    let jobs = Example::start("jobs", 1).await;
+    jobs.call("jobs.add", json!({ "task": "print" })).await;
+    jobs.call("jobs.take", json!({ "seconds": 3600 })).await;
+    // The next events get a later date, and are more than a search reads in one step.
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    for _ in 0..21 {
+        join_all((0..50).map(|_| jobs.call("jobs.add", json!({ "task": "print" })))).await;
+    }
+    let events = "[...document.querySelectorAll('#events td:last-child')].map((cell) => cell.textContent)";
+    browser.open(&format!("{}/#page=events", jobs.machines.url(1))).await;
+    browser.until(&format!("{events}.length === 50")).await;
+    browser.until("$('#events td:last-child').getBoundingClientRect().left > innerWidth / 2").await;
+
+    browser.fill("#event-text", &format!("TAKEN{ENTER}")).await;
+    browser.until(&format!(r#"{events}.join() === '{{"taken":1}}' && location.hash.endsWith('text=TAKEN')"#)).await;
+    let date = browser.run("return $('#events time').textContent").await;
+    let revision = browser.run("return $('#events td').textContent").await;
+    browser.click("#events td a").await;
+    browser.until(&shows("#row-facts", &format!("log --since {0} --until {0}", revision.as_str().unwrap()))).await;
+    browser.press(ESCAPE).await;
+    browser.until(NO_DIALOG).await;
+
+    // The numbers 10, 100 to 109, and 1000 to 1051 take two pages.
+    browser.fill("#event-text", &format!(":10{ENTER}")).await;
+    browser.until(&format!(r#"{events}[49] === '{{"added":1002}}'"#)).await;
+    browser.click("#events-next").await;
+    browser.until(&format!(r#"{events}.length === 13 && {events}[0] === '{{"added":1001}}'"#)).await;
+    browser.fill("#event-text", &format!("<b>{ENTER}")).await;
+    browser.until(&shows("#events-state", "None of the events")).await;
+
+    browser.fill("#event-text", "").await;
+    browser.fill("#event-until", &format!("{}{ENTER}", date.as_str().unwrap())).await;
+    browser.until(&format!(r#"{events}.join() === '{{"taken":1}},{{"added":1}}'"#)).await;
+    browser.fill("#event-until", &format!("<i>noon{ENTER}")).await;
+    browser.until(&shows("#events-state", "“<i>noon” is not a valid time")).await;
+    for (text, expected) in [
+        ("2030-05-17 9:41", json!("2030-05-17T09:41:00.000Z")),
+        ("2030-05-17T11:41:54.25+02:00", json!("2030-05-17T09:41:54.250Z")),
+        ("2030-02-30 09:41Z", json!(null)),
+        ("2030-05-17", json!(null)),
+        ("25:00", json!(null)),
+    ] {
+        assert_eq!(browser.run(&format!("return new Date(parseTime('{text}')).toJSON()")).await, expected, "{text}");
+    }
+    assert_eq!(browser.console().await, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
+async fn large_rows_keep_their_columns() {
+    with_browser(large_rows).await;
+}
+
+async fn large_rows(browser: Arc<Browser>) {
+    let jobs = Example::start("jobs", 1).await;
+    jobs.call("jobs.add", json!({ "task": "x".repeat(10_000) })).await;
+    jobs.call("jobs.add", json!({ "task": r#"<b>",{\"#.repeat(100_000) })).await;
+    let cells = "return [...$('#rows').rows].map((row) => [...row.cells].map((cell) => cell.textContent.slice(0, 8)))";
+    let head = ["Key", "number", "task", "attempt", "worker"];
+    browser.open(&format!("{}/#table=jobs.open", jobs.machines.url(1))).await;
+    browser.until(&begins_with("#rows", 1)).await;
+    let expected = json!([head, ["1", "1", "xxxxxxxx", "0", "null"], ["2", "2", "cut \"<b>", "…", "…"]]);
+    assert_eq!(browser.run(cells).await, expected);
+
+    // Without a whole row, the page has the columns up to the cut.
+    browser.open(&format!("{}/#table=jobs.open&from=2", jobs.machines.url(1))).await;
+    browser.until(&begins_with("#rows", 2)).await;
+    assert_eq!(browser.run(cells).await, json!([head[..3], ["2", "2", "cut \"<b>"]]));
+
+    for (cut, fields) in [
+        (r#"{"a":[1,{"b":"],\""}],"c":{"d":1,"#, json!({ "a": [1, { "b": "],\"" }], "c": null })),
+        (r#"{"a":1,"lon"#, json!({ "a": 1 })),
+        ("{", json!({})),
+    ] {
+        assert_eq!(browser.run(&format!("return cutRecordOf({{ cut: {} }}).fields", json!(cut))).await, fields);
+    }
     assert_eq!(browser.console().await, Vec::<String>::new());
 }

@@ -25,13 +25,41 @@ const isBehind = (member) => (member.behind ?? 0) > 1000;
 const isDown = (member) => member.reachable === false;
 const named = (members) => `node${members.length === 1 ? "" : "s"} ${new Intl.ListFormat("en").format(members.map(({ id }) => `${id}`))}`;
 
-function problemOf(member) {
+/** A status has all problems in one text, joined by semicolons. This finds the one that `Pauses::describe` writes. */
+const PAUSE = /(?:^|; )(`[^`]+`(?:, `[^`]+`)* (?:is|are) paused \(.* method resume` ends that)(?=; |$)/;
+
+/**
+ * The problems that a node has reported lately, including a pause. Empty if it has none.
+ * @param {{id: number | null, reachable?: boolean}} member
+ * @returns {string}
+ */
+function reportOf(member) {
   const said = seen.get(member.id);
-  return said && !isDown(member) && performance.now() - said.at < PROBLEM_MS ? said.problem : null;
+  if (!said || isDown(member) || performance.now() - said.at >= PROBLEM_MS) return "";
+  return said.problem ?? "";
 }
 
-/** What an operator should know first: a class and a few sentences. */
-function health({ leader, members, joint }) {
+/** @param {{id: number | null, reachable?: boolean}} member */
+const problemOf = (member) => reportOf(member).replace(PAUSE, "").replace(/^; /, "");
+
+/**
+ * What an operator should know first: a class and a few sentences.
+ * @param {{leader: number | null, members: any[], joint?: boolean}} list
+ * @returns {string[]}
+ */
+function health(list) {
+  const [className, sentences] = healthOfNodes(list);
+  const reporting = isBalanced() ? list.members : [{ id: ownId() }];
+  const paused = reporting.map((member) => reportOf(member).match(PAUSE)).find((match) => match !== null);
+  if (paused === undefined) return [className, sentences];
+  const notice = `Paused by an operator: ${paused[1]}.`;
+  // A pause is deliberate, so a fault comes first and keeps its colour.
+  if (className === "good") return ["warn", `${notice} ${sentences}`];
+  return [className, `${sentences.replace(/\.$/, "")}. ${notice}`];
+}
+
+/** The same without a pause, which is not a fault of any node. */
+function healthOfNodes({ leader, members, joint }) {
   const voters = members.filter(({ role }) => role !== "learner");
   const [lost, quorum] = [voters.filter(isDown), Math.floor(voters.length / 2) + 1];
   if (leader === null) {

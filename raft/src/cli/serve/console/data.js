@@ -1,8 +1,11 @@
 
 // The page of the data: the tables and fields at the side, the rows of one table, and the details of one row.
 
-/** How much of a value the node sends for a list. */
-const LISTED_BYTES = 4096;
+/**
+ * How much of a value the node sends for a list. A cell shows far less, but the fields after a long one need all of it.
+ * The node ends a page after about 2 MiB of rows, which bounds the reply.
+ */
+const LISTED_BYTES = OPENED_BYTES;
 /** Values with more fields than this share one column. */
 const COLUMNS_MAX = 40;
 
@@ -81,12 +84,70 @@ function columnsOf(rows) {
 }
 
 /**
+ * Where the last field begins in the JSON of a record that is cut: after the last comma that is not within a value.
+ * @param {string} json
+ */
+function lastFieldStart(json) {
+  let start = 1;
+  let depth = 0;
+  let isInText = false;
+  for (let place = 1; place < json.length; place++) {
+    const character = json[place];
+    // A backslash escapes the next character, which may be a quote.
+    if (character === "\\") place++;
+    else if (character === '"') isInText = !isInText;
+    else if (isInText) continue;
+    else if (character === "{" || character === "[") depth++;
+    else if (character === "}" || character === "]") depth--;
+    else if (character === "," && depth === 0) start = place + 1;
+  }
+  return start;
+}
+
+/**
+ * @typedef {object} CutRecord What the beginning of a record's JSON tells of its fields.
+ * @property {Record<string, unknown>} fields The field in which it ends is `null` here.
+ * @property {string} [lastName] That field, unless the JSON ends within its name.
+ * @property {string} lastJson The beginning of its value.
+ */
+
+/**
  * @param {Row} row
+ * @returns {CutRecord | null} `null` unless the row is a record that is cut.
+ */
+function cutRecordOf({ cut }) {
+  if (!cut?.startsWith("{")) return null;
+  const start = lastFieldStart(cut);
+  const fields = parseExactly(`{${cut.slice(1, start - 1)}}`);
+  const last = cut.slice(start).match(/^("(?:[^"\\]|\\.)*"):/);
+  if (last === null) return { fields, lastJson: "" };
+  const lastName = JSON.parse(last[1]);
+  return { fields: { ...fields, [lastName]: null }, lastName, lastJson: cut.slice(start + last[0].length) };
+}
+
+/** @param {string} json The beginning of a value. */
+const cutElement = (json) => element("span", {}, mark("cut"), " ", oneLine(json));
+
+/**
+ * @param {CutRecord} record
+ * @param {string} column
+ */
+function cutRecordCell({ fields, lastName, lastJson }, column) {
+  if (column === lastName) return cutElement(lastJson);
+  if (Object.hasOwn(fields, column)) return briefElement(fields[column]);
+  // An empty cell would say that the row has no such field.
+  return element("span", { className: "aside", title: "The row is cut before this field.", textContent: "…" });
+}
+
+/**
+ * @param {Row} row
+ * @param {CutRecord | null} cutRecord
  * @param {string[] | null} columns
  */
-function valueCells({ value, cut, error }, columns) {
+function valueCells({ value, cut, error }, cutRecord, columns) {
   if (error !== undefined) return [element("span", { className: "bad", textContent: oneLine(error) })];
-  if (cut !== undefined) return [element("span", {}, mark("cut"), " ", oneLine(cut))];
+  if (cutRecord !== null && columns !== null) return columns.map((name) => cutRecordCell(cutRecord, name));
+  if (cut !== undefined) return [cutElement(cut)];
   if (columns === null) return [briefElement(value)];
   return columns.map((name) => (Object.hasOwn(value, name) ? briefElement(value[name]) : ""));
 }
@@ -96,9 +157,12 @@ const openOverList = (link) => go(link, { ...history.state, isOverList: true });
 
 /** @param {Row[]} rows */
 function showRows(rows) {
-  const columns = columnsOf(rows);
-  const line = (row) => {
-    const cells = [brief(row.key), ...valueCells(row, columns)];
+  const cutRecords = rows.map(cutRecordOf);
+  // The fields of a cut row count too, since a page may have no other rows.
+  const withFields = (row, place) => (cutRecords[place] ? { key: row.key, value: cutRecords[place].fields } : row);
+  const columns = columnsOf(rows.map(withFields));
+  const line = (row, place) => {
+    const cells = [brief(row.key), ...valueCells(row, cutRecords[place], columns)];
     if (row.key === null && row.error !== undefined) return { cells };
     const href = linkTo({ page: null, table: openTable().name, row: JSON.stringify(row.key) });
     return { cells, href, open: () => openOverList(href) };

@@ -79,15 +79,38 @@ function curve(points) {
   return svg;
 }
 
-/** Shows the rate of each method that has ever run here. */
+/** @typedef {{name: string, labels: Record<string, string>, value: number}} Sample */
+
+/**
+ * Shows the calls and the errors of each method that has ever run here.
+ * @param {Sample[]} now
+ * @param {Sample[]} before
+ * @param {number} seconds
+ */
 function showMethods(now, before, seconds) {
-  const name = "traitwire_service_calls_total";
-  const used = now.filter((it) => it.name === name && it.value > 0);
+  const calls = "traitwire_service_calls_total";
+  const errors = "traitwire_service_errors_total";
+  // Behind a balancer, the chosen node may run an earlier release. It counts no errors, which is not the same as 0.
+  const countsErrors = now.some(({ name }) => name === errors);
+  const row = ({ labels: { method } }) => {
+    const isOwn = ({ labels }) => labels.method === method;
+    const perSecond = (name) => (sum(now, name, isOwn) - sum(before, name, isOwn)) / seconds;
+    const errorRate = perSecond(errors);
+    // A rate shows a single error for only two seconds, so the total stands beside it.
+    const errorTotal = sum(now, errors, isOwn);
+    return element(
+      "tr",
+      {},
+      element("td", { textContent: method }),
+      element("td", { textContent: rate(perSecond(calls)) }),
+      element("td", { className: errorRate > 0 ? "bad" : "", textContent: countsErrors ? rate(errorRate) : "–" }),
+      element("td", { textContent: countsErrors ? number(errorTotal) : "–" }),
+    );
+  };
+  const used = now.filter(({ name, value }) => name === calls && value > 0);
   $("#no-methods").hidden = used.length > 0;
-  $("#methods tbody").replaceChildren(...used.map(({ labels: { method }, value }) => {
-    const grown = value - sum(before, name, ({ labels }) => labels.method === method);
-    return element("tr", {}, element("td", { textContent: method }), element("td", { textContent: rate(grown / seconds) }));
-  }));
+  $("#methods").hidden = used.length === 0;
+  $("#methods tbody").replaceChildren(...used.map(row));
 }
 
 /** Shows the last value and the curve of each tile. One without values takes the same room. */
