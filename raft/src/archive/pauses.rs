@@ -1,11 +1,24 @@
 //! What was paused when a history ended. An operator pauses after the damage, and restores a moment before it.
 
+use super::error::ArchiveError;
 use super::history::History;
 use crate::rsm::Pauses;
 
 impl History {
+    /// Those at the end of this history, and at the end of each later fork of its cluster. An operator who finds that
+    /// the cluster has gone back pauses it there, and then restores the history before.
+    pub(crate) fn last_pauses(&self) -> Result<Pauses, ArchiveError> {
+        let mut pauses = self.pauses_at_end();
+        for other in self.archive.histories()? {
+            if other.id.cluster_id == self.id.cluster_id && other.id.fork > self.id.fork {
+                pauses.extend(other.pauses_at_end());
+            }
+        }
+        Ok(pauses)
+    }
+
     /// Those of the newest backup that can be read, changed by all entries after it that can be read.
-    pub(crate) fn last_pauses(&self) -> Pauses {
+    fn pauses_at_end(&self) -> Pauses {
         for backup in self.backups.iter().rev() {
             let Ok(snapshot) = backup.open() else { continue };
             let Ok(mut pauses) = Pauses::of_snapshot(snapshot) else { continue };

@@ -117,7 +117,7 @@ impl Restore {
 
     /// What the new cluster has paused, besides the pauses of its moment.
     fn pauses(&self, history: Option<&History>, machine_type: &MachineType) -> Result<Pauses, Failure> {
-        let mut pauses = history.map(History::last_pauses).unwrap_or_default();
+        let mut pauses = history.map(History::last_pauses).transpose()?.unwrap_or_default();
         if self.paused {
             let methods = machine_type.pausable_methods();
             if methods.is_empty() {

@@ -52,12 +52,12 @@ impl Archiver<'_> {
             let stock = self.take_stock(reading).await?.filter(|stock| stock.run == run);
             let stock = stock.ok_or(Trouble::Unproven(Lack::LastEntries))?;
             if let Ok(base) = stock.sound_base() {
+                let reach = ArchiveReach { revision: base.reach, age_ms: mark.asked_at.elapsed().as_millis() as u64 };
+                self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
                 // The calls are safe even if this fails.
                 if let Err(error) = self.record(Some(Followed { history: run.history, revision: base.reach })) {
                     tracing::warn!("{error}");
                 }
-                let reach = ArchiveReach { revision: base.reach, age_ms: mark.asked_at.elapsed().as_millis() as u64 };
-                self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
                 tracing::info!("the archive restores all calls up to revision {}", base.reach);
                 return Ok(());
             }

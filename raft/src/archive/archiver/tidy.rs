@@ -89,6 +89,11 @@ impl Archiver<'_> {
 
     async fn keep_record(&self, reached: &mut Reached) -> Result<(), ArchiveError> {
         let stock = self.take_stock(Reading::Changed).await?;
+        // After a kill, the next archiver knows of a fork only because the record does not name it yet. So the nodes
+        // must have heard of it first.
+        if self.last_fork.get().is_some() {
+            self.send(&self.report(stock.as_ref())).await;
+        }
         let followed = stock.map(|stock| {
             let reach = stock.base.map_or(0, |base| base.reach);
             Followed {

@@ -71,6 +71,27 @@ async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fork_keeps_its_alert_through_a_kill_and_gives_its_pauses_to_the_history_before() {
+    let mut site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.copy_data("copy").await;
+    site.add_jobs(20).await;
+    site.archived().await;
+    site.replace_data("copy").await;
+    let names_fork = || fs::read_to_string(site.path("archive/archive.json")).unwrap().contains(r#""fork":1"#);
+    until(PATIENCE, "the record of the fork", async || names_fork().then_some(())).await;
+    archiver.signal("KILL").await;
+    assert!(gauge(&site.machines.url(1), "last_archive_fork_time_seconds").await > 0.0);
+
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["following cluster"]).await;
+    site.out("method pause jobs.add").await;
+    stop(archiver).await;
+    let restored = site.run("restore archive --from-fork 0 --data restored").await;
+    assert!(restored.code == exit::SUCCESS && restored.error.contains("`jobs.add` is paused"), "{restored:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_beyond_the_log_is_not_joined_to_the_log_of_another_history() {
     let mut site = Site::start(1, &[]).await;
     let archiver = site.follow().await;
@@ -240,4 +261,27 @@ async fn the_archiver_takes_a_new_token_and_status_shows_how_far_it_has_come() {
     stop(archiver).await;
     site.wait_for_status("when its archiver was stopped").await;
     assert!(!site.run("status").await.error.contains("last backup: none"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archiver_takes_certificates_of_a_new_authority() {
+    let [old, new] = [Credentials::create(1).await, Credentials::create(1).await];
+    for credentials in [&old, &new] {
+        credentials.cert(&["client", "archiver", "--admin"]).await;
+    }
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await.with_certificates();
+    machines.start_together(&[1], |id| old.arguments(id)).await;
+    let mut site = Site::beside(machines);
+    let files = [("JOBS_CA", "ca.pem"), ("JOBS_CERT", "archiver.pem"), ("JOBS_KEY", "archiver.key")];
+    site.variables.extend(files.map(|(variable, name)| (variable, old.file(name).display().to_string())));
+    let mut archiver = site.follow().await;
+
+    site.machines.kill(1).await;
+    site.machines.start_together(&[1], |id| new.arguments(id)).await;
+    archiver.logged(&["trying again"]).await;
+    for (_, name) in files {
+        fs::copy(new.file(name), old.file(name)).unwrap();
+    }
+    archiver.logged(&["following cluster"]).await;
+    stop(archiver).await;
 }
