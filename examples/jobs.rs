@@ -1,5 +1,6 @@
 //! A job queue that survives the loss of a node. `cargo run --example jobs -- cluster` starts three nodes.
 
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -35,6 +36,9 @@ trait Jobs {
 
     /// The oldest results that the webhook has not received, by the numbers of their jobs.
     fn outbox(&self) -> Vec<(u64, String)>;
+
+    /// Those that follow the result of a job.
+    fn outbox_after(&self, number: u64) -> Vec<(u64, String)>;
 
     /// Removes a result from the outbox. Only the nodes themselves can.
     #[rpc(frees_space)]
@@ -126,9 +130,14 @@ impl Jobs for Queue {
     }
 
     fn outbox(&self) -> Vec<(u64, String)> {
+        // Jobs are numbered from 1.
+        self.outbox_after(0)
+    }
+
+    fn outbox_after(&self, number: u64) -> Vec<(u64, String)> {
         let mut results = Vec::new();
         let mut bytes = 0;
-        for (number, result) in self.outbox.iter().take(20) {
+        for (number, result) in self.outbox.range((Excluded(number), Unbounded)).take(20) {
             bytes += result.len();
             results.push((number, result));
             // A query has little time, so large results come a few at a time.
@@ -159,18 +168,28 @@ async fn deliver(leading: Leading) -> RpcResult<()> {
         if !may_have_results {
             continue;
         }
+        let mut refusal = None;
+        let mut last = 0;
         loop {
-            let results = jobs.outbox().await?;
+            let results = jobs.outbox_after(last).await?;
             if results.is_empty() {
                 break;
             }
             for (number, result) in results {
+                last = number;
                 let body = serde_json::json!({ "number": number, "result": result, "token": leading.token() });
                 let request = http.post(url).json(&body).timeout(Duration::from_secs(10));
-                let response = request.send().await.or_internal()?;
-                response.error_for_status().or_internal()?;
-                jobs.delivered(number).await?;
+                let status = request.send().await.or_internal()?.status();
+                if status.is_client_error() || status.is_server_error() {
+                    refusal = Some(RpcError::unavailable(format!("the webhook answers {status} for job {number}")));
+                } else {
+                    jobs.delivered(number).await?;
+                }
             }
+        }
+        // A refused result has held up no other. The error starts this again after a second, and `status` shows it.
+        if let Some(refusal) = refusal {
+            return Err(refusal);
         }
     }
     Ok(())

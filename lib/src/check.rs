@@ -223,13 +223,14 @@ impl<'a> Check<'a> {
         let replays = self.replays;
         let contract = Contract::new(&*self.target, &self.skipped)?;
         let mut search = self.into_search(&contract, seed).await;
-        let summary = search.run(calls, replays).await.map_err(|stop| report_of(stop, seed))?;
+        search.run(calls, replays).await.map_err(|stop| report_of(stop, seed))?;
         if let Some(earlier) = earlier_release {
             let earlier_calls = earlier.calls;
             let earlier_contract = Contract::new(&*earlier.target, &earlier.skipped)?;
             let earlier = earlier.into_search(&earlier_contract, seed).await;
-            upgrade::check(earlier, earlier_calls, search).await.map_err(|stop| report_of(stop, seed))?;
+            upgrade::check(earlier, earlier_calls, &mut search).await.map_err(|stop| report_of(stop, seed))?;
         }
+        let summary = search.into_summary();
         for note in summary.notes() {
             report::print(&format!("note: {note}"));
         }

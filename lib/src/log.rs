@@ -73,7 +73,8 @@ const BRIEF_END_CHARS: usize = 96;
 
 /// An error or a path that may quote text from outside, as one bounded line. Longer texts are shortened in the middle:
 /// errors of serde end with what they expected and where.
-pub(crate) fn brief(text: impl fmt::Display) -> String {
+#[doc(hidden)]
+pub fn brief(text: impl fmt::Display) -> String {
     let text = text.to_string();
     if text.len() <= BRIEF_BYTES_MAX && text.chars().all(is_plain) {
         return text;

@@ -131,6 +131,27 @@ pub mod effects {
     crate::seeded_bugs!(EffectBug);
 }
 
+/// Bugs of tasks.
+pub mod tasks {
+    /// A bug in how a cluster starts tasks, or ends them.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum TaskBug {
+        /// A task stays pending after its outcome, and gets another one.
+        OutcomeLeavesTask,
+        /// Later attempts get another key.
+        KeyChanges,
+        /// A command that is undone keeps its tasks.
+        UndoneCommandStartsTask,
+        /// The error after the last attempt says that nothing was executed.
+        LastFailureIsCertain,
+        /// A snapshot does not hold the tasks.
+        SnapshotForgetsTasks,
+    }
+
+    crate::seeded_bugs!(TaskBug);
+}
+
 /// Bugs of tables.
 pub mod tables {
     /// A bug in how a node moves changed rows to its disk.

@@ -31,6 +31,7 @@ mod overview;
 mod server;
 mod service;
 pub(crate) mod state_service;
+mod tasks;
 
 use std::fmt;
 use std::io;

@@ -66,9 +66,59 @@
 //!
 //! # Effects
 //!
-//! A command can set [timers](Timer) and emit [events](Emitted), callers can follow the answer of a query, and the
-//! leader can [work](Replica::while_leading) outside the cluster. The page "Timers, events and live queries" of the
-//! guide shows them together.
+//! A command can set [timers](Timer) and emit [events](Emitted), and callers can follow the answer of a query. The page
+//! "Timers, events and live queries" of the guide shows them together.
+//!
+//! A command can also start a *task*, which works outside the cluster, and whose outcome returns as a command:
+//!
+//! ```
+//! use traitwire::RpcResult;
+//! use traitwire_raft::replicated::Task;
+//!
+//! #[traitwire::service(prefix = "news", replicated)]
+//! trait News {
+//!     fn subscribe(&mut self, cx: &NewsContext, address: String);
+//!
+//!     /// Runs at the leader, at least once.
+//!     #[rpc(task, then = welcomed)]
+//!     async fn welcome(address: String) -> RpcResult<()>;
+//!
+//!     /// Takes effect exactly once.
+//!     fn welcomed(&mut self, address: String, outcome: RpcResult<()>);
+//! }
+//!
+//! impl News for Vec<String> {
+//!     fn subscribe(&mut self, cx: &NewsContext, address: String) {
+//!         cx.task(&address).welcome(address);
+//!     }
+//!
+//!     fn welcomed(&mut self, address: String, outcome: RpcResult<()>) {
+//!         if outcome.is_ok() {
+//!             self.push(address);
+//!         }
+//!     }
+//! }
+//!
+//! struct Mailer;
+//!
+//! impl NewsTasks for Mailer {
+//!     async fn welcome(&self, task: &Task, address: String) -> RpcResult<()> {
+//!         println!("mail {} goes to {address}", task.key());
+//!         Ok(())
+//!     }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> RpcResult<()> {
+//! let server = NewsServer::local(Vec::new()).with_tasks(Mailer);
+//! NewsStub::new(server.client()).subscribe("ada@example.com".to_owned()).await?;
+//! server.run_due_tasks().await;
+//! assert_eq!(server.peek(Vec::len), 1);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Outside work that needs an order runs in [`Replica::while_leading`].
 //!
 //! # What the log holds
 //!
@@ -97,9 +147,12 @@ mod layered;
 mod leading;
 mod local;
 mod machine;
+#[cfg(feature = "testing")]
+mod made_up;
 mod methods;
 mod replica;
 mod service;
+mod task;
 mod timer;
 mod undo;
 
@@ -112,24 +165,33 @@ pub use self::both::Both;
 #[cfg(feature = "testing")]
 pub use self::check::check;
 pub use self::follow::{Emits, LIVE_QUERIES_MAX};
-pub use self::history::assert_history_holds;
+pub use self::history::{assert_history_holds, assert_history_holds_with_tasks};
 pub use self::leading::Leading;
 #[cfg(feature = "cli")]
-pub(crate) use self::leading::Task;
+pub(crate) use self::leading::LeadingWork;
 #[cfg(feature = "cli")]
 pub(crate) use self::local::DynLocalServer;
 pub use self::local::LocalServer;
 pub use self::machine::Machine;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use self::made_up::made_up_function;
 #[cfg(feature = "cli")]
 pub(crate) use self::replica::DynReplica;
 pub use self::replica::Replica;
+pub use self::task::RunsTasksWith;
+#[doc(hidden)]
+pub use self::task::{Unstarted, worker_of};
 #[doc(hidden)]
 pub use self::timer::Due;
 pub use self::timer::Timer;
 #[doc(hidden)]
 pub use crate::rows::key_kinds::{DeclaredState, WithoutDefault};
 #[doc(hidden)]
-pub use crate::rsm::machine::savepoint::{CannotFail, Returning, atomically};
+pub use crate::rsm::machine::savepoint::{CannotFail, Returning, atomically, run_fallible_timer, run_timer};
+#[doc(hidden)]
+pub use crate::rsm::machine::task::{Attempted, TaskFunction, TaskType, Worker, task_function};
+pub use crate::rsm::machine::task::{OUTCOME_BYTES_MAX, Task};
 pub use traitwire_raft_client::replicated::{CONSISTENCY, ConnectStub, Consistency, Emitted};
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the
@@ -170,11 +232,17 @@ pub trait Replicated: Send + 'static {
         false
     }
 
-    /// Whether a method with `#[rpc(timer)]` has this name. [`Replicated::run`] knows those, and nothing else does.
+    /// Whether a timer, a task or its `then` has this name. [`Replicated::method`] knows none of those.
     #[doc(hidden)]
     fn is_timer(method: &str) -> bool {
         let _ = method;
         false
+    }
+
+    /// The methods with `#[rpc(task)]`.
+    #[doc(hidden)]
+    fn tasks() -> Vec<TaskType> {
+        Vec::new()
     }
 
     /// Whether the method with this name returns an alias of `Result`, and lacks `#[rpc(err_is_reply)]`.
@@ -184,7 +252,7 @@ pub trait Replicated: Send + 'static {
         false
     }
 
-    /// Checks that [`Replicated::run`] accepts the call of a pending timer.
+    /// Checks the call of a pending timer or task.
     #[doc(hidden)]
     fn check_timer(method: &str, arguments: &str) -> RpcResult<()> {
         if Self::is_timer(method) { Ok(()) } else { Self::check(method, arguments) }

@@ -25,6 +25,7 @@ mod apply;
 mod calls;
 mod checks;
 mod config;
+pub(crate) mod dispatcher;
 pub(crate) mod effects;
 mod error;
 mod guard;
@@ -124,7 +125,8 @@ pub(crate) use state::dyn_machine::CheckedSnapshot;
 pub(crate) use state::dyn_machine::{DynMachine, MachineType, Use};
 pub(crate) use state::parts::Parts;
 #[cfg(feature = "cli")]
-pub(crate) use state::pauses::{ALL_METHODS, Pauses};
+pub(crate) use state::pauses::ALL_METHODS;
+pub(crate) use state::pauses::Pauses;
 #[cfg(any(feature = "cli", feature = "bugs"))]
 pub(crate) use state::playback;
 #[cfg(feature = "cli")]
@@ -173,6 +175,9 @@ impl DynRsm {
         machine: Box<dyn DynMachine>,
         config: RsmConfig,
     ) -> Arc<Self> {
+        if let Some(message) = open::lack_of_worker(&*machine) {
+            panic!("{message}");
+        }
         let snapshots = &raft.snapshot_access().snapshots;
         // `None` says that the node's memory is unknown, so the cache of the tables gets its largest size.
         let rows = new_row_store(snapshots, None);
@@ -187,6 +192,7 @@ impl DynRsm {
     /// Spawns the applier, the leader's tasks and their supervisor, and returns the handle to them.
     fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start, config: RsmConfig) -> Arc<Self> {
         let machine_type = start.state.machine.machine_type();
+        let worker = start.state.machine.worker();
         let supported = start.state.supported.clone();
         let declared = start.drop_rules.declared.clone();
         // Only a test of the simulator shrinks the limits.
@@ -224,7 +230,7 @@ impl DynRsm {
 
         let (stops, stop_requests) = mpsc::channel(1);
         let (result_sender, ended) = watch::channel(None);
-        let leader = Arc::new(LeaderTasks::new(raft.clone(), state.clone(), handles.clone(), reporter.clone()));
+        let leader = Arc::new(LeaderTasks::new(raft.clone(), state.clone(), handles.clone(), reporter.clone(), worker));
         let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
         let leading = tokio::spawn(leader.clone().run());
         tokio::spawn(supervise(applying, leading, raft.clone(), waiters.clone(), result_sender));
@@ -412,9 +418,23 @@ impl DynRsm {
 
     /// How long it is until the first timer: by the clock of a leader, or else by the time of the last entry.
     pub(crate) fn next_timer_in(&self) -> Option<Duration> {
-        let now = self.log_time().unwrap_or(Duration::from_millis(self.handles.clock.applied_ms()));
         let due_ms = (*self.effects().next_due_ms().borrow())?;
-        Some(Duration::from_millis(due_ms).saturating_sub(now))
+        Some(Duration::from_millis(due_ms.saturating_sub(self.latest_time_ms())))
+    }
+
+    /// The functions of the tasks, if the state machine has any.
+    pub(crate) fn worker(&self) -> Option<&machine::task::Worker> {
+        self.leader.worker.as_ref()
+    }
+
+    /// The log time: by the clock of a leader, or else that of the last entry.
+    pub(crate) fn latest_time_ms(&self) -> u64 {
+        self.log_time().map_or(self.handles.clock.applied_ms(), |time| time.as_millis() as u64)
+    }
+
+    /// Whether a method is paused. False while the state is being rebuilt.
+    pub(crate) fn is_paused(&self, method: &str) -> bool {
+        self.state_if_consistent().is_some_and(|state| state.pauses.has(method))
     }
 
     /// The timer that runs next, if this node leads and that timer should have run.

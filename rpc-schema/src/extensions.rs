@@ -28,6 +28,7 @@ pub struct ServiceExtensions {
     atomic_since: Option<u32>,
     state: Option<SchemaOf>,
     timers: &'static [&'static MethodDescriptor],
+    tasks: &'static [&'static MethodDescriptor],
     client_streams: &'static [&'static str],
     grpc: Option<GrpcOptions>,
     keep_keys: Duration,
@@ -93,9 +94,15 @@ impl ServiceExtensions {
         self.state
     }
 
-    /// The methods with `#[rpc(timer)]`. The descriptor does not list them, since no client can call them.
+    /// The methods with `#[rpc(timer)]`, and the `then` methods of tasks. The descriptor does not list them, since no
+    /// client can call them.
     pub fn timers(&self) -> &'static [&'static MethodDescriptor] {
         self.timers
+    }
+
+    /// The methods with `#[rpc(task)]`, which the descriptor does not list either.
+    pub fn tasks(&self) -> &'static [&'static MethodDescriptor] {
+        self.tasks
     }
 
     /// The wire names of the methods whose callers send a stream. The arguments of such a method are one item.
@@ -154,6 +161,13 @@ impl ServiceExtensions {
         Self { timers, ..self }
     }
 
+    /// For generated code: sets the tasks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_tasks(self, tasks: &'static [&'static MethodDescriptor]) -> Self {
+        Self { tasks, ..self }
+    }
+
     /// For generated code: sets the versions.
     #[doc(hidden)]
     #[must_use]
@@ -193,6 +207,7 @@ impl Default for ServiceExtensions {
             atomic_since: None,
             state: None,
             timers: &[],
+            tasks: &[],
             client_streams: &[],
             grpc: None,
             keep_keys: KEEP_KEYS_DEFAULT,

@@ -170,3 +170,54 @@ fn a_state_without_a_digest_gets_a_note() {
     let summary = replicated::<VaultCalls<Opaque>>().calls(10).run();
     assert!(summary.notes().iter().any(|note| note.contains("add_to_digest")), "{summary:?}");
 }
+
+#[traitwire::service(prefix = "sum", replicated)]
+trait FirstSum {
+    fn add(&mut self, by: u8);
+}
+
+#[traitwire::service(prefix = "sum", replicated, version = 2)]
+trait Sum {
+    fn add(&mut self, by: u8);
+
+    /// Succeeds for one value in fifty.
+    fn guess(&mut self, cx: &SumContext) -> RpcResult<()>;
+
+    #[rpc(upgrade)]
+    fn upgrade(&mut self, cx: &SumContext, to: u32);
+
+    #[rpc(timer)]
+    fn migrate(&mut self);
+}
+
+impl FirstSum for u64 {
+    fn add(&mut self, by: u8) {
+        *self += u64::from(by);
+    }
+}
+
+impl Sum for u64 {
+    fn add(&mut self, by: u8) {
+        *self += u64::from(by);
+    }
+
+    fn guess(&mut self, cx: &SumContext) -> RpcResult<()> {
+        if cx.random().is_multiple_of(50) { Ok(()) } else { Err(RpcError::not_found("wrong")) }
+    }
+
+    fn upgrade(&mut self, cx: &SumContext, _: u32) {
+        cx.timer("migration").after(std::time::Duration::ZERO).migrate();
+    }
+
+    fn migrate(&mut self) {}
+}
+
+#[test]
+fn the_calls_after_an_upgrade_count_and_a_rare_success_gets_a_note() {
+    let has_note = |notes: &[String], words: &str| notes.iter().any(|note| note.contains(words));
+    let alone = replicated::<SumCalls<u64>>().run();
+    assert!(has_note(alone.notes(), "`sum.migrate` has never run"), "{alone:?}");
+    assert!(has_note(alone.notes(), "`sum.guess` rarely succeeds"), "{alone:?}");
+    let upgraded = replicated::<SumCalls<u64>>().upgraded_from(replicated::<FirstSumCalls<u64>>()).run();
+    assert!(upgraded.successes("sum.migrate") > 0 && !has_note(upgraded.notes(), "never run"), "{upgraded:?}");
+}

@@ -65,7 +65,7 @@ impl<'a> Search<'a> {
     }
 
     /// Makes the least of `calls`, and more while a command has never succeeded.
-    pub(super) async fn run(&mut self, calls: RangeInclusive<usize>, replays: usize) -> Result<CheckSummary, Stop> {
+    pub(super) async fn run(&mut self, calls: RangeInclusive<usize>, replays: usize) -> Result<(), Stop> {
         self.expect_no_violation(self.prepared.clone()).await?;
         let makes_calls = *calls.end() > 0;
         self.explore(calls, replays).await?;
@@ -75,13 +75,18 @@ impl<'a> Search<'a> {
         if let Some(message) = self.summary.unreached() {
             return Err(Stop::Unreachable(message));
         }
-        self.summary.note_gaps();
         if self.runner.target.is_replicated() {
             self.check_clock_and_growth().await?;
             self.check_limits().await?;
         }
         self.summary.notes.extend(self.runner.target.notes());
-        Ok(self.summary.clone())
+        Ok(())
+    }
+
+    /// What all calls have reached, with those after an upgrade.
+    pub(super) fn into_summary(mut self) -> CheckSummary {
+        self.summary.note_gaps();
+        self.summary
     }
 
     /// Up to `count` lists of steps that lead to different states, and break no rule.

@@ -15,12 +15,15 @@ use crate::log::brief;
 /// A method gets no more calls once they have waited for this many timeouts in all.
 const TIMEOUTS_PER_METHOD: u32 = 3;
 
+/// A method *rarely succeeds* below this share of its calls. The check then reaches little of what follows from it.
+const RARE_PERCENT: u64 = 5;
+
 /// How often each method has succeeded in a [`Check`](super::Check) that has passed. It prints as a table.
 #[derive(Clone, Debug)]
 pub struct CheckSummary {
     methods: BTreeMap<&'static str, Tally>,
-    /// How often each timer method has run.
-    timers: BTreeMap<&'static str, u64>,
+    /// The timer methods, and the `then` methods of tasks.
+    timers: BTreeMap<&'static str, Tally>,
     skipped: Vec<&'static str>,
     pub(super) notes: Vec<String>,
 }
@@ -47,10 +50,7 @@ struct Tally {
 impl CheckSummary {
     /// How many generated calls of the method or the timer with this wire name have succeeded.
     pub fn successes(&self, method: &str) -> u64 {
-        match self.methods.get(method) {
-            Some(tally) => tally.successes,
-            None => self.timers.get(method).copied().unwrap_or(0),
-        }
+        self.methods.get(method).or(self.timers.get(method)).map_or(0, |tally| tally.successes)
     }
 
     /// What deserves a look, although it breaks no rule, such as a method that has never succeeded. The check has also
@@ -65,14 +65,21 @@ impl CheckSummary {
             let items = method.is_stream().then_some(0);
             methods.insert(method.name, Tally { is_command: !method.is_read_only(), items, ..Tally::default() });
         }
-        let timers = contract.timers.iter().map(|name| (*name, 0)).collect();
+        let timers = contract.timers.iter().map(|name| (*name, Tally::default())).collect();
         Self { methods, timers, skipped: contract.skipped.clone(), notes: Vec::new() }
     }
 
     pub(super) fn count(&mut self, step: &Step) {
         for (name, _) in step.seen.timers.iter().filter_map(|timer| only_field(timer, "a call").ok()) {
-            if let Some(runs) = self.timers.get_mut(name) {
-                *runs += 1;
+            if let Some(tally) = self.timers.get_mut(name) {
+                tally.calls += 1;
+                tally.successes += 1;
+            }
+        }
+        for (timer, error) in &step.seen.failed_timers {
+            if let Some(tally) = only_field(timer, "a call").ok().and_then(|(name, _)| self.timers.get_mut(name)) {
+                tally.successes -= 1;
+                tally.last_error = Some(error.clone());
             }
         }
         for (stream, _) in &step.seen.items {
@@ -132,10 +139,9 @@ impl CheckSummary {
 
     /// Adds a note for each method of which the check has seen too little.
     pub(super) fn note_gaps(&mut self) {
-        self.notes.extend(self.methods.iter().filter_map(|(name, tally)| tally.note(name)));
-        for (name, _) in self.timers.iter().filter(|(_, runs)| **runs == 0) {
-            self.notes.push(format!("the timer `{name}` has never run"));
-        }
+        let of_methods = self.methods.iter().filter_map(|(name, tally)| tally.note(name));
+        let of_timers = self.timers.iter().filter_map(|(name, tally)| tally.note_of_timer(name));
+        self.notes.splice(..0, of_methods.chain(of_timers));
     }
 }
 
@@ -158,9 +164,29 @@ impl Tally {
             Some(format!("none of {calls} calls of `{name}` has succeeded ({reason}); `.prepare(..)` can lead there"))
         } else if self.items == Some(0) {
             Some(format!("no stream of `{name}` has sent an item"))
+        } else if successes * 100 < calls * RARE_PERCENT {
+            let reason = brief(self.last_error.as_ref()?);
+            Some(format!(
+                "`{name}` rarely succeeds, so mistakes in it may stay hidden: {share}, and the last error was \
+                 ({reason}). Lead to a state in which it works with `.prepare(..)`, and give its arguments valid \
+                 values with `#[schemars(example = ..)]` or `#[schemars(range(..))]`"
+            ))
         } else {
             None
         }
+    }
+
+    /// The same for a timer or a `then`. In a cluster, each error of those waits for an operator.
+    fn note_of_timer(&self, name: &str) -> Option<String> {
+        let Self { calls, successes, .. } = *self;
+        if calls == 0 {
+            return Some(format!("the timer `{name}` has never run"));
+        }
+        let reason = brief(self.last_error.as_ref()?);
+        Some(format!(
+            "{} of {calls} timers of `{name}` have failed ({reason}), and would wait for an operator",
+            calls - successes
+        ))
     }
 }
 
@@ -179,8 +205,8 @@ impl fmt::Display for CheckSummary {
         for (name, Tally { calls, successes, .. }) in &self.methods {
             writeln!(f, "{name:width$}  {successes} of {calls} calls succeeded")?;
         }
-        for (name, runs) in &self.timers {
-            writeln!(f, "{name:width$}  {runs} timers ran")?;
+        for (name, Tally { calls, .. }) in &self.timers {
+            writeln!(f, "{name:width$}  {calls} timers ran")?;
         }
         for name in &self.skipped {
             writeln!(f, "{name:width$}  skipped")?;
@@ -198,13 +224,14 @@ mod tests {
         let good =
             || Tally { calls: 9, successes: 4, last_error: Some(RpcError::unavailable("shut")), ..Tally::default() };
         let internal = || Some((RpcError::internal("oh"), "call m '1'".to_owned()));
-        assert_eq!(good().note("m"), None);
+        assert_eq!([good().note("m"), Tally { calls: 80, ..good() }.note("m")], [None, None]);
         for (tally, words) in [
             (Tally { internal_error: internal(), ..good() }, "failed with internal: oh"),
             (Tally { internal_error: internal(), ..good() }, "fails is: call m '1'"),
             (Tally { unanswered_call: Some("call m '2'".to_owned()), ..good() }, "waits is: call m '2'"),
             (Tally { has_waited_enough: true, ..good() }, "waits long: 4 of 9"),
             (Tally { successes: 0, ..good() }, "(unavailable: shut); `.prepare(..)`"),
+            (Tally { calls: 81, ..good() }, "rarely succeeds, so mistakes in it may stay hidden: 4 of 81"),
             (Tally { items: Some(0), ..good() }, "no stream of `m`"),
         ] {
             assert!(tally.note("m").is_some_and(|note| note.contains(words)), "{words}");

@@ -106,6 +106,8 @@ pub struct Observation {
     pub items: Vec<(&'static str, String)>,
     /// The timers that have begun to run, in the form of the log.
     pub timers: Vec<String>,
+    /// Those that have returned an error, each with that.
+    pub failed_timers: Vec<(String, RpcError)>,
     /// Whether the step has ended within the second copy of its call.
     pub is_in_second_copy: bool,
     /// The hashes of all replies and states that must be the same in each replay.

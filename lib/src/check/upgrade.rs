@@ -9,7 +9,7 @@ use super::shrink::shrink;
 const STATES_MAX: usize = 64;
 const CALLS_AFTER_UPGRADE: usize = 8;
 
-pub(super) async fn check(mut earlier: Search<'_>, calls: usize, mut newer: Search<'_>) -> Result<(), Stop> {
+pub(super) async fn check(mut earlier: Search<'_>, calls: usize, newer: &mut Search<'_>) -> Result<(), Stop> {
     for steps in earlier.reach_states(calls, STATES_MAX).await? {
         let before = hand_over(&mut earlier.runner, &steps, &mut newer.runner).await?;
         let after = newer.go_on_after(&before, CALLS_AFTER_UPGRADE).await?;

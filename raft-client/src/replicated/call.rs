@@ -91,6 +91,12 @@ pub fn write_outcome(method: &str, result: RpcResult<String>) -> String {
     }
 }
 
+/// Whether an outcome is an error.
+pub fn is_error(outcome: &str) -> bool {
+    // A method may be called `method`, so only the number of members is certain.
+    outcome.starts_with(r#"{"method":""#) && LoggedCall::parts(outcome).is_err()
+}
+
 /// The method that has returned an outcome. `None` if the text is not an outcome.
 pub fn method_of_outcome(outcome: &str) -> Option<String> {
     match LoggedCall::parts(outcome) {

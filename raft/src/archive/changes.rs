@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
+use crate::reflect::json::is_same_json;
 use crate::rsm::playback::Outcome;
 use crate::rsm::rerun::Difference;
 
@@ -26,6 +25,10 @@ pub(crate) enum Change {
     TimerGone,
     /// A timer that runs only in the new one.
     TimerNew,
+    /// A task that only the original history has. It has done its work outside, or may have.
+    TaskGone,
+    /// A task that only the new one has. It runs once the restored cluster resumes its method.
+    TaskNew,
 }
 
 impl Change {
@@ -59,6 +62,8 @@ impl Change {
             Self::OtherEffects => "other_effects",
             Self::TimerGone => "timer_gone",
             Self::TimerNew => "timer_new",
+            Self::TaskGone => "task_gone",
+            Self::TaskNew => "task_new",
         }
     }
 }
@@ -68,16 +73,6 @@ fn is_same(one: &Outcome, other: &Outcome) -> bool {
         (Outcome::Ran(one), Outcome::Ran(other)) => is_same_json(one, other),
         _ => one == other,
     }
-}
-
-/// Two copies of a hash map write their keys in different orders.
-pub(super) fn is_same_json(one: &str, other: &str) -> bool {
-    if one == other {
-        return true;
-    }
-    let value = |reply: &str| serde_json::from_str::<Value>(reply).ok();
-    // The lengths tell large numbers apart that a `Value` rounds alike.
-    one.len() == other.len() && value(one).is_some_and(|one| Some(one) == value(other))
 }
 
 /// The sums of a list.

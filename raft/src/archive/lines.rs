@@ -5,28 +5,33 @@
 use serde_json::value::RawValue;
 use traitwire_raft_client::replicated::call::{LoggedCall, read_outcome};
 
-use super::changes::{Change, is_same_json};
-use crate::reflect::json::{on_one_line, quoted};
+use super::changes::Change;
+use crate::reflect::json::{is_same_json, on_one_line, quoted};
+use crate::rsm::effects::StoredTask;
 use crate::rsm::inspect::date;
 use crate::rsm::inspect::entries::EntryDescription;
+use crate::rsm::machine::task_id::StoredKey;
 use crate::rsm::playback::{Outcome, Played};
 use crate::rsm::rerun::Compared;
 use crate::services::raft::{Entry, Index, Payload};
 
-/// A command or a timer.
+/// A command, a timer or a task.
 pub(crate) struct CallLine {
     pub(crate) revision: Index,
     pub(crate) date_ms: Option<u64>,
     pub(crate) caller: Option<String>,
     pub(crate) method: Option<String>,
-    timer_key: Option<String>,
+    /// The stored key of a timer or a task.
+    key: Option<String>,
     arguments: String,
     /// The earlier call with the same request id or idempotency key.
     pub(crate) repeats: Option<Index>,
     /// `None` if it is not known.
     pub(crate) outcome: Option<Outcome>,
-    /// How a rerun changes it, and how it ends there.
-    rerun: Option<(Change, Outcome)>,
+    /// How a rerun changes it.
+    change: Option<Change>,
+    /// How it ends there. No task runs in a rerun.
+    rerun: Option<Outcome>,
 }
 
 pub(crate) fn describe(entry: &Entry) -> Option<EntryDescription> {
@@ -44,10 +49,11 @@ impl CallLine {
             date_ms,
             caller,
             method,
-            timer_key: None,
+            key: None,
             arguments,
             repeats,
             outcome: None,
+            change: None,
             rerun: None,
         })
     }
@@ -56,30 +62,46 @@ impl CallLine {
     pub(crate) fn of_timer(revision: Index, date_ms: Option<u64>, played: &Played) -> Option<Self> {
         let timer = played.timer.as_ref()?;
         let (method, arguments) = LoggedCall::parts(timer.call()).ok()?;
-        // The stored key begins with the name of its service and a space.
-        let key = timer.key().split_once(' ').map_or(timer.key(), |(_, key)| key);
         Some(Self {
             revision,
             date_ms,
             caller: None,
             method: Some(method.to_owned()),
-            timer_key: Some(key.to_owned()),
+            key: Some(timer.key().to_owned()),
             arguments: on_one_line(arguments),
             repeats: None,
             outcome: Some(played.outcome.clone()),
+            change: None,
             rerun: None,
         })
+    }
+
+    /// A task that only one history has. Its revision is that of the call that has started it.
+    pub(crate) fn of_task(task: &StoredTask, change: Change) -> Self {
+        Self {
+            revision: task.number.revision,
+            date_ms: None,
+            caller: None,
+            method: Some(task.method().to_owned()),
+            key: Some(task.id.clone()),
+            arguments: on_one_line(task.arguments()),
+            repeats: None,
+            outcome: None,
+            change: Some(change),
+            rerun: None,
+        }
     }
 
     /// The calls of one entry that go differently in a rerun. A timer that has run only in the original history has the
     /// outcome `skipped` in the new one.
     pub(crate) fn changes(revision: Index, date_ms: Option<u64>, entry: &Entry, ran: Compared) -> Vec<Self> {
-        let Compared { before, after, difference, own_timers, .. } = ran;
+        let Compared { before, after, difference, own_timers, gone_tasks, .. } = ran;
         let only_in_rerun = |played: &Played| {
             let line = Self::of_timer(revision, date_ms, played)?;
-            Some(Self { outcome: None, rerun: Some((Change::TimerNew, played.outcome.clone())), ..line })
+            Some(Self { outcome: None, change: Some(Change::TimerNew), rerun: Some(played.outcome.clone()), ..line })
         };
         let mut lines: Vec<_> = own_timers.iter().filter_map(only_in_rerun).collect();
+        lines.extend(gone_tasks.iter().map(|task| Self::of_task(task, Change::TaskGone)));
         let rerun = match (&before, after) {
             (Some(before), Some(after)) if has_same_call(before, &after) => {
                 Change::of(&before.outcome, &after.outcome, difference).map(|change| (change, after.outcome))
@@ -90,17 +112,22 @@ impl CallLine {
             }
         };
         if let Some(before) = before
-            && rerun.is_some()
+            && let Some((change, rerun)) = rerun
         {
             let command = || Self::of_command(revision, date_ms, describe(entry)?);
             let line = Self::of_timer(revision, date_ms, &before).or_else(command);
-            lines.extend(line.map(|line| Self { outcome: Some(before.outcome), rerun, ..line }));
+            lines.extend(line.map(|line| Self {
+                outcome: Some(before.outcome),
+                change: Some(change),
+                rerun: Some(rerun),
+                ..line
+            }));
         }
         lines
     }
 
     pub(crate) fn change(&self) -> Option<Change> {
-        self.rerun.as_ref().map(|(change, _)| *change)
+        self.change
     }
 
     pub(crate) fn json(&self) -> String {
@@ -111,13 +138,15 @@ impl CallLine {
             format!(r#""caller":{}"#, or_null(self.caller.as_deref())),
             format!(r#""method":{}"#, or_null(self.method.as_deref())),
         ];
-        members.extend(self.timer_key.as_deref().map(|key| format!(r#""timer":{}"#, quoted(key))));
+        if let Some(StoredKey { task, key, .. }) = self.key.as_deref().map(StoredKey::parse) {
+            let kind = if task.is_some() { "task" } else { "timer" };
+            members.push(format!(r#""{kind}":{}"#, quoted(key)));
+        }
         members.push(format!(r#""arguments":{}"#, self.arguments));
         members.extend(self.repeats.map(|first| format!(r#""repeats":{first}"#)));
         members.extend(self.outcome.as_ref().map(outcome_members));
-        if let Some((change, outcome)) = &self.rerun {
-            members.push(format!(r#""change":"{}","rerun":{{{}}}"#, change.name(), outcome_members(outcome)));
-        }
+        members.extend(self.change.map(|change| format!(r#""change":"{}""#, change.name())));
+        members.extend(self.rerun.as_ref().map(|outcome| format!(r#""rerun":{{{}}}"#, outcome_members(outcome))));
         format!("{{{}}}", members.join(","))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::changes::Tally;
+use super::changes::{Change, Tally};
 use super::error::ArchiveError;
 use super::history::History;
 use super::lines::CallLine;
@@ -119,15 +119,23 @@ impl History {
         let mut rerun = Rerun::new(original, new, plan);
         let mut tally = Tally::default();
         let mut steps = self.steps(&route.survey, progress);
+        let mut add = |tally: &mut Tally, line: CallLine| {
+            if let Some(change) = line.change() {
+                tally.add(line.method.as_deref().unwrap_or_default(), change);
+            }
+            report(line)
+        };
         while let Some((step, date_ms)) = steps.next_up_to(route.target().revision).map_err(ArchiveError::from)? {
             let compared = rerun.apply(step, Facts::of(step.entry()).at_ms).map_err(ArchiveError::from)?;
             departures.check(step.index, compared.before.is_some(), date_ms)?;
             tally.left_refused += u64::from(compared.stays_refused);
             for line in CallLine::changes(step.index, date_ms, step.entry(), compared) {
-                if let Some(change) = line.change() {
-                    tally.add(line.method.as_deref().unwrap_or_default(), change);
-                }
-                report(line)?;
+                add(&mut tally, line)?;
+            }
+        }
+        for (tasks, change) in rerun.unequal_tasks().into_iter().zip([Change::TaskGone, Change::TaskNew]) {
+            for task in tasks {
+                add(&mut tally, CallLine::of_task(&task, change))?;
             }
         }
         tally.unequal_timers = rerun.unequal_timers();

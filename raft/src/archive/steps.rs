@@ -69,7 +69,13 @@ impl Survey {
                 self.agreed = self.agreed.max(check);
                 self.passed = self.passed.max(check);
             }
-            Kind::Call | Kind::Raise | Kind::BeginCheck | Kind::InForce | Kind::Pause | Kind::Other => {}
+            Kind::Call
+            | Kind::Raise
+            | Kind::BeginCheck
+            | Kind::InForce
+            | Kind::Pause
+            | Kind::Attempts
+            | Kind::Other => {}
         }
     }
 

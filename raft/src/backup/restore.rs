@@ -14,7 +14,7 @@ use super::reader::Reader;
 use crate::SnapshotReader;
 use crate::core::Op;
 use crate::platform;
-use crate::rsm::{MachineType, RawStateMachine, Use};
+use crate::rsm::{MachineType, Pauses, RawStateMachine, Use};
 use crate::services::raft::{ClusterId, Goal, Member, Membership, NodeId, SnapshotMeta};
 use crate::storage::wal::{Wal, WalConfig};
 use crate::storage::{Disk, Identity, IdentityFile, NodeIdentity, RealDisk, Storage, StorageError, Unfinished, lock};
@@ -42,6 +42,7 @@ pub struct RestoredNode {
 
 /// Restores a backup of a state machine `M` to a directory. Revisions continue far above all that the old cluster can
 /// have reached, as long as the clock of this machine is about right. Rows that `M` cannot decode are kept, and logged.
+/// The tasks of a replicated service are paused in the new cluster, until `rsm.pause` resumes them.
 ///
 /// # Errors
 /// If the backup is not intact, or if the directory is not empty or cannot be written. The directory is unchanged then.
@@ -51,7 +52,14 @@ pub fn restore<M: RawStateMachine>(
     node: &NewNode,
 ) -> Result<RestoredNode, BackupError> {
     let machine_type = MachineType::for_machine::<M>();
-    let Restored { node, warnings } = restore_dyn(directory, backup, node, machine_type, |state| Ok(Box::new(state)))?;
+    let pauses = Pauses::of_restored_tasks(&M::task_types());
+    let Restored { node, warnings } = restore_dyn(directory, backup, node, machine_type, |state| {
+        if pauses.is_empty() {
+            return Ok(Box::new(state));
+        }
+        let (paused_state, _) = pauses.add_to_snapshot(state)?;
+        Ok(Box::new(paused_state))
+    })?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }

@@ -10,10 +10,11 @@ use clap::{Arg, ArgMatches, Command, Subcommand};
 use traitwire::ServiceDescriptor;
 
 use super::extras::{Extras, Started};
+use super::failure::Failure;
 use super::manual::Manual;
 use crate::backup::{BackupError, Recovered};
 use crate::program_name::{self, program_name};
-use crate::rsm::{DynMachine, NodeConfig, OpenError};
+use crate::rsm::{DynMachine, NodeConfig};
 use crate::services::rsm::VersionInfo;
 
 /// The built-in commands that are younger than some applications. Each has a second name, which it takes if the
@@ -55,7 +56,7 @@ pub(super) trait Service {
     fn versions(&self) -> Vec<VersionInfo>;
 
     /// Starts a node, or without a configuration a server that keeps its state in memory.
-    fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, OpenError>;
+    fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, Failure>;
 
     /// A state machine in its initial state.
     fn new_machine(&self) -> Box<dyn DynMachine>;

@@ -45,12 +45,12 @@ pub(super) enum Debug {
     },
     Snapshot(snapshot::Snapshot),
     Recover(Recover),
-    /// Run the timers that have panicked again, and an upgrade method that has.
+    /// Run the timers and tasks that have failed again, and an upgrade method that has panicked.
     ///
-    /// Use it once all nodes run a release that fixes them. The timers also run again when a version rises, and the
-    /// upgrade when a node runs another binary.
+    /// Use it once the cause is removed. A task gets all its attempts again. The timers also run again when a version
+    /// rises, and the upgrade when a node runs another binary.
     ///
-    /// Exit codes: 0 the timers are due again; 1 the cluster has refused, or has not answered; 2 wrong usage.
+    /// Exit codes: 0 they are due again; 1 the cluster has refused, or has not answered; 2 wrong usage.
     RetryTimers(Request),
     /// Set the date that commands see back to the leader's clock.
     ///

@@ -67,7 +67,11 @@ impl Methods {
 
     /// As the subject of a sentence.
     fn subject(&self) -> String {
-        if self.name() == ALL_METHODS { "each command and timer".to_owned() } else { format!("`{}`", self.name()) }
+        if self.name() == ALL_METHODS {
+            "each command, timer and task".to_owned()
+        } else {
+            format!("`{}`", self.name())
+        }
     }
 }
 

@@ -15,7 +15,11 @@ use super::extras::{Extras, Started};
 use super::manual::Manual;
 use super::{Failure, ReadOwnCommand};
 use crate::backup::{self, BackupError, Recovered};
-use crate::replicated::{DynLocalServer, DynReplica, Leading, LocalServer, Machine, Replica, Replicated, Task};
+use crate::replicated::{
+    DynLocalServer, DynReplica, Leading, LeadingWork, LocalServer, Machine, Replica, Replicated, RunsTasksWith, Worker,
+    worker_of,
+};
+use crate::rsm::machine::task::missing_worker;
 use crate::rsm::{DynMachine, MachineType, NodeConfig, OpenError, program_versions};
 use crate::services::rsm::VersionInfo;
 
@@ -67,7 +71,8 @@ struct Additions {
     configure: Vec<Box<dyn FnOnce(NodeConfig) -> NodeConfig>>,
     beside: Vec<Arc<dyn Server>>,
     add_to_server: Vec<Box<dyn FnOnce(HttpServer) -> HttpServer>>,
-    tasks: Vec<Task>,
+    while_leading: Vec<LeadingWork>,
+    make_worker: Option<Box<dyn FnOnce() -> Result<Worker, Failure>>>,
 }
 
 impl<R: Replicated> fmt::Debug for Program<R> {
@@ -153,12 +158,23 @@ impl<R: Replicated> Program<R> {
         self
     }
 
-    /// Adds a task for the leader: see [`Replica::while_leading`].
+    /// Sets what runs the tasks of the service. Only `serve` calls `make`, which can read the
+    /// [settings](Self::setting), so no other command needs the secrets of a provider. If it fails, the node does not
+    /// start.
+    pub fn tasks<W>(mut self, make: impl FnOnce() -> Result<W, Failure> + 'static) -> Self
+    where
+        R: RunsTasksWith<W>,
+    {
+        self.parts.additions.make_worker = Some(Box::new(|| make().map(worker_of::<R, W>)));
+        self
+    }
+
+    /// Adds work for the leader that needs an order: see [`Replica::while_leading`].
     pub fn while_leading<F>(mut self, task: impl Fn(Leading) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = RpcResult<()>> + Send + 'static,
     {
-        self.parts.additions.tasks.push(Box::new(move |leading| Box::pin(task(leading))));
+        self.parts.additions.while_leading.push(Box::new(move |leading| Box::pin(task(leading))));
         self
     }
 
@@ -229,11 +245,20 @@ impl<R: Replicated> Service for Parts<R> {
         program_versions::<Machine<R>>()
     }
 
-    fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, OpenError> {
-        let Self { first, additions } = *self;
-        let open = |config: &NodeConfig| Ok(Replica::<R>::open(config, first())?.as_dyn().clone());
+    fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, Failure> {
+        let Self { first, mut additions } = *self;
+        let worker = additions.make_worker.take().map(|make| make()).transpose()?;
+        if worker.is_none()
+            && let Some(message) = missing_worker(&R::tasks(), "add `.tasks(..)` to the program")
+        {
+            return Err(Failure::new(message));
+        }
+        let open = |config: &NodeConfig| {
+            let machine = Machine::<R>::new(first()).with_worker(worker.clone());
+            Ok(Replica::open_machine(config, machine)?.as_dyn().clone())
+        };
         let local = || LocalServer::<R>::local(first()).as_dyn().clone();
-        additions.start(config, &open, &local)
+        additions.start(config, worker.as_ref(), &open, &local).map_err(Failure::new)
     }
 
     fn new_machine(&self) -> Box<dyn DynMachine> {
@@ -258,10 +283,11 @@ impl Additions {
     fn start(
         self,
         mut config: Option<NodeConfig>,
+        worker: Option<&Worker>,
         open: &dyn Fn(&NodeConfig) -> Result<DynReplica, OpenError>,
         local: &dyn Fn() -> DynLocalServer,
     ) -> Result<Started, OpenError> {
-        let Self { configure, beside, add_to_server, tasks } = self;
+        let Self { configure, beside, add_to_server, while_leading, .. } = self;
         for change in configure {
             config = config.map(change);
         }
@@ -273,14 +299,18 @@ impl Additions {
                 for server in beside {
                     replica.add_beside(server);
                 }
-                for task in tasks {
+                for task in while_leading {
                     replica.while_leading(task);
                 }
                 Started::dyn_node(replica.node(), replica.server())
             }
             (None, None) => {
                 let local = local();
-                for task in tasks {
+                if let Some(worker) = worker {
+                    local.set_worker(worker.clone());
+                    tokio::spawn(local.run_timers());
+                }
+                for task in while_leading {
                     local.while_leading(task);
                 }
                 let mut services = Services::new().mount(local);

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use self::changes::Changes;
 pub(super) use self::owner::keeping_owner;
-use super::application::Service;
+use super::application::{Service, application};
 use super::archive::Until;
 use super::archive::rerun::rerun;
 use super::archive::scratch::Scratch;
@@ -31,6 +31,9 @@ const CONSEQUENCES: &str = "callers may hold replies from after this moment. The
 
 const CONSEQUENCES_OF_RERUN: &str = "callers hold the old replies of the listed calls. A retry of a changed call gets \
     its new reply, and a retry of a skipped one runs";
+
+const TASKS_ARE_PAUSED: &str = "tasks whose outcomes came later run again, with their old keys. Once the old cluster \
+    is stopped and you have compared the state with your providers, resume them:";
 
 /// Other systems restore on each machine, which gives several clusters here.
 const ONE_MACHINE: &str = "restore on one machine only: the other nodes start with empty directories, and are added \
@@ -75,7 +78,7 @@ pub(super) struct Restore {
     /// The file that lists the calls that a rerun has skipped or changed. It must not exist.
     #[arg(long, value_name = "FILE", default_value = "rerun-changes.jsonl")]
     changes: PathBuf,
-    /// Begin with all commands and timers paused, so that you can look first. `method resume --all` ends that.
+    /// Begin with all commands, timers and tasks paused, so that you can look first. `method resume --all` ends that.
     #[arg(long)]
     paused: bool,
     /// Print a JSON object that describes the new cluster.
@@ -117,7 +120,8 @@ impl Restore {
 
     /// What the new cluster has paused, besides the pauses of its moment.
     fn pauses(&self, history: Option<&History>, machine_type: &MachineType) -> Result<Pauses, Failure> {
-        let mut pauses = history.map(History::last_pauses).transpose()?.unwrap_or_default();
+        let mut pauses = Pauses::of_restored_tasks(&(machine_type.task_types)());
+        pauses.extend(history.map(History::last_pauses).transpose()?.unwrap_or_default());
         if self.paused {
             let methods = machine_type.pausable_methods();
             if methods.is_empty() {
@@ -151,6 +155,12 @@ impl Restore {
         note(if self.rerun.rerun && self.until.until.is_none() { CONSEQUENCES_OF_RERUN } else { CONSEQUENCES });
         if let Some(pauses) = pauses.describe() {
             note(format_args!("in the new cluster, {pauses}"));
+        }
+        let tasks = (machine_type.task_types)();
+        if !tasks.is_empty() {
+            let method = format!("{} {}", program_name(), application().name_of("method"));
+            let commands: Vec<_> = tasks.iter().map(|task| format!("`{method} resume {}`", task.method.name)).collect();
+            note(format_args!("{TASKS_ARE_PAUSED} {}", commands.join(", ")));
         }
         note(ONE_MACHINE);
         let RestoredNode { cluster_id, snapshot } = restored.node;

@@ -172,7 +172,7 @@ impl Serve {
         // Other nodes reach this one at this URL. It is known only now, because `--listen` may have port 0.
         config.url = socket.local_addr().ok().and_then(|address| self.own_url(address, tls.as_ref()));
         let node_config = if self.memory { None } else { Some(config.clone()) };
-        let Started { mut server, mut node } = service.start(node_config).map_err(Failure::new)?;
+        let Started { mut server, mut node } = service.start(node_config)?;
         // A node with data adds this check of its callers itself.
         if self.memory && tls.is_some() {
             server = server.outer_layer(RequireCaller::new(&config.cluster));

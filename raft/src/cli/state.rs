@@ -67,18 +67,18 @@ pub(super) enum State {
     /// Exit codes: 0 done; 1 the call failed, or a row cannot be read; 2 wrong usage, such as an unknown table or a key
     /// of the wrong type; 3 a map lacks the key of --from.
     List(List),
-    /// Print timers as lines of JSON: the failed ones, the paused ones, and then the pending ones by their due time.
+    /// Print timers and tasks as lines of JSON.
     ///
-    /// Each line is `{"service","key","due","failed","method","arguments"}`. One that waits for `method resume` also
-    /// has
-    /// `"paused":true`.
+    /// The failed timers come first, then the paused ones, the pending ones by their due time, the failed tasks and the
+    /// pending tasks. Each line is `{"service","key","due","failed","method","arguments"}`. A timer that waits for
+    /// `method resume` also has `"paused":true`, and a task has `"task":{"started","failures","error"}`.
     ///
-    /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 no timer has this key.
+    /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 no timer or task has this key.
     Timers {
-        /// Print only the timer with this key, as given to `cx.timer`.
+        /// Print only those with this key, as given to `cx.timer` or `cx.task`.
         #[arg(id = "timer", value_name = "KEY", allow_negative_numbers = true)]
         key: Option<String>,
-        /// Print only the timers that have panicked.
+        /// Print only those that have failed.
         #[arg(long)]
         failed: bool,
         #[command(flatten)]

@@ -321,7 +321,7 @@ fn describe_version(current: &VersionInfo, survey: &Survey) -> String {
 }
 
 fn timers_line(count: &TimerCount) -> String {
-    format!("\ntimers of {}: {}", count.method, count.describe())
+    format!("\n{} of {}: {}", count.kind(), count.method, count.describe())
 }
 
 /// The number of entries that some node of its cluster has and this one has yet to apply.

@@ -17,6 +17,7 @@ use traitwire::sync::Mutex;
 use super::DynNode;
 use super::backup_notes::{BackupNotes, since_1970};
 use super::others::Others;
+use super::tasks::TaskMetrics;
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
 use crate::rows::read_ahead::ReadCosts;
@@ -61,7 +62,9 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     });
     gauge("proposals_pending", "Commands that wait for their replies", |node| count(node.rsm.waiting() as u64));
     gauge("timers_pending", "Timers that have not run yet", |node| count(node.rsm.effects().timer_count() as u64));
-    gauge("timers_failed", "Timers that have panicked", |node| count(node.rsm.effects().failed_count() as u64));
+    gauge("timers_failed", "Timers that have panicked or returned an error", |node| {
+        count(node.rsm.effects().failed_count() as u64)
+    });
     gauge("timers_overdue_seconds", "How long ago the next timer was due; 0 unless the node leads", |node| {
         node.rsm.overdue_timer().map_or(0.0, |timer| timer.late_by.as_secs_f64())
     });
@@ -92,6 +95,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     let rsm = node.rsm.clone();
     registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
     registry.register_collector(Box::new(Cluster(node.others.clone())));
+    registry.register_collector(Box::new(TaskMetrics(node.rsm.clone())));
     register_backups(node, registry);
     register_sizes(node, registry);
     register_counters(node, registry);

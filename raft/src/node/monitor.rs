@@ -21,6 +21,7 @@ use super::freshness::Freshness;
 use super::metrics::Noted;
 use super::observations::{ContactChange, LeaderChange, LeaderWatch, PeerContact};
 use super::others::Others;
+use super::tasks;
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
 use crate::services::raft::{Index, Membership, NodeId};
@@ -128,6 +129,7 @@ impl Monitor {
         *self.noted.leader_out_of_reach.lock() = status.leader.filter(|leader| is_out_of_reach(*leader));
         self.observe_disk();
         self.observe_time(now);
+        self.rsm.raft().problems().set(self.id, MachineProblem::Tasks, tasks::problem(&self.rsm));
         // A node that has a leader is a member after all, even if a peer has refused it.
         if status.leader.is_some() {
             self.rsm.raft().problems().resolve(ProblemKind::Refused);
@@ -185,7 +187,7 @@ impl Monitor {
         problems.set(self.id, MachineProblem::OverdueTimers, overdue);
         let failed = self.rsm.effects().failed_count();
         let ahead = self.rsm.date_ahead();
-        let text = || format!("timers have panicked ({failed}): release a new version, or run `debug retry-timers`");
+        let text = || format!("timers have failed ({failed}): release a new version, or run `debug retry-timers`");
         // `set` reports a problem with this text, and clears it with `None`.
         problems.set(self.id, MachineProblem::FailedTimers, (failed > 0).then(text));
         let text = || {

@@ -210,6 +210,17 @@ impl Visitor for Writer<'_> {
     }
 }
 
+/// Two copies of a hash map write their keys in different orders.
+#[cfg(feature = "cli")]
+pub(crate) fn is_same_json(one: &str, other: &str) -> bool {
+    if one == other {
+        return true;
+    }
+    let value = |reply: &str| serde_json::from_str::<serde_json::Value>(reply).ok();
+    // The lengths tell large numbers apart that a `Value` rounds alike.
+    one.len() == other.len() && value(one).is_some_and(|one| Some(one) == value(other))
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;

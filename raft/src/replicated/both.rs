@@ -1,11 +1,12 @@
 //! Two services on one log.
 
 use std::io::{self, Read};
+use std::sync::Arc;
 
 use traitwire::codegen::{Unwritten, unknown_method};
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
-use super::Replicated;
+use super::{Replicated, RunsTasksWith, TaskFunction, TaskType};
 use crate::rsm::machine::pieces;
 use crate::rsm::{ApplyContext, Digest, PartType, Snapshot, Tree};
 
@@ -110,6 +111,10 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         A::is_timer(method) || B::is_timer(method)
     }
 
+    fn tasks() -> Vec<TaskType> {
+        [A::tasks(), B::tasks()].concat()
+    }
+
     fn check_timer(method: &str, arguments: &str) -> RpcResult<()> {
         if has_method_or_timer::<A>(method) {
             A::check_timer(method, arguments)
@@ -144,7 +149,13 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
     }
 }
 
-/// Whether a call with this name belongs to the services `R`. [`Replicated::method`] does not know timers.
+impl<A: RunsTasksWith<W>, B: RunsTasksWith<W>, W> RunsTasksWith<W> for (A, B) {
+    fn task_function(worker: &Arc<W>, task: &str) -> Option<TaskFunction> {
+        A::task_function(worker, task).or_else(|| B::task_function(worker, task))
+    }
+}
+
+/// Whether a call with this name belongs to the services `R`. [`Replicated::method`] does not know timers and tasks.
 fn has_method_or_timer<R: Replicated>(name: &str) -> bool {
     R::method(name).is_some() || R::is_timer(name)
 }

@@ -6,6 +6,7 @@
 
 mod copy;
 mod handover;
+mod tasks;
 
 use std::any::{Any, TypeId, type_name};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,6 +21,7 @@ use traitwire_raft_client::replicated::call::member;
 
 use self::copy::{Answer, Saved, StateCopy, pending_timers};
 use self::handover::Handover;
+use self::tasks::TaskEnds;
 use super::methods::Methods;
 use super::{Machine, Replicated};
 use crate::access::caller_name;
@@ -55,6 +57,8 @@ const COPY_GROWTHS_MAX: usize = 10;
 /// - a state that was saved and restored differs from the original, or a row cannot be read;
 /// - an error with `not_executed`, or the second copy of an `idempotent` command, has changed something;
 /// - one of its [invariants](Check::invariant) does not hold.
+///
+/// No task runs. Their outcomes are made from their schemas too, with errors and with used-up attempts.
 ///
 /// ```
 /// # #[traitwire::service(prefix = "counter", replicated)]
@@ -120,6 +124,7 @@ struct Copies<'a> {
     query: Query,
     state: StateAccess,
     invariants: Vec<AnyInvariant>,
+    task_ends: TaskEnds,
     /// The state of an earlier release, if runs begin with its upgrade.
     handover: Option<Box<Handover>>,
     copy_growth: CopyGrowth,
@@ -160,6 +165,7 @@ impl<'a> Copies<'a> {
             query,
             state,
             invariants: Vec::new(),
+            task_ends: TaskEnds::new((methods.tasks)()),
             handover: None,
             copy_growth: CopyGrowth::default(),
             initial: None,
@@ -257,7 +263,7 @@ impl<'a> Copies<'a> {
         let effect = if let Some(path) = changed.first() {
             Some(format!("changed `{path}`"))
         } else if let Some(timer) = changed_timer {
-            Some(format!("set or cancelled the timer `{}`", Excerpt(&timer.key)))
+            Some(format!("{} `{}`", timer.change(), Excerpt(&timer.key)))
         } else {
             answer.events.first().map(|(_, item)| format!("emitted {}", Excerpt(item)))
         };
@@ -289,9 +295,32 @@ impl<'a> Copies<'a> {
         Ok(())
     }
 
+    /// The log time at which the next timer is due, or the next task ends.
+    fn next_due_ms(&self) -> Option<u64> {
+        let timer_ms = *self.original.runner.effects.next_due_ms().borrow();
+        let task_ms = self.task_ends.next(&self.original).map(|(end_ms, _)| end_ms);
+        timer_ms.into_iter().chain(task_ms).min()
+    }
+
+    /// Ends the tasks that end by this time and before the next timer, in both copies. An outcome becomes that timer.
+    fn end_tasks_by(&mut self, end_ms: u64) -> Result<(), Violation> {
+        while let Some((task_ms, task)) = self.task_ends.next(&self.original)
+            && task_ms <= end_ms
+            && self.original.runner.effects.next_due_ms().borrow().is_none_or(|timer_ms| task_ms < timer_ms)
+        {
+            self.time_ms = self.time_ms.max(task_ms);
+            let ended = [self.task_ends.last_attempt(&task).map_err(|reason| Rule::Decodes.broken(reason))?];
+            for copy in [&self.original, &self.restored] {
+                copy.runner.effects.end_attempts(&ended, self.time_ms);
+            }
+        }
+        Ok(())
+    }
+
     /// Lets time pass, and runs each timer at its time.
     fn advance_to(&mut self, end_ms: u64, seen: &mut Observation) -> Result<(), Violation> {
         for _ in 0..TIMERS_PER_STEP_MAX {
+            self.end_tasks_by(end_ms)?;
             let Some(timer) = self.original.runner.effects.take_due(end_ms) else {
                 self.time_ms = end_ms;
                 break;
@@ -300,7 +329,9 @@ impl<'a> Copies<'a> {
             seen.timers.push(timer.call().to_owned());
             // Each copy runs its own timer, whose text may have another order of a set.
             let of_restored = self.restored.runner.effects.take_due(end_ms).unwrap_or_else(|| timer.clone());
-            self.apply(Cause::Timers([&timer, &of_restored]), seen)?;
+            if let Err(error) = self.apply(Cause::Timers([&timer, &of_restored]), seen)?.result {
+                seen.failed_timers.push((timer.call().to_owned(), error));
+            }
         }
         Ok(())
     }
@@ -354,8 +385,7 @@ impl Target for Copies<'_> {
 
     fn choose_wait(&mut self, random: u64) -> Option<Duration> {
         let mut random = fastrand::Rng::with_seed(random);
-        let next_due_ms = *self.original.runner.effects.next_due_ms().borrow();
-        let wait_ms = match next_due_ms {
+        let wait_ms = match self.next_due_ms() {
             Some(due_ms) if random.bool() => due_ms.saturating_sub(self.time_ms).min(*WAITS_MS.last()?),
             _ => random.choice(WAITS_MS)?,
         };

@@ -5,7 +5,7 @@
 //!
 //! Format 2 names the parts of the snapshot, and adds the timers that were pending in it, as commands with a time.
 //! Format 3 says which commands are timers, so that a node's rules for those apply.
-//! Format 4 names the version of `rsm` by whose rules the commands have run.
+//! Format 4 names the version of `rsm` by whose rules the commands have run, and has the outcomes of tasks.
 
 mod running;
 
@@ -19,10 +19,13 @@ use traitwire_raft_client::replicated::call::first_member;
 
 use self::running::{HistoryRunner, record};
 use super::machine::MachineAccess;
-use super::{Machine, Replicated};
+use super::task::worker_of;
+use super::{Machine, Replicated, RunsTasksWith, Worker};
+use crate::rsm::effects::EndedAttempt;
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::rsm::machine::parts::{Layout, SavedParts, Tree};
 use crate::rsm::machine::supported::SupportedVersions;
+use crate::rsm::machine::task::missing_worker;
 use crate::rsm::machine::version::{RsmVersion, Versions};
 use crate::rsm::runner::Rules;
 use crate::rsm::{DynMachine, MACHINERY, MachineType, Parts};
@@ -83,6 +86,8 @@ enum HistoryLine {
         reply_digest: Sums,
         state_digest: Sums,
     },
+    /// A task has ended. The line of its `then` follows, as that of a timer.
+    Attempt(EndedAttempt),
     Snapshot {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         parts: Option<Layout>,
@@ -126,14 +131,41 @@ pub fn assert_history_holds<R: Replicated>(
     first: impl Fn() -> R::State,
     calls: impl AsyncFnOnce(RpcClient),
 ) {
+    if let Some(message) = missing_worker(&R::tasks(), "call `assert_history_holds_with_tasks`, with a mock") {
+        panic!("{message}");
+    }
+    assert_holds::<R>(folder.as_ref(), &first, None, Box::new(|client| Box::pin(calls(client))));
+}
+
+/// Like [`assert_history_holds`], for a service with tasks. `worker` runs each right after the command that has started
+/// it, without the waits between attempts. Let it reach each rule of each `then`, and always answer the same.
+///
+/// The history records the outcomes, so the files of earlier versions need no worker.
+///
+/// # Panics
+/// As [`assert_history_holds`].
+#[track_caller]
+pub fn assert_history_holds_with_tasks<R: RunsTasksWith<W>, W>(
+    folder: impl AsRef<Path>,
+    first: impl Fn() -> R::State,
+    worker: W,
+    calls: impl AsyncFnOnce(RpcClient),
+) {
+    let worker = Some(worker_of::<R, W>(worker));
+    assert_holds::<R>(folder.as_ref(), &first, worker, Box::new(|client| Box::pin(calls(client))));
+}
+
+#[track_caller]
+fn assert_holds<R: Replicated>(folder: &Path, first: &dyn Fn() -> R::State, worker: Option<Worker>, calls: Calls<'_>) {
     let is_recording = std::env::var_os(RECORD).is_some_and(|value| value == "1");
     let mode = if is_recording { Mode::Record } else { Mode::Check };
     let tested = TestedServices {
         initial_state: &|| Box::new(Machine::<R>::new(first())),
         access: MachineAccess::for_services::<R>(),
         supported: MachineType::for_machine::<Machine<R>>().supported_versions(),
+        worker,
     };
-    if let Err(message) = check(folder.as_ref(), &tested, Box::new(|client| Box::pin(calls(client))), mode) {
+    if let Err(message) = check(folder, &tested, calls, mode) {
         panic!("{message}");
     }
 }
@@ -152,6 +184,7 @@ struct TestedServices<'a> {
     initial_state: &'a dyn Fn() -> Box<dyn DynMachine>,
     access: MachineAccess,
     supported: SupportedVersions,
+    worker: Option<Worker>,
 }
 
 /// What a test does with a client of the services.
@@ -291,7 +324,7 @@ fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], tested: &TestedS
 fn commands(lines: &[HistoryLine]) -> impl Iterator<Item = &String> {
     lines.iter().filter_map(|line| match line {
         HistoryLine::Command { call, .. } => Some(call),
-        HistoryLine::Header { .. } | HistoryLine::Snapshot { .. } => None,
+        HistoryLine::Header { .. } | HistoryLine::Attempt(_) | HistoryLine::Snapshot { .. } => None,
     })
 }
 
@@ -299,7 +332,7 @@ fn commands(lines: &[HistoryLine]) -> impl Iterator<Item = &String> {
 fn states(lines: &[HistoryLine]) -> impl Iterator<Item = &Sums> {
     lines.iter().filter_map(|line| match line {
         HistoryLine::Command { state_digest, .. } => Some(state_digest),
-        HistoryLine::Header { .. } | HistoryLine::Snapshot { .. } => None,
+        HistoryLine::Header { .. } | HistoryLine::Attempt(_) | HistoryLine::Snapshot { .. } => None,
     })
 }
 
@@ -421,6 +454,7 @@ fn replay(
     for line in &file.lines {
         match line {
             HistoryLine::Header { .. } => {}
+            HistoryLine::Attempt(ended) => runner.end_attempt(ended),
             HistoryLine::Command { call, caller, timer, later_ms, reply, reply_digest, state_digest } => {
                 runner.later_ms = *later_ms;
                 let cannot_run = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");

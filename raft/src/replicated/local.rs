@@ -2,12 +2,13 @@
 
 mod commands;
 mod seen;
+mod tasks;
 
 use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
@@ -20,13 +21,13 @@ use traitwire_raft_client::client::command_id::CommandId;
 use traitwire_raft_client::replicated::call::LoggedCall;
 
 use self::seen::{COMMAND_IDS_KEPT, SeenCommands};
-use super::Emitted;
-use super::Replicated;
 use super::follow::{Emits, LiveQueries, QueryAnswer, StreamSource, follow};
 use super::methods::Methods;
+use super::task::worker_of;
 use super::undo::{DynState, TypedState, Undo};
+use super::{Emitted, Replicated, RunsTasksWith, Worker};
 use crate::rsm::ApplyContext;
-use crate::rsm::effects::{Effects, Queue};
+use crate::rsm::effects::{Effects, Queue, TaskState};
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::runner::{Rules, RunDigests, Runner, Step};
 use crate::services::replicated::key_rules::KeyRules;
@@ -91,6 +92,20 @@ impl<R: Replicated> LocalServer<R> {
         self
     }
 
+    /// Sets what runs the tasks: in [`LocalServer::run_due_tasks`] for a test, or in [`LocalServer::run_timers`].
+    /// Without it, they stay pending.
+    ///
+    /// # Panics
+    /// If the server has a worker already.
+    #[must_use]
+    pub fn with_tasks<W>(self, worker: W) -> Self
+    where
+        R: RunsTasksWith<W>,
+    {
+        self.inner.set_worker(worker_of::<R, W>(worker));
+        self
+    }
+
     pub(crate) fn as_dyn(&self) -> &DynLocalServer {
         &self.inner
     }
@@ -118,7 +133,8 @@ impl<R: Replicated> LocalServer<R> {
         self.inner.advance(time);
     }
 
-    /// Runs each timer when it is due, even if nobody looks at the state. Spawn it: it ends with the server.
+    /// Runs each timer and each task when it is due, even if nobody looks at the state. Spawn it: it ends with the
+    /// server.
     pub fn run_timers(&self) -> impl Future<Output = ()> + use<R> {
         self.inner.run_timers()
     }
@@ -130,11 +146,38 @@ impl<R: Replicated> LocalServer<R> {
         self.inner.0.effects.timer_count()
     }
 
-    /// The number of timers that have panicked.
+    /// The number of timers and `then` methods that have panicked or returned `Err`.
     pub fn failed_timers(&self) -> usize {
         // Taking the lock runs the timers that are due.
         let _guard = self.inner.0.lock_current();
         self.inner.0.effects.failed_count()
+    }
+
+    /// Makes the attempts that are due by this server's clock, one after the other, and runs the `then` of each
+    /// outcome. That includes the tasks that those start, up to 100,000 attempts. Returns the number of attempts.
+    ///
+    /// After a failed attempt, [`LocalServer::advance`] lets the backoff pass.
+    ///
+    /// # Panics
+    /// If the server has no [worker](LocalServer::with_tasks).
+    pub async fn run_due_tasks(&self) -> usize {
+        let node = &self.inner.0;
+        node.run_due_tasks(node.worker.get().expect("give the server a worker with `with_tasks`")).await
+    }
+
+    /// The number of tasks that have no outcome yet.
+    pub fn pending_tasks(&self) -> usize {
+        self.inner.count_tasks(TaskState::Pending)
+    }
+
+    /// The number of tasks without a `then` that have ended with an error.
+    pub fn failed_tasks(&self) -> usize {
+        self.inner.count_tasks(TaskState::Failed)
+    }
+
+    /// Makes the failed timers and tasks due again, as `debug retry-timers` does in a cluster.
+    pub fn retry_failed(&self) {
+        self.inner.retry_failed();
     }
 }
 
@@ -212,6 +255,7 @@ struct LocalNode {
     began_at: Instant,
     began_date: SystemTime,
     effects: AssertUnwindSafe<Effects>,
+    worker: OnceLock<Worker>,
     live: LiveQueries,
     key_rules: KeyRules,
     /// Callers are recognized by layers alone, since the server belongs to no cluster.
@@ -269,6 +313,7 @@ impl DynLocalServer {
             began_at,
             began_date,
             effects,
+            worker: OnceLock::new(),
             live: LiveQueries::default(),
             key_rules: KeyRules::new(methods.services, methods.received),
             cluster: "".into(),
@@ -288,13 +333,31 @@ impl DynLocalServer {
         self.0.locked.lock().advanced += time;
         // Taking the lock runs the timers that have become due.
         drop(self.0.lock_current());
+        self.0.effects.note_due_tasks();
     }
 
-    fn run_timers(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn set_worker(&self, worker: Worker) {
+        assert!(self.0.worker.set(worker).is_ok(), "the server has a worker already");
+    }
+
+    fn count_tasks(&self, state: TaskState) -> usize {
+        // Taking the lock runs the timers that are due, which may start tasks.
+        let _guard = self.0.lock_current();
+        self.0.effects.read_tasks(|tasks| tasks.iter().filter(|task| task.state == state).count())
+    }
+
+    fn retry_failed(&self) {
+        let locked = self.0.lock_current();
+        self.0.effects.retry_failed(locked.time_ms);
+        self.0.effects.retry_failed_tasks(locked.time_ms);
+    }
+
+    pub(crate) fn run_timers(&self) -> impl Future<Output = ()> + use<> {
         // The future holds the server only while it runs timers, so that it ends with the server.
         let weak_node = Arc::downgrade(&self.0);
         let mut next_due = self.0.effects.next_due_ms();
-        async move {
+        let tasks = self.0.run_tasks();
+        let timers = async move {
             loop {
                 let wait = match weak_node.upgrade() {
                     Some(node) => node.run_due_timers(&mut next_due),
@@ -302,6 +365,12 @@ impl DynLocalServer {
                 };
                 // The wait also ends if another timer becomes the first.
                 let _ = timeout(wait, next_due.changed()).await;
+            }
+        };
+        async move {
+            tokio::select! {
+                () = timers => {}
+                () = tasks => {}
             }
         }
     }
@@ -344,7 +413,7 @@ impl LocalNode {
             let Ok((method, arguments)) = LoggedCall::parts(timer.call()) else { continue };
             let result = self.run(&mut locked, Step::Timer(&timer), method, arguments);
             if result.is_err() {
-                // The timer is kept among the failed ones, as at a node.
+                // As at a node, a timer that has panicked is kept among the failed ones too.
                 self.effects.put_back(&timer, Queue::Failed, time_ms);
             }
         }

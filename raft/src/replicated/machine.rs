@@ -10,9 +10,10 @@ use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
 use traitwire_raft_client::replicated::call::{LoggedCall, first_member, write_outcome};
 
-use super::Replicated;
 use super::counts::CallCounts;
 use super::methods::{Methods, invalid};
+use super::task::worker_of;
+use super::{Replicated, RunsTasksWith, TaskType, Worker};
 use crate::bugs::RsmBug;
 use crate::rows::meter;
 use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, PartType, RawStateMachine, Snapshot, Tree};
@@ -23,6 +24,7 @@ pub struct Machine<R: Replicated> {
     prefetch: fn(&R::State, &mut dyn Iterator<Item = &str>),
     frees_space: fn(&R::State, &str, &str) -> bool,
     counts: Arc<CallCounts>,
+    worker: Option<Worker>,
 }
 
 impl<R: Replicated> Machine<R> {
@@ -33,6 +35,7 @@ impl<R: Replicated> Machine<R> {
             prefetch: |_, _| {},
             frees_space: |_, _, _| false,
             counts: Arc::new(CallCounts::new(&R::services())),
+            worker: None,
         }
     }
 
@@ -78,6 +81,21 @@ impl<R: Replicated> Machine<R> {
     #[must_use]
     pub fn with_frees_space(self, frees_space: fn(&R::State, &str, &str) -> bool) -> Self {
         Self { frees_space, ..self }
+    }
+
+    /// Sets what runs the tasks whenever the node leads. A node does not start without it if the service has tasks.
+    #[must_use]
+    pub fn with_tasks<W>(self, worker: W) -> Self
+    where
+        R: RunsTasksWith<W>,
+    {
+        self.with_worker(Some(worker_of::<R, W>(worker)))
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_worker(self, worker: Option<Worker>) -> Self {
+        Self { worker, ..self }
     }
 
     /// The state.
@@ -149,6 +167,14 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
 
     fn emits_events() -> bool {
         Methods::for_services::<R>().event_stream().is_some()
+    }
+
+    fn task_types() -> Vec<TaskType> {
+        R::tasks()
+    }
+
+    fn worker(&self) -> Option<Worker> {
+        self.worker.clone()
     }
 
     fn check_timer_call(call: &str) -> Result<(), InvalidInput> {

@@ -11,7 +11,7 @@ use traitwire::{Bytes, MethodDescriptor, RpcError, RpcResult, ServiceDescriptor}
 use traitwire_raft_client::client::command_id::CommandId;
 use traitwire_raft_client::replicated::call::LoggedCall;
 
-use super::{Replicated, event_streams_of};
+use super::{Replicated, TaskType, event_streams_of};
 use crate::rsm::InvalidInput;
 
 /// The functions of [`Replicated`] that need no state.
@@ -22,6 +22,7 @@ pub(super) struct Methods {
     #[cfg(feature = "testing")]
     pub(super) returns_alias_of_result: fn(&str) -> bool,
     pub(super) received: fn(&str, &str) -> Option<String>,
+    pub(super) tasks: fn() -> Vec<TaskType>,
     check: fn(&str, &str) -> RpcResult<()>,
     parameter: fn(&str) -> Option<&'static str>,
 }
@@ -36,6 +37,7 @@ impl Methods {
                 #[cfg(feature = "testing")]
                 returns_alias_of_result: R::returns_alias_of_result,
                 received: R::received,
+                tasks: R::tasks,
                 check: R::check,
                 parameter: R::parameter,
             }
@@ -45,6 +47,16 @@ impl Methods {
     /// The method with this name, or the error for its caller.
     pub(super) fn find(&self, name: &str) -> RpcResult<&'static MethodDescriptor> {
         (self.method)(name).ok_or_else(|| self.unknown(name))
+    }
+
+    /// The command or the `then` method with this name. The arguments of both come from outside the state.
+    fn find_with_input(&self, name: &str) -> Result<&'static MethodDescriptor, InvalidInput> {
+        let then = || self.thens().find(|method| method.name == name);
+        (self.method)(name).or_else(then).ok_or_else(|| invalid(self.unknown(name)))
+    }
+
+    fn thens(&self) -> impl Iterator<Item = &'static MethodDescriptor> {
+        (self.tasks)().into_iter().filter_map(|task| task.then)
     }
 
     /// The error for a call of a method that does not exist.
@@ -85,11 +97,12 @@ impl Methods {
     /// Checks that a valid call has no variant which is marked for a later version than its service has.
     pub(super) fn check_version(&self, command: &str, version_of: &dyn Fn(&str) -> u32) -> Result<(), InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
-            let method = self.find(name).map_err(invalid)?;
+            let method = self.find_with_input(name)?;
             for service in (self.services)() {
                 let version = version_of(service.version_name());
-                let has_method = service.methods.iter().any(|own| own.name == method.name);
-                if has_method && version < service.extensions().version() {
+                let extensions = service.extensions();
+                let has_method = service.methods.iter().chain(extensions.timers()).any(|own| own.name == method.name);
+                if has_method && version < extensions.version() {
                     check_version(method, arguments, version).map_err(invalid)?;
                 }
             }
@@ -106,25 +119,27 @@ impl Methods {
             .filter(|method| !method.is_read_only())
     }
 
+    /// What every voter must know before a leader writes it. That includes the tasks, for their outcomes.
     pub(super) fn command_names(&self) -> Vec<&'static str> {
-        self.commands().map(|method| method.name).collect()
+        self.commands().map(|method| method.name).chain((self.tasks)().iter().flat_map(TaskType::names)).collect()
     }
 
-    /// The commands and timers, each with its aliases.
+    /// The commands, timers and tasks, each with its aliases.
     pub(super) fn pausable(&self) -> Vec<(&'static str, &'static [&'static str])> {
         let timers = (self.services)().into_iter().flat_map(|service| service.extensions().timers()).copied();
-        self.commands().chain(timers).map(|method| (method.name, method.aliases)).collect()
+        let tasks = (self.tasks)().into_iter().map(|task| task.method);
+        self.commands().chain(timers).chain(tasks).map(|method| (method.name, method.aliases)).collect()
     }
 
     /// Names the variants that the arguments of commands can have, such as `stock.deliver to:South`.
     pub(super) fn variant_names(&self) -> Vec<String> {
-        self.commands().flat_map(|method| with_method(method, variants(method))).collect()
+        self.commands().chain(self.thens()).flat_map(|method| with_method(method, variants(method))).collect()
     }
 
     /// Names those that a valid call has.
     pub(super) fn variants_in(&self, command: &str) -> Result<Vec<String>, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
-            let method = self.find(name).map_err(invalid)?;
+            let method = self.find_with_input(name)?;
             Ok(with_method(method, variants_in(method, arguments).map_err(invalid)?))
         })
     }

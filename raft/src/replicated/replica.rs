@@ -11,7 +11,7 @@ use super::follow::LiveQueries;
 use super::layered::Layered;
 use super::machine::MachineAccess;
 use super::service::ReplicaService;
-use super::{Machine, Replicated};
+use super::{Machine, Replicated, RunsTasksWith};
 use crate::node::{DynNode, Node};
 use crate::rsm::{NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
@@ -43,9 +43,20 @@ impl<R: Replicated> Replica<R> {
     /// be called within a tokio runtime.
     ///
     /// # Errors
-    /// See [`OpenError`].
+    /// See [`OpenError`]. A service with tasks needs [`Replica::open_with_tasks`].
     pub fn open(config: &NodeConfig, state: R::State) -> Result<Self, OpenError> {
         Self::open_machine(config, Machine::new(state))
+    }
+
+    /// Like [`Replica::open`], for a service with tasks. `worker` runs them whenever this node leads.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open_with_tasks<W>(config: &NodeConfig, state: R::State, worker: W) -> Result<Self, OpenError>
+    where
+        R: RunsTasksWith<W>,
+    {
+        Self::open_machine(config, Machine::new(state).with_tasks(worker))
     }
 
     /// Like [`Replica::open`], for a machine with settings, such as [`Machine::with_prefetch`].

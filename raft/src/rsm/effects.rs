@@ -1,5 +1,5 @@
-//! What commands set in motion: timers and events. A command records them in its context, and they count once it has
-//! returned. So a command that panics has none.
+//! What commands set in motion: timers, tasks and events. A command records them in its context, and they count once it
+//! has returned. So a command that panics has none.
 //!
 //! The leader writes an entry for each timer that is due, and the timer leaves the state in the entry that runs it.
 //! Snapshots hold the timers, and the events too, so that a subscriber can resume on a node that has just restored one.
@@ -8,6 +8,7 @@ mod events;
 mod listing;
 mod log;
 mod saved;
+mod tasks;
 mod timers;
 
 use std::sync::Arc;
@@ -24,14 +25,19 @@ pub(super) use self::events::Events;
 pub(crate) use self::events::item_json;
 pub(super) use self::listing::TimerCursor;
 pub use self::log::{EventLog, events_gone};
+#[cfg(feature = "cli")]
+pub(super) use self::saved::SavedCall;
 pub(super) use self::saved::{EffectsHeader, RecordReader, SavedEvents};
+pub(crate) use self::tasks::{EndedAttempt, StoredTask, TaskNumber, TaskState, Tasks};
 pub use self::timers::TIMERS_MAX;
 pub(super) use self::timers::Timers;
 use self::timers::UnrunnableTimers;
 pub(crate) use self::timers::{OverdueTimer, Queue, Timer};
 use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
+use super::machine::task_id::TakenIds;
 use super::machine::timer_turn::TimerTurn;
+use crate::bugs::tasks::TaskBug;
 use crate::services::raft::Index;
 use crate::services::rsm::TimerCount;
 
@@ -43,14 +49,17 @@ pub(crate) struct Effects(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     timers: Mutex<Timers>,
-    // The next five fields are copies of what `timers` says, for readers that avoid its lock. `Effects::change_timers`
+    // The next six fields are copies of what `timers` says, for readers that avoid its lock. `Effects::change_timers`
     // keeps them up to date.
     timer_len: AtomicUsize,
     timer_bytes: AtomicU64,
     has_dates: AtomicBool,
+    may_have_taken_ids: AtomicBool,
     /// [`Effects::first_time_ms`] with its bits inverted, so that the default of 0 stands for `u64::MAX`: no timer.
     inverted_first_time_ms: AtomicU64,
     next_due_ms: watch::Sender<Option<u64>>,
+    /// Wakes the dispatcher when a task may have become due.
+    due_tasks: watch::Sender<()>,
     events: Mutex<Events>,
     /// Wakes the subscribers when `events` changes.
     emitted: watch::Sender<()>,
@@ -59,8 +68,8 @@ struct Shared {
 }
 
 impl Effects {
-    /// Takes the effects that a command has recorded in `cx`, and carries them out: sets and cancels its timers, adds
-    /// its events, and wakes the subscribers. Returns whether there were any.
+    /// Takes the effects that a command has recorded in `cx`, and carries them out: sets and cancels its timers, starts
+    /// its tasks, adds its events, and wakes the subscribers. Returns whether there were any.
     pub(super) fn carry_out(&self, cx: &ApplyContext) -> bool {
         let effects = cx.take_effects();
         if effects.is_empty() {
@@ -74,6 +83,10 @@ impl Effects {
                     Effect::Set { key, due_ms, call } => timers.set(&key, Queue::Time, due_ms, &call),
                     Effect::SetDate { key, date_ms, call } => timers.set(&key, Queue::Date, date_ms, &call),
                     Effect::Cancel { key } => drop(timers.cancel(&key)),
+                    Effect::Start { id, call } => {
+                        timers.tasks.start(id, call, cx.revision(), cx.time_ms());
+                        self.note_due_tasks();
+                    }
                     Effect::Emit { stream, json } => match emitted.iter_mut().find(|(name, _)| *name == stream) {
                         Some((_, events)) => events.push(json),
                         None => emitted.push((stream, vec![json])),
@@ -95,8 +108,9 @@ impl Effects {
     fn change_timers<T>(&self, change: impl FnOnce(&mut Timers) -> T) -> T {
         let mut timers = self.0.timers.lock();
         let result = change(&mut timers);
-        self.0.timer_len.store(timers.len(), Ordering::Relaxed);
-        self.0.timer_bytes.store(timers.bytes(), Ordering::Relaxed);
+        self.0.timer_len.store(timers.len() + timers.tasks.len(), Ordering::Relaxed);
+        self.0.timer_bytes.store(timers.bytes() + timers.tasks.bytes(), Ordering::Relaxed);
+        self.0.may_have_taken_ids.store(timers.may_have_taken_ids(), Ordering::Relaxed);
         self.0.has_dates.store(timers.queue(Queue::Date).len() > 0, Ordering::Relaxed);
         let first_time_ms = timers.queue(Queue::Time).next().map_or(u64::MAX, |timer| timer.due_ms);
         // The bits are inverted, so that the field's default of 0 stands for `u64::MAX`: no timer.
@@ -142,8 +156,8 @@ impl Effects {
         self.change_timers(|timers| timers.set(timer.key(), queue, due_ms, timer.call()));
     }
 
-    /// Gives the timers that have panicked another try, by making them due at this log time.
-    pub(super) fn retry_failed(&self, now_ms: u64) {
+    /// Gives the timers that have failed another try, by making them due at this log time.
+    pub(crate) fn retry_failed(&self, now_ms: u64) {
         self.change_timers(|timers| {
             let failed: Vec<_> = timers.queue(Queue::Failed).cloned().collect();
             for timer in failed {
@@ -176,12 +190,17 @@ impl Effects {
         self.0.has_dates.load(Ordering::Relaxed)
     }
 
-    /// Checks that this binary can run all timers. `check` tests the call of one, and the error is for an operator.
+    /// Checks that this binary can run all timers and tasks. `check` tests the call of one, and the error is for an
+    /// operator.
     pub(super) fn check_timers(&self, check: fn(&str) -> Result<(), InvalidInput>) -> Result<(), String> {
         // This counts the calls that `check` refuses, and `finish` fails if there were any.
         let mut unrunnable = UnrunnableTimers::new(check);
-        for timer in self.0.timers.lock().iter() {
-            unrunnable.check(timer.call());
+        let timers = self.0.timers.lock();
+        for timer in timers.iter() {
+            unrunnable.check(timer.key(), timer.call());
+        }
+        for task in timers.tasks.iter() {
+            unrunnable.check(&task.id, &task.call);
         }
         unrunnable.finish()
     }
@@ -207,7 +226,7 @@ impl Effects {
         self.0.timers.lock().iter().cloned().collect()
     }
 
-    /// The number of timers that have panicked.
+    /// The number of timers that have failed.
     pub(crate) fn failed_count(&self) -> usize {
         self.0.timers.lock().queue(Queue::Failed).len()
     }
@@ -228,7 +247,7 @@ impl Effects {
         timers.len() - timers.queue(Queue::Failed).len()
     }
 
-    /// About how much memory the timers take.
+    /// About how much memory the timers and the tasks take.
     pub(super) fn timer_bytes(&self) -> u64 {
         self.0.timer_bytes.load(Ordering::Relaxed)
     }
@@ -243,7 +262,7 @@ impl Effects {
         self.0.events.lock().streams.values().map(|stream| stream.bytes() as u64).sum()
     }
 
-    /// Whether there are [`TIMERS_MAX`] timers, including failed ones.
+    /// Whether there are [`TIMERS_MAX`] timers and tasks, including failed ones.
     pub(crate) fn is_full(&self) -> bool {
         self.0.timer_len.load(Ordering::Relaxed) >= TIMERS_MAX
     }
@@ -274,6 +293,67 @@ impl Effects {
     /// Watches how often the state has changed in this process.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
+    }
+}
+
+/// Tasks.
+impl Effects {
+    /// What a command needs to know of the tasks. `None` if no id is taken, as in every service without tasks.
+    pub(super) fn taken_ids(&self) -> Option<TakenIds> {
+        if !self.0.may_have_taken_ids.load(Ordering::Relaxed) {
+            return None;
+        }
+        let effects = self.clone();
+        Some(TakenIds::new(move |id| effects.0.timers.lock().is_taken(id)))
+    }
+
+    /// Carries out what has become of tasks at this log time. An outcome becomes a timer with the key of its task, so
+    /// pauses, panics and reruns need no rule of their own for `then`.
+    pub(crate) fn end_attempts(&self, attempts: &[EndedAttempt], now_ms: u64) {
+        self.change_timers(|timers| {
+            for ended in attempts {
+                // Only a test of the simulator switches on this bug.
+                let is_left = TaskBug::OutcomeLeavesTask.is_seeded() && ended.attempt == 1;
+                let left = if is_left { timers.tasks.awaiting(ended).cloned() } else { None };
+                let Some((key, call)) = timers.tasks.end_attempt(ended, now_ms) else { continue };
+                timers.set(&key, Queue::Time, now_ms, &call);
+                if let Some(task) = left {
+                    timers.tasks.insert(StoredTask { failures: 1, ..StoredTask::clone(&task) });
+                }
+            }
+        });
+    }
+
+    /// Gives the failed tasks all their attempts again, from this log time on.
+    pub(crate) fn retry_failed_tasks(&self, now_ms: u64) {
+        self.change_timers(|timers| timers.tasks.retry_failed(now_ms));
+        self.note_due_tasks();
+    }
+
+    /// Adds a task of another state.
+    #[cfg(feature = "testing")]
+    pub(crate) fn put_task(&self, task: &StoredTask) {
+        self.change_timers(|timers| timers.tasks.insert(task.clone()));
+    }
+
+    /// Calls `read` on the tasks, under their lock.
+    pub(crate) fn read_tasks<T>(&self, read: impl FnOnce(&Tasks) -> T) -> T {
+        read(&self.0.timers.lock().tasks)
+    }
+
+    /// About how much memory the timers of one method take.
+    pub(super) fn timer_bytes_of(&self, method: &str) -> u64 {
+        self.0.timers.lock().bytes_of(method)
+    }
+
+    /// Changes when a task may have become due other than by the passing of real time.
+    pub(super) fn due_tasks(&self) -> watch::Receiver<()> {
+        self.0.due_tasks.subscribe()
+    }
+
+    pub(crate) fn note_due_tasks(&self) {
+        // This fails at once where no dispatcher runs, as on a follower.
+        let _ = self.0.due_tasks.send(());
     }
 }
 

@@ -56,6 +56,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
     }
 
     /// Runs `machine`, which is in its initial state, on the entries of `apply_stream`.
+    ///
+    /// # Panics
+    /// If `machine` has tasks and no [worker](crate::replicated::Machine::with_tasks).
     pub fn start(raft: Arc<RaftHandle>, apply_stream: ApplyStream, machine: M, config: RsmConfig) -> Arc<Self> {
         Self::new(DynRsm::start(raft, apply_stream, Box::new(machine), config))
     }

@@ -191,7 +191,9 @@ fn read_tables(state: &AppliedState) -> RpcResult<StateTablesReply> {
 }
 
 fn read_timers(state: &AppliedState, args: &StateTimersArgs) -> RpcResult<StateTimersReply> {
-    let (timers, next) = with_limits(|| timers::read_timers(&state.handles.effects, state.supported.services(), args))?;
+    let tasks = (state.machine.machine_type().task_types)();
+    let services = state.supported.services();
+    let (timers, next) = with_limits(|| timers::read_timers(&state.handles.effects, services, &tasks, args))?;
     Ok(StateTimersReply { revision: state.position.index, now: system_ms().and_then(date), timers, next })
 }
 

@@ -6,6 +6,7 @@
 //! | `checks` | compares the nodes, and decides about commands that have panicked |
 //! | `release` | names the binaries in force |
 //! | `timers` | lets due timers run |
+//! | `tasks` | runs the tasks, and writes their outcomes |
 //! | `expiry` | frees stored replies and idempotency keys |
 //! | `limits` | says how much memory those and the timers may take |
 //! | `handover` | finds a node that should lead instead |
@@ -16,6 +17,7 @@ pub(super) mod handover;
 mod limits;
 mod poll;
 mod release;
+mod tasks;
 mod timers;
 mod versions;
 
@@ -27,6 +29,8 @@ use tokio::time::{sleep, timeout_at};
 
 use self::poll::ReportPoll;
 use super::log::decision::Decision;
+use super::machine::task::Worker;
+use super::state::dyn_machine::MachineType;
 use super::state::lock::StateLock;
 use super::state::{AppliedState, StateHandles};
 use super::status::ApplyStatus;
@@ -51,6 +55,8 @@ pub(super) struct LeaderTasks {
     handles: StateHandles,
     status: Arc<ApplyStatus>,
     reporter: Arc<Reporter>,
+    machine_type: &'static MachineType,
+    pub(super) worker: Option<Worker>,
     /// The last term in which this leader has applied the earlier terms and begun the overdue timers, or has stopped
     /// leading. Commands wait for it.
     ready_term: Watermark,
@@ -64,13 +70,17 @@ impl LeaderTasks {
         state: Arc<StateLock<AppliedState>>,
         handles: StateHandles,
         reporter: Arc<Reporter>,
+        worker: Option<Worker>,
     ) -> Self {
+        let machine_type = state.lock().machine.machine_type();
         Self {
             raft,
             state,
             handles,
             status: reporter.status.clone(),
             reporter,
+            machine_type,
+            worker,
             ready_term: Watermark::default(),
             beginning: tokio::sync::Mutex::default(),
         }
@@ -109,7 +119,7 @@ impl LeaderTasks {
 
     /// Reads the log to its end, and then runs the leader's tasks for this term. Never returns: `run` drops it when the
     /// term ends.
-    async fn lead(&self, term: Term) {
+    async fn lead(self: &Arc<Self>, term: Term) {
         // A decision may rely on all that is before it, so the leader first reads the whole log. `begin_cluster` gives
         // a new cluster its versions. `seen.reach` waits until the applier has read an index, and is false if it never
         // will.
@@ -121,6 +131,7 @@ impl LeaderTasks {
             self.raise_versions(term),
             self.name_binaries_in_force(term),
             self.run_timers(term),
+            self.run_tasks(term),
             self.expire_replies(term),
             self.free_keys(term),
             self.update_limits(term)

@@ -11,6 +11,8 @@ pub(crate) mod savepoint;
 pub(crate) mod snapshot;
 pub(super) mod state_machine;
 pub(crate) mod supported;
+pub(crate) mod task;
+pub(crate) mod task_id;
 pub(super) mod timer_turn;
 pub(crate) mod version;
 #[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "only tables write rows"))]

@@ -51,6 +51,15 @@ impl NodeConfig {
     }
 }
 
+/// Why a node cannot run this state machine, if it has tasks and no worker. As a leader, it would let them pile up.
+pub(super) fn lack_of_worker(machine: &dyn DynMachine) -> Option<String> {
+    if machine.worker().is_some() {
+        return None;
+    }
+    let remedy = "open the node with `open_with_tasks`, or call `Machine::with_tasks`";
+    super::machine::task::missing_worker(&(machine.machine_type().task_types)(), remedy)
+}
+
 impl DynRsm {
     /// Opens the data directory, checks that this binary can continue from it, and starts Raft, the state machine and
     /// their background tasks. `machine` must be in its initial state.
@@ -60,6 +69,10 @@ impl DynRsm {
     pub(crate) fn open(config: &NodeConfig, machine: Box<dyn DynMachine>) -> Result<Arc<Self>, OpenError> {
         config.check()?;
         let io_error = |error| OpenError::Io { path: config.data.clone(), error };
+        if let Some(message) = lack_of_worker(&*machine) {
+            // `OpenError` is released, and cannot get a variant for this.
+            return Err(io_error(std::io::Error::new(std::io::ErrorKind::InvalidInput, message)));
+        }
         let disk = platform::node_disk(&config.data).map_err(io_error)?;
         // Through these, the scrub and the space monitor talk to the log.
         let signals = Arc::new(Signals::default());

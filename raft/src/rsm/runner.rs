@@ -6,7 +6,9 @@
 use std::convert::Infallible;
 use std::panic::resume_unwind;
 
-use super::effects::{Effects, Timer};
+use traitwire_raft_client::replicated::call::is_error;
+
+use super::effects::{Effects, Queue, Timer};
 use super::machine::context::ApplyContext;
 use super::machine::digest::Digest;
 use super::machine::version::RsmVersion;
@@ -74,11 +76,18 @@ pub(crate) struct RunDigests {
 pub(crate) trait Reply {
     /// What enters the digest, unless generated code has added the reply with its type.
     fn json(&self) -> &str;
+
+    /// Whether a method of a replicated service has returned `Err`.
+    fn is_error(&self) -> bool;
 }
 
 impl Reply for String {
     fn json(&self) -> &str {
         self
+    }
+
+    fn is_error(&self) -> bool {
+        is_error(self)
     }
 }
 
@@ -86,11 +95,19 @@ impl Reply for () {
     fn json(&self) -> &str {
         "null"
     }
+
+    fn is_error(&self) -> bool {
+        false
+    }
 }
 
 impl Reply for traitwire::RpcResult<String> {
     fn json(&self) -> &str {
         self.as_deref().unwrap_or_else(|error| error.code().as_str())
+    }
+
+    fn is_error(&self) -> bool {
+        self.is_err()
     }
 }
 
@@ -126,7 +143,7 @@ impl Runner {
     }
 
     /// Calls `method` with the context `cx`, which has the revision, the log time and the caller. Adds what it does to
-    /// `digests`, and carries out its timers and events once it has returned.
+    /// `digests`, and carries out its effects once it has returned. A timer that returns `Err` is kept as failed.
     pub(crate) fn run<T: Reply, E>(
         &mut self,
         rules: Rules,
@@ -148,6 +165,11 @@ impl Runner {
         }
         self.copied_bytes = meter.copied_bytes.or(self.copied_bytes);
         self.had_effects = matches!(result, Ok(Ok(_))) && self.effects.carry_out(cx);
+        if let Step::Timer(timer) = step
+            && matches!(&result, Ok(Ok(reply)) if reply.is_error())
+        {
+            self.effects.put_back(timer, Queue::Failed, cx.time_ms());
+        }
         Ran { result, meter }
     }
 
@@ -168,6 +190,9 @@ impl Runner {
         cx.set_refuses_unreadable_timers(rsm.refuses_unreadable_writes());
         cx.set_keeps_none_in_timers(rsm.keeps_none_in_timers());
         cx.set_undoes_err_replies(rsm.undoes_err_replies());
+        if let Some(ids) = self.effects.taken_ids() {
+            cx.set_taken_ids(ids);
+        }
         if let Step::Timer(timer) = step {
             cx.set_running_timer(timer.key());
             if rsm.queues_backdated_timers_last() {

@@ -20,7 +20,6 @@ pub(crate) mod playback;
 #[cfg(feature = "cli")]
 pub(crate) mod rerun;
 pub(super) mod run;
-#[cfg(feature = "cli")]
 mod saved_pauses;
 pub(super) mod sessions;
 pub(super) mod snapshot;

@@ -29,7 +29,7 @@ pub trait StateReader: Send + Sync {
     #[rpc(read_only, timeout = "30s")]
     async fn rows(&self, args: StateRowsArgs) -> RpcResult<StateRowsReply>;
 
-    /// Reads a page of timers: the failed ones, and then the pending ones by their due time.
+    /// Reads a page of timers: the failed ones, and then the pending ones by their due time. The tasks follow them.
     #[rpc(read_only, timeout = "30s")]
     async fn timers(&self, args: StateTimersArgs) -> RpcResult<StateTimersReply>;
 
@@ -192,10 +192,10 @@ pub struct StateRowsReply {
 #[schemars(example = serde_json::json!({ "limit": 50 }))]
 #[non_exhaustive]
 pub struct StateTimersArgs {
-    /// Only the timers with this key, as given to `cx.timer`. Each service has at most one.
+    /// Only the timers and tasks with this key, as given to `cx.timer` or `cx.task`.
     #[serde(default)]
     pub key: Option<String>,
-    /// Only the timers that have panicked.
+    /// Only those that have failed.
     #[serde(default)]
     pub failed: bool,
     /// The `next` of the previous page.
@@ -227,11 +227,11 @@ pub struct StateTimersReply {
 pub struct StateTimer {
     /// The service that has set it.
     pub service: String,
-    /// Its key, as given to `cx.timer`.
+    /// Its key, as given to `cx.timer` or `cx.task`.
     pub key: String,
     /// When it is due, or when it has failed. Null after the year 9999.
     pub due: Option<String>,
-    /// Whether it has panicked, and waits for another version or for an operator.
+    /// Whether it has failed, and waits for another version or for an operator.
     pub failed: bool,
     /// The method that it calls.
     pub method: String,
@@ -240,6 +240,21 @@ pub struct StateTimer {
     /// Whether it became due while its method was paused, and waits for that to end. Left out if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// Left out for a timer, and for the `then` of a task, which is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<StateTask>,
+}
+
+/// How far a task has come.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct StateTask {
+    /// The revision that has started it.
+    pub started: Index,
+    /// How many of its attempts have failed.
+    pub failures: u32,
+    /// Why the last one has failed.
+    pub error: Option<String>,
 }
 
 /// Which events to read.

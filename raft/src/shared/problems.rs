@@ -90,8 +90,10 @@ pub(crate) enum MachineProblem {
     Stalled,
     /// The quota or the disk leaves room only for commands that free space.
     Space,
-    /// Timers have panicked.
+    /// Timers have panicked, or have returned an error.
     FailedTimers,
+    /// Tasks have failed, keep failing or pile up.
+    Tasks,
     /// The leader does not keep up with the timers.
     OverdueTimers,
     /// The date stands still, because a clock was ahead.
@@ -104,7 +106,33 @@ pub(crate) enum MachineProblem {
 enum Kind {
     Node(ProblemKind),
     Machine(MachineProblem),
+    /// The `while_leading` task with this number keeps failing.
+    Leading(u64),
     Application(&'static str),
+}
+
+/// The problem of one `while_leading` task. It ends when this is dropped.
+pub(crate) struct LeadingProblem<'a> {
+    problems: &'a Problems,
+    id: NodeId,
+    kind: Kind,
+}
+
+impl<'a> LeadingProblem<'a> {
+    pub(crate) fn new(problems: &'a Problems, id: NodeId) -> Self {
+        let number = problems.leading_count.fetch_add(1, Ordering::Relaxed);
+        Self { problems, id, kind: Kind::Leading(number) }
+    }
+
+    pub(crate) fn set(&self, text: Option<String>) {
+        self.problems.add_or_remove(self.id, self.kind, text);
+    }
+}
+
+impl Drop for LeadingProblem<'_> {
+    fn drop(&mut self) {
+        self.set(None);
+    }
 }
 
 /// The current problems of a node. Each is logged when it begins, and when its text changes.
@@ -115,6 +143,8 @@ pub struct Problems {
     has_repair_task: AtomicBool,
     damage_found: Notify,
     damage_count: AtomicU64,
+    /// Gives each [`LeadingProblem`] its number.
+    leading_count: AtomicU64,
 }
 
 #[derive(Debug)]

@@ -30,7 +30,7 @@ pub(crate) struct RecordedExtensions {
     pub(crate) codes: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) state: Option<State>,
-    /// The arguments of the timers, by wire names and aliases. Snapshots hold them, as they do the state.
+    /// The arguments of the timers and tasks, by wire names and aliases. Snapshots hold them, as they do the state.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) timers: BTreeMap<String, State>,
 }
@@ -125,11 +125,12 @@ impl Catalogue {
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {
         let extensions = service.extensions();
         let has_first_rules = extensions.version() == 1 && extensions.atomic_since().is_none();
-        if has_first_rules && extensions.state().is_none() && extensions.timers().is_empty() {
+        let stored_calls = [extensions.timers(), extensions.tasks()].concat();
+        if has_first_rules && extensions.state().is_none() && stored_calls.is_empty() {
             return None;
         }
         let mut timers = BTreeMap::new();
-        for timer in extensions.timers() {
+        for timer in stored_calls {
             for name in timer.aliases.iter().chain([&timer.name]) {
                 timers.insert((*name).to_owned(), State::new(timer.arguments));
             }

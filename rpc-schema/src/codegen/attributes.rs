@@ -7,6 +7,7 @@ mod grpc;
 mod method;
 mod parameter;
 mod service;
+mod task;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ pub(super) use error::ErrorAttributes;
 pub(super) use method::{MethodAttributes, conditional, has_option, is_rpc, reject_conditional, upgrade_options};
 pub(super) use parameter::ParameterAttributes;
 pub(super) use service::ServiceAttributes;
+pub(super) use task::TASK_OPTIONS;
 pub(super) use versions::VersionAttributes;
 
 /// The options of `#[service(..)]`.
@@ -75,6 +77,11 @@ const METHOD_OPTIONS: &[&str] = &[
     "grpc",
     "tool",
     "err_is_reply",
+    "task",
+    "then",
+    "attempts",
+    "backoff",
+    "concurrency",
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.
@@ -117,6 +124,10 @@ fn usage(option: &str) -> &'static str {
         "java_package" => "`java_package = \"com.example.shop.v1\"`",
         "csharp_namespace" => "`csharp_namespace = \"Example.Shop.V1\"`",
         "tool" => "`tool` or `tool = \"opt-in\"`",
+        "then" => "`then = charged`, with the name of a method of the trait",
+        "attempts" => "`attempts = 8`",
+        "backoff" => "`backoff = \"1s\"`",
+        "concurrency" => "`concurrency = 16`",
         "field" => "`field = 7`",
         _ => "without a value",
     }

@@ -14,6 +14,7 @@ mod result_alias;
 mod server;
 mod stub;
 mod supertraits;
+mod tasks;
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};

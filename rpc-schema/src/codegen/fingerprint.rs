@@ -51,6 +51,9 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     for timer in &extensions.timers {
         fact("timer", timer);
     }
+    for task in &extensions.tasks {
+        fact("task", &task.ident);
+    }
     if let Some(name) = &extensions.grpc.name {
         fact("grpc", &name.value());
     }

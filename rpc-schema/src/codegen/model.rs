@@ -62,13 +62,18 @@ pub(crate) struct Extensions {
     pub(crate) keep_keys_seconds: Option<u64>,
     /// The Cargo feature without which only the client is generated.
     pub(crate) node_feature: Option<LitStr>,
-    /// The name of the typed context, `KvContext`. Only a service with events or timers has one, so that other crates
-    /// can go on using the name.
+    /// The name of the typed context, `KvContext`. Only a service with events, timers or tasks has one, so that
+    /// other crates can go on using the name.
     pub(crate) context: Option<Ident>,
     /// Whether any method has the option `timer`, even one with an error.
     pub(crate) has_timers: bool,
-    /// The wire names of the methods that only timers call.
+    /// The wire names of the methods that only timers call. The `then` of a task is one of them.
     pub(crate) timers: Vec<String>,
+    /// Whether any method has the option `task`, even one with an error.
+    pub(crate) has_tasks: bool,
+    pub(crate) tasks: Vec<Task>,
+    /// The tasks whose signatures have errors, each with a `&self` before its parameters.
+    pub(crate) broken_tasks: Vec<TraitItemFn>,
     /// The method that runs when the version rises.
     pub(crate) upgrade: Option<Upgrade>,
     /// The wire names of the commands that stay allowed when space is short.
@@ -84,6 +89,23 @@ pub(crate) struct Extensions {
     pub(crate) derives: Vec<Path>,
     /// The options and the signature of each method as they are written, by its [`Method::index`].
     pub(crate) written: Vec<(usize, TraitItemFn)>,
+}
+
+/// A method with `#[rpc(task)]`. It is among the methods of the service, as if it took `&self`.
+#[derive(Debug)]
+pub(crate) struct Task {
+    pub(crate) ident: Ident,
+    pub(crate) options: TaskOptions,
+}
+
+/// The options of a task. The runtime has the defaults.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TaskOptions {
+    /// The method that gets the outcome.
+    pub(crate) then: Option<Ident>,
+    pub(crate) attempts: Option<u32>,
+    pub(crate) backoff_ms: Option<u64>,
+    pub(crate) concurrency: Option<u32>,
 }
 
 /// The options for gRPC.
@@ -124,7 +146,8 @@ impl Extensions {
     pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {
         let has_protocols =
             self.grpc.name.is_some() || service.methods.iter().any(|method| method.input_item().is_some());
-        let has_state = self.state.is_some() || !self.timers.is_empty() || self.keep_keys_seconds.is_some();
+        let has_state =
+            self.state.is_some() || !self.timers.is_empty() || self.has_tasks || self.keep_keys_seconds.is_some();
         let has_rules = self.version > 1 || self.atomic_since.is_some();
         has_rules || has_state || has_protocols || !self.tools.is_empty()
     }
@@ -138,6 +161,19 @@ impl Extensions {
 
     pub(crate) fn is_timer(&self, method: &Method) -> bool {
         self.timers.contains(&method.wire_name.text)
+    }
+
+    pub(crate) fn task(&self, method: &Method) -> Option<&Task> {
+        self.tasks.iter().find(|task| task.ident == *method.ident())
+    }
+
+    pub(crate) fn is_then(&self, method: &Method) -> bool {
+        self.tasks.iter().any(|task| task.options.then.as_ref() == Some(method.ident()))
+    }
+
+    /// Whether the method is a timer, a task or its `then`. No client can call those.
+    pub(crate) fn is_run_by_node(&self, method: &Method) -> bool {
+        self.is_timer(method) || self.task(method).is_some()
     }
 }
 

@@ -6,6 +6,7 @@ mod followed;
 mod method;
 mod output;
 mod parameters;
+mod task;
 mod types;
 mod upgrade;
 
@@ -131,10 +132,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     extensions.argument_checks = attributes.argument_checks;
     extensions.grpc = attributes.grpc;
     extensions.derives = attributes.derives;
-    let is_timer = |member: &TraitItem| matches!(member, TraitItem::Fn(method) if has_option(&method.attrs, "timer"));
-    extensions.has_timers = style == Style::Replicated && item.items.iter().any(is_timer);
-    // The name of the typed context, such as `JobsContext`, through which commands emit events and set timers.
-    let context = (extensions.has_timers || extensions.events.is_some()).then(|| names::context(&item.ident));
+    let context = note_effects(&item, style, &mut extensions);
     let owner = Owner { name: &item.ident, prefix: &attributes.prefix, style, context: context.as_ref() };
     // This also runs for a trait of an invalid shape: it removes the `#[rpc]` attributes, which the compiler would
     // report as unknown.
@@ -147,8 +145,9 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if let Some(case) = attributes.rename_all {
         methods.iter_mut().for_each(|method| case.rename_parameters(method, diagnostics));
     }
+    task::link_thens(&item.ident, &mut methods, &broken, &mut extensions, diagnostics);
     let first_free_index = item.items.len();
-    // Reports a service that has only timers or an upgrade method.
+    // Reports a service that has only timers, tasks or an upgrade method.
     check_callable(&item, &extensions, upgrade.found.is_some(), diagnostics);
     if extensions.grpc.name.is_none() {
         for (_, name) in &extensions.grpc.method_names {
@@ -181,6 +180,19 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     Parsed::Service(Box::new(service), Box::new(extensions))
 }
 
+/// Notes whether a trait has timers and tasks. Returns the name of its typed context, such as `JobsContext`, if its
+/// commands have effects.
+fn note_effects(item: &ItemTrait, style: Style, extensions: &mut Extensions) -> Option<Ident> {
+    let has_any = |option| {
+        let has_it = |member: &TraitItem| matches!(member, TraitItem::Fn(method) if has_option(&method.attrs, option));
+        style == Style::Replicated && item.items.iter().any(has_it)
+    };
+    extensions.has_timers = has_any("timer");
+    extensions.has_tasks = has_any("task");
+    let has_effects = extensions.has_timers || extensions.has_tasks || extensions.events.is_some();
+    has_effects.then(|| names::context(&item.ident))
+}
+
 /// The methods of a trait, sorted by what becomes of them.
 #[derive(Default)]
 struct Members {
@@ -209,6 +221,11 @@ fn parse_members(
         }
         // Parsing removes the options, so this comes first.
         let written = written_form(item);
+        if has_option(&item.attrs, "task") {
+            members.methods.extend(task::parse(index, item, owner, extensions, diagnostics));
+            extensions.written.push((index, written));
+            continue;
+        }
         let Some((method, flags)) = method::parse_member(index, item, owner, diagnostics) else {
             members.broken.push(item.clone());
             continue;
@@ -238,14 +255,15 @@ fn parse_members(
     members
 }
 
-/// Reports a service whose methods are all for timers or for upgrades.
+/// Reports a service whose methods are all for timers, tasks or upgrades.
 fn check_callable(item: &ItemTrait, extensions: &Extensions, has_upgrade: bool, diagnostics: &mut Diagnostics) {
     let name = &item.ident;
     let members = item.items.len();
+    let run_by_node = extensions.timers.len() + extensions.tasks.len();
     if has_upgrade && members == 1 {
         let message = format_args!("the service `{name}` has only an upgrade method: add a command or a query");
         diagnostics.report(name, message);
-    } else if extensions.has_timers && extensions.timers.len() + usize::from(has_upgrade) == members {
+    } else if run_by_node > 0 && run_by_node + usize::from(has_upgrade) == members {
         diagnostics.report(name, format_args!("no client can call the service `{name}`: add a command or a query"));
     }
 }

@@ -249,7 +249,7 @@ fn each_mistake_in_the_effects_is_one_error() {
     assert!(found.iter().all(|errors| errors.matches('\n').count() == 1), "{found:#?}");
     expect![[r#"
         a timer runs as a command: take `&mut self`
-        nobody waits for the reply of a timer: return nothing, and emit an event
+        nobody waits for the reply of a timer: return nothing or `Result<(), E>`, and emit an event
         no client calls a timer: remove `timeout`
         `timer` must be written without a value
         no client can call the service `Jobs`: add a command or a query
@@ -263,6 +263,60 @@ fn each_mistake_in_the_effects_is_one_error() {
         only a replicated service has live queries: return `RpcResult<RpcStream<T>>` instead
     "#]]
     .assert_eq(&found.concat());
+}
+
+#[test]
+fn a_mistake_in_a_task_is_one_sentence() {
+    let of = |methods: &str| diagnostics("replicated", &format!("trait Shop {{ fn order(&mut self); {methods} }}"));
+    let with_then =
+        |then: &str| of(&format!("#[rpc(task, then = paid)] async fn pay(cents: u64) -> RpcResult<u8>; {then}"));
+    let then = "fn paid(&mut self, cents: u64, outcome: RpcResult<u8>)";
+    assert_eq!(with_then(&format!("{then} -> Result<(), ShopError>;")), "none");
+    let found = [
+        of("#[rpc(task)] fn pay() -> RpcResult<()>;"),
+        of("#[rpc(task)] async fn pay(&mut self, cx: &ShopContext) -> RpcResult<()>;"),
+        of("#[rpc(task)] async fn pay() -> RpcResult<()> { Ok(()) }"),
+        of("#[rpc(task)] async fn pay() -> u64;"),
+        of("#[rpc(task)] async fn pay() -> RpcResult<RpcStream<u64>>;"),
+        of("#[rpc(task)] async fn pay(cents: RpcStream<u64>) -> RpcResult<()>;"),
+        of("#[rpc(task, retry = 3)] async fn pay() -> RpcResult<()>;"),
+        of("#[rpc(task, attempts = 0)] async fn pay() -> RpcResult<()>;"),
+        of("#[rpc(task, then = \"order\")] async fn pay() -> RpcResult<()>;"),
+        of("#[rpc(attempts = 3)] fn pay(&mut self);"),
+        of("#[rpc(task, then = paid)] async fn pay(outcome: u8) -> RpcResult<()>; fn paid(&mut self, a: u8, b: u8);"),
+        with_then(""),
+        with_then("fn paid(&mut self, outcome: RpcResult<u8>);"),
+        with_then("fn paid(&self, cents: u64, outcome: RpcResult<u8>);"),
+        with_then("fn paid(&mut self, #[rpc(default)] cents: u64, outcome: RpcResult<u8>);"),
+        with_then(&format!("{then} -> bool;")),
+        with_then(&format!("#[rpc(timer)] {then};")),
+        with_then(&format!("#[rpc(idempotent)] {then};")),
+        diagnostics("replicated", "trait Shop { #[rpc(task)] async fn pay() -> RpcResult<()>; }"),
+        diagnostics("", "trait Shop: Send + Sync { #[rpc(task)] async fn pay() -> RpcResult<()>; }"),
+    ];
+    assert!(found.iter().all(|errors| errors.matches('\n').count() == 1), "{found:#?}");
+    expect![[r#"
+        a task waits for outside work: write `async fn pay`
+        a task runs outside the state, and has neither `self` nor a context: pass it what it needs
+        a task has no body here: implement it in the generated trait that ends in `Tasks`
+        an RPC can always fail: return `RpcResult<u64>` instead of `u64`
+        a task has one outcome, and cannot return a stream
+        the arguments of a task are stored, and cannot be a stream: take a `Vec`
+        a task has no option `retry`: write `attempts = 8`
+        with `attempts = 0` the task would never run: write at least 1
+        `then` must be written `then = charged`, with the name of a method of the trait
+        `attempts` is for tasks: add `task`, or remove it
+        the `then` method gets the result under this name: choose another
+        the trait has no method `paid`: add `fn paid(&mut self, cents: u64, outcome: RpcResult<u8>)`
+        a `then` method takes the parameters of its task, and then its result: `fn paid(&mut self, cents: u64, outcome: RpcResult<u8>)`
+        a `then` method runs as a command: take `&mut self`
+        a `then` method has the options of its task's parameters: remove this
+        nobody waits for the reply of a `then` method: return nothing or `Result<(), E>`, and emit an event
+        `paid` is a task, a timer or the `then` of another task: add a method for this
+        no client calls a `then` method: remove `idempotent`
+        no client can call the service `Shop`: add a command or a query
+        only a replicated service has tasks: add `replicated` to `#[service]`
+    "#]].assert_eq(&found.concat());
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod keys;
 mod links;
 mod member;
 pub(crate) mod secure;
+mod shop;
 mod slow_connections;
 mod slow_disk;
 mod synced;

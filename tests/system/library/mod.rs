@@ -1,5 +1,5 @@
 //! The Raft crate as a library: its storage, state machines and replicated services.
 
-mod replicated;
+pub(crate) mod replicated;
 mod rsm;
 mod storage;

@@ -31,7 +31,7 @@ impl VersionsReply {
     }
 }
 
-/// The timers of one method.
+/// The timers or the tasks of one method.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct TimerCount {
@@ -39,11 +39,14 @@ pub struct TimerCount {
     pub method: String,
     /// How many wait for their time.
     pub pending: u64,
-    /// How many have panicked. They run again after a version rises, or after `rsm.retry_timers`.
+    /// How many have failed. They run again after `rsm.retry_timers`, and timers also after a version rises.
     pub failed: u64,
     /// How many of the pending ones are due, and wait because their method is paused. Left out if none.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub paused: u64,
+    /// Whether the method is a task. Left out if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_task: bool,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -53,13 +56,25 @@ fn is_zero(count: &u64) -> bool {
 impl TimerCount {
     #[doc(hidden)]
     pub fn new(method: String, pending: u64, failed: u64) -> Self {
-        Self { method, pending, failed, paused: 0 }
+        Self { method, pending, failed, paused: 0, is_task: false }
     }
 
     #[doc(hidden)]
     #[must_use]
     pub fn with_paused(self, paused: u64) -> Self {
         Self { paused, ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_tasks(self) -> Self {
+        Self { is_task: true, ..self }
+    }
+
+    /// What it counts: `timers` or `tasks`.
+    #[doc(hidden)]
+    pub fn kind(&self) -> &'static str {
+        if self.is_task { "tasks" } else { "timers" }
     }
 
     /// Such as `7 pending, 0 failed`.

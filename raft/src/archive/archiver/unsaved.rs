@@ -77,13 +77,13 @@ impl UnsavedEntries {
         let wait = match kind {
             // A backup is due then, and the files say so.
             _ if kind.changes_release() => Duration::ZERO,
-            Kind::Call | Kind::Abort(_) | Kind::Pause => NEEDED_WAIT_MAX,
+            Kind::Call | Kind::Abort(_) | Kind::Pause | Kind::Attempts => NEEDED_WAIT_MAX,
             Kind::Agreement(_) | Kind::Dispute(_) if !self.is_checked(self.last_call) => NEEDED_WAIT_MAX,
             // The next stream is compared with the last file.
             _ if index == self.stream_start + 1 => NEEDED_WAIT_MAX,
             _ => IDLE_WAIT_MAX,
         };
-        if matches!(kind, Kind::Call | Kind::Raise | Kind::Abort(_) | Kind::Pause) {
+        if matches!(kind, Kind::Call | Kind::Raise | Kind::Abort(_) | Kind::Pause | Kind::Attempts) {
             self.first_change.get_or_insert(index);
         }
         match kind {

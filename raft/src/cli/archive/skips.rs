@@ -116,6 +116,11 @@ fn parse(text: &str) -> Result<Skips, String> {
         if change.as_deref() == Some(Change::TimerNew.name()) {
             return Err(format!("line {number} is a timer that only a rerun has: skip the call that has set it"));
         }
+        if [Change::TaskGone, Change::TaskNew].iter().any(|task| change.as_deref() == Some(task.name())) {
+            return Err(format!(
+                "line {number} is a task, and only calls can be skipped: list the one that has started it"
+            ));
+        }
         if method.as_deref() == Some(PAUSE_METHOD) {
             return Err(format!("line {number} is a pause, and only calls can be skipped"));
         }
@@ -182,6 +187,7 @@ mod tests {
             ("[7]", "a JSON array"),
             ("7-9", "line 1"),
             (r#"{"revision":7,"timer":"a","change":"timer_new"}"#, "only a rerun has"),
+            (r#"{"revision":7,"task":"a","change":"task_new"}"#, "is a task"),
             (r#"{"revision":7,"method":"rsm.pause"}"#, "is a pause"),
             ("\n", "lists no call"),
         ] {

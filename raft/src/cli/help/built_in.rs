@@ -130,7 +130,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("debug", "Examine the files of a node, and repair timers and keys"),
     ("debug wal", "Print the log of a node, and check its files"),
     ("debug recover", "The same as `recover`"),
-    ("debug retry-timers", "Run the timers that have panicked again"),
+    ("debug retry-timers", "Run the timers and tasks that have failed again"),
     ("--endpoints", "The URLs of the nodes"),
     ("--token-file", "A file with the caller's bearer token"),
     ("--ca", "The certificate authority (CA) to trust"),

@@ -17,7 +17,7 @@ pub(super) fn text(reply: &StateTablesReply) -> String {
         lines.push("timers: none".to_owned());
     }
     for count in &reply.timers {
-        lines.push(format!("timers of {}: {}", Excerpt(&count.method), count.describe()));
+        lines.push(format!("{} of {}: {}", count.kind(), Excerpt(&count.method), count.describe()));
     }
     lines.push(format!("idempotency keys: {} in {}", reply.idempotency_keys, HumanBytes(reply.idempotency_key_bytes)));
     lines.join("\n")

@@ -11,6 +11,7 @@ use traitwire::schema::generator::Document;
 use traitwire_raft_client::replicated::call::read_outcome;
 
 use crate::rsm::effects::{Effects, item_json};
+use crate::rsm::machine::task_id::is_task_id;
 use crate::rsm::runner::{Rules, RunDigests, Runner, Step};
 use crate::rsm::{ApplyContext, Digest, DynMachine, Effect};
 
@@ -31,7 +32,7 @@ pub(super) struct Answer {
 /// The snapshot of each part of a state. Tables have their rows in it.
 pub(super) struct Saved(Vec<Vec<u8>>);
 
-/// What tells one timer from another.
+/// What tells one timer or task from another.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PendingTimer {
     pub(super) key: String,
@@ -135,6 +136,17 @@ impl Answer {
 }
 
 impl PendingTimer {
+    fn new(key: &str, due_ms: u64, call: &str) -> Self {
+        let mut sorted_call = call.as_bytes().to_vec();
+        sorted_call.sort_unstable();
+        Self { key: key.to_owned(), due_ms, sorted_call }
+    }
+
+    /// What a command has done, if only the state before it or after it has this.
+    pub(super) fn change(&self) -> &'static str {
+        if is_task_id(&self.key) { "started the task" } else { "set or cancelled the timer" }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.key.len() + self.sorted_call.len()
     }
@@ -143,9 +155,10 @@ impl PendingTimer {
 pub(super) fn pending_timers(effects: &Effects) -> BTreeSet<PendingTimer> {
     let mut pending = BTreeSet::new();
     for timer in effects.timers() {
-        let mut sorted_call = timer.call().as_bytes().to_vec();
-        sorted_call.sort_unstable();
-        pending.insert(PendingTimer { key: timer.key().to_owned(), due_ms: timer.due_ms, sorted_call });
+        pending.insert(PendingTimer::new(timer.key(), timer.due_ms, timer.call()));
     }
+    effects.read_tasks(|tasks| {
+        pending.extend(tasks.iter().map(|task| PendingTimer::new(&task.id, task.due_ms, &task.call)));
+    });
     pending
 }

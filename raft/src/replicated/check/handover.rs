@@ -6,13 +6,14 @@ use traitwire::check::Violation;
 
 use super::Copies;
 use super::copy::{Saved, StateCopy};
-use crate::rsm::effects::Timer;
+use crate::rsm::effects::{StoredTask, Timer};
 use crate::rsm::machine::version::Versions;
 
 /// What a release leaves to the next one.
 pub(super) struct Handover {
     saved: Saved,
     timers: Vec<Arc<Timer>>,
+    tasks: Vec<Arc<StoredTask>>,
     versions: Versions,
     revision: u64,
     time_ms: u64,
@@ -27,6 +28,7 @@ impl Handover {
         Ok(Self {
             saved: copies.original.save()?,
             timers: copies.original.runner.effects.timers(),
+            tasks: copies.original.runner.effects.read_tasks(|tasks| tasks.iter().cloned().collect()),
             versions,
             revision: copies.revision,
             time_ms: copies.time_ms,
@@ -42,6 +44,9 @@ impl Copies<'_> {
             let copy = StateCopy::new(handover.saved.restore((self.new_machine)(), handover.revision)?);
             for timer in &handover.timers {
                 copy.runner.effects.put_back(timer, timer.queue(), timer.due_ms);
+            }
+            for task in &handover.tasks {
+                copy.runner.effects.put_task(task);
             }
             Ok(copy)
         };

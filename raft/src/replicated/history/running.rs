@@ -14,8 +14,10 @@ use traitwire_raft_client::replicated::call::{LoggedCall, read_outcome};
 use super::{Calls, HistoryLine, TestedServices};
 use crate::access::caller_name;
 use crate::replicated::machine::MachineAccess;
-use crate::rsm::effects::Timer;
+use crate::rsm::dispatcher::attempt;
+use crate::rsm::effects::{EndedAttempt, StoredTask, TaskState, Timer};
 use crate::rsm::machine::digest::Sums;
+use crate::rsm::machine::task::{Verdict, Worker};
 use crate::rsm::machine::version::Versions;
 use crate::rsm::runner::{Rules, RunDigests, Runner, Step};
 use crate::rsm::{ApplyContext, Digest, DynMachine, Parts, Tree};
@@ -24,6 +26,9 @@ use crate::services::raft::SnapshotBytes;
 /// How many timers run after the last call: with one key, and in all. Timers may keep setting others.
 const LATER_RUNS_PER_KEY: u32 = 3;
 const LATER_RUNS_MAX: usize = 1_000;
+
+/// How many attempts of tasks follow one call. A `then` may keep starting tasks.
+const ATTEMPTS_PER_CALL_MAX: usize = 200;
 
 /// A state that runs commands as a node would.
 pub(super) struct HistoryRunner {
@@ -81,6 +86,28 @@ impl HistoryRunner {
         self.run(timer.as_deref().map_or(Step::Command, Step::Timer), call, caller)
     }
 
+    pub(super) fn end_attempt(&mut self, ended: &EndedAttempt) {
+        self.runner.effects.end_attempts(std::slice::from_ref(ended), self.context().time_ms());
+    }
+
+    fn oldest_pending_task(&self) -> Option<Arc<StoredTask>> {
+        self.runner.effects.read_tasks(|tasks| tasks.iter().find(|task| task.state == TaskState::Pending).cloned())
+    }
+
+    /// Adds the line of an attempt, and runs the `then` of its task if that has an outcome now.
+    fn record_attempt(&mut self, lines: &mut Vec<HistoryLine>, id: &str, mut ended: EndedAttempt) -> RpcResult<()> {
+        // A wait is random, and nothing here waits.
+        if let Verdict::Retry { wait_ms, .. } = &mut ended.verdict {
+            *wait_ms = 0;
+        }
+        self.end_attempt(&ended);
+        lines.push(HistoryLine::Attempt(ended));
+        if let Some(then) = self.runner.effects.take(id) {
+            self.record_timer(lines, &then)?;
+        }
+        Ok(())
+    }
+
     /// Raises the version of a service, and runs its upgrade method. That takes an index, as an entry of the log would.
     pub(super) fn upgrade(&mut self, service: &str, to: u32) {
         self.versions.set(service, to);
@@ -122,24 +149,6 @@ impl HistoryRunner {
         self.record(lines, Step::Timer(timer), timer.call().to_owned(), None)
     }
 
-    /// Lets time pass after the last call: runs the pending timers, each at its time, and adds their lines. Timers may
-    /// keep setting others, so the runs are limited, both for each key and in all.
-    fn record_pending_timers(&mut self, lines: &mut Vec<HistoryLine>) -> RpcResult<()> {
-        let mut runs_by_key = BTreeMap::new();
-        for _ in 0..LATER_RUNS_MAX {
-            // This takes the next timer however late it is due, except at `u64::MAX`, which stands for never.
-            let Some(timer) = self.runner.effects.take_due(u64::MAX - 1) else { break };
-            let count = runs_by_key.entry(timer.key().to_owned()).or_insert(0);
-            *count += 1;
-            // A timer beyond the limit is dropped, which ends one that keeps setting itself.
-            if *count <= LATER_RUNS_PER_KEY {
-                self.later_ms = Some(timer.due_ms.max(self.context().time_ms()));
-                self.record_timer(lines, &timer)?;
-            }
-        }
-        Ok(())
-    }
-
     /// The digest of the state, without the services that the recorded history does not know.
     pub(super) fn digest(&self) -> Sums {
         let mut digest = Digest::default();
@@ -169,22 +178,17 @@ pub(super) fn record(
 ) -> Result<Vec<HistoryLine>, String> {
     let runner = HistoryRunner::new((tested.initial_state)(), versions, Rules::NEWEST);
     let recording = Arc::new(Mutex::new(Recording { runner, lines: Vec::new() }));
-    let recorder = Recorder { recording: recording.clone(), access: tested.access };
+    let recorder = Recorder { recording: recording.clone(), access: tested.access, worker: tested.worker.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    runtime.map_err(|error| error.to_string())?.block_on(async { calls(RpcClient::in_process(recorder)).await });
+    let runtime = runtime.map_err(|error| error.to_string())?;
+    runtime.block_on(async { calls(RpcClient::in_process(recorder.clone())).await });
 
-    let Recording { runner, lines } = &mut *recording.lock();
-    if lines.is_empty() {
-        return Err("no command was called, so there is no history".to_owned());
-    }
     // The snapshot is the last line, but holds the state before the pending timers have run.
-    // The layout names the services whose states the snapshot contains.
-    let parts = Parts::new(&*(tested.initial_state)()).layout();
-    let bytes = SnapshotBytes(runner.snapshot()?.into());
-    let snapshot = HistoryLine::Snapshot { parts, bytes, digest: runner.digest() };
-    runner.record_pending_timers(lines).map_err(|error| error.to_string())?;
+    let snapshot = recorder.snapshot_line(tested)?;
+    runtime.block_on(recorder.record_pending_timers()).map_err(|error| error.to_string())?;
+    let mut lines = std::mem::take(&mut recording.lock().lines);
     lines.push(snapshot);
-    Ok(std::mem::take(lines))
+    Ok(lines)
 }
 
 /// A history while it is recorded.
@@ -194,20 +198,16 @@ struct Recording {
 }
 
 /// Serves a state, and notes its commands.
+#[derive(Clone)]
 struct Recorder {
     recording: Arc<Mutex<Recording>>,
     access: MachineAccess,
+    worker: Option<Worker>,
 }
 
-#[traitwire::async_trait]
-impl Server for Recorder {
-    async fn dispatch(&self, name: &str, args: String) -> String {
-        let result = self.try_dispatch(name, args.into()).await;
-        to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
-    }
-
+impl Recorder {
     /// Answers a query without recording it. Runs a command after the timers that are due, and records all of them.
-    async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
+    fn call(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = self.access.methods.find(name)?;
         let args = self.access.methods.checked(method, args)?;
         let Recording { runner, lines } = &mut *self.recording.lock();
@@ -228,6 +228,67 @@ impl Server for Recorder {
         // The reply holds the method's value or its error, as JSON. `read_outcome` turns it into a result.
         let outcome = serde_json::value::RawValue::from_string(reply);
         read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)
+    }
+
+    /// Runs the pending tasks to their ends, from the oldest on.
+    async fn record_tasks(&self) -> RpcResult<()> {
+        let Some(worker) = &self.worker else { return Ok(()) };
+        for _ in 0..ATTEMPTS_PER_CALL_MAX {
+            let Some(task) = self.recording.lock().runner.oldest_pending_task() else { break };
+            let worked = worker.tasks().iter().find(|worked| worked.declared.method.name == task.method());
+            let ended = attempt(worked.expect("this binary has started it"), &task, Duration::ZERO).await;
+            let Recording { runner, lines } = &mut *self.recording.lock();
+            runner.record_attempt(lines, &task.id, ended)?;
+        }
+        Ok(())
+    }
+
+    /// Lets time pass after the last call: runs the pending timers, each at its time, and adds their lines. Timers may
+    /// keep setting others, so the runs are limited, both for each key and in all.
+    async fn record_pending_timers(&self) -> RpcResult<()> {
+        let mut runs_by_key = BTreeMap::new();
+        for _ in 0..LATER_RUNS_MAX {
+            // This takes the next timer however late it is due, except at `u64::MAX`, which stands for never.
+            let Some(timer) = self.recording.lock().runner.runner.effects.take_due(u64::MAX - 1) else { break };
+            let count = runs_by_key.entry(timer.key().to_owned()).or_insert(0);
+            *count += 1;
+            // A timer beyond the limit is dropped, which ends one that keeps setting itself.
+            if *count <= LATER_RUNS_PER_KEY {
+                self.record_later_timer(&timer)?;
+                self.record_tasks().await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn record_later_timer(&self, timer: &Timer) -> RpcResult<()> {
+        let Recording { runner, lines } = &mut *self.recording.lock();
+        runner.later_ms = Some(timer.due_ms.max(runner.context().time_ms()));
+        runner.record_timer(lines, timer).map(drop)
+    }
+
+    fn snapshot_line(&self, tested: &TestedServices<'_>) -> Result<HistoryLine, String> {
+        let Recording { runner, lines } = &*self.recording.lock();
+        if lines.is_empty() {
+            return Err("no command was called, so there is no history".to_owned());
+        }
+        // The layout names the services whose states the snapshot contains.
+        let parts = Parts::new(&*(tested.initial_state)()).layout();
+        Ok(HistoryLine::Snapshot { parts, bytes: SnapshotBytes(runner.snapshot()?.into()), digest: runner.digest() })
+    }
+}
+
+#[traitwire::async_trait]
+impl Server for Recorder {
+    async fn dispatch(&self, name: &str, args: String) -> String {
+        let result = self.try_dispatch(name, args.into()).await;
+        to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
+    }
+
+    async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
+        let result = self.call(name, args);
+        self.record_tasks().await?;
+        result
     }
 
     fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {

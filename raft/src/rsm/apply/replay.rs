@@ -209,7 +209,8 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
             | Decision::DropKeys { .. }
             | Decision::Pause { .. }
             | Decision::Hold { .. }
-            | Decision::InForce { .. } => {}
+            | Decision::InForce { .. }
+            | Decision::Attempts(_) => {}
         }
     }
     Ok(last)

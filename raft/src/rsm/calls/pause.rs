@@ -1,10 +1,11 @@
-//! An operator's request to pause or to resume commands and timers.
+//! An operator's request to pause or to resume commands, timers and tasks.
 
 use traitwire::log::Excerpt;
 
 use super::commands::UPGRADE_THE_REST;
 use crate::rsm::DynRsm;
 use crate::rsm::log::decision::{Decision, MethodNames};
+use crate::rsm::machine::task::TaskType;
 use crate::rsm::state::pauses::ALL_METHODS;
 use crate::services::rsm::{PauseArgs, ReplyErr};
 
@@ -34,6 +35,11 @@ impl DynRsm {
         Ok(())
     }
 
+    /// Whether this is a task or its `then`, which the log lists among the commands.
+    fn is_of_task(&self, name: &str) -> bool {
+        (self.machine_type.task_types)().iter().flat_map(TaskType::names).any(|own| own == name)
+    }
+
     /// The decision in the newest form that all members know.
     fn pause_decision(
         &self,
@@ -51,7 +57,7 @@ impl DynRsm {
             return Err(needs(7));
         }
         let Some((method, aliases)) = methods.pop_first() else { return Err(needs(7)) };
-        let is_command = (self.machine_type.command_names)().contains(&method.as_str());
+        let is_command = (self.machine_type.command_names)().contains(&method.as_str()) && !self.is_of_task(&method);
         if reason.is_some() && !is_command {
             return Err(needs(7));
         }
@@ -76,7 +82,7 @@ fn select(known: MethodNames, wanted: &str) -> Result<MethodNames, String> {
         return Ok(MethodNames::from([(name.clone(), aliases.clone())]));
     }
     let names = Vec::from_iter(known.into_keys()).join(", ");
-    Err(format!("`{}` is none of the commands and timers: {names}", Excerpt(wanted)))
+    Err(format!("`{}` is none of the commands, timers and tasks: {names}", Excerpt(wanted)))
 }
 
 #[cfg(test)]

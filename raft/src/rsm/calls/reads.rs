@@ -180,7 +180,7 @@ impl DynRsm {
     }
 
     /// Locks the state. `None` while it is half changed by a panic, or being rebuilt.
-    pub(super) fn state_if_consistent(&self) -> Option<MutexGuard<'_, AppliedState>> {
+    pub(in crate::rsm) fn state_if_consistent(&self) -> Option<MutexGuard<'_, AppliedState>> {
         self.state.lock_for_query(|| !self.status.is_rebuilding())
     }
 

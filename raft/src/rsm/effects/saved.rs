@@ -1,10 +1,11 @@
-//! Timers and events in a snapshot.
+//! Timers, tasks and events in a snapshot.
 //!
 //! The header of the snapshot has an [`EffectsHeader`], and records follow it: the timers by time, those by date,
-//! the failed and the paused ones, each in the order in which they run, and then the events.
+//! the failed and the paused ones, each in the order in which they run, then the tasks, and then the events.
 //!
 //! A record is a number and two texts, each text after its length. These three numbers have 8 bytes
 //! (little-endian). A timer has its time, its key and its call; an item has its revision, its stream and its JSON.
+//! A task has 0, its other fields as JSON, and its call.
 //! If the header says `dates`, the date of each item precedes its record, in 8 bytes too.
 
 use std::collections::BTreeMap;
@@ -16,8 +17,10 @@ use serde::{Deserialize, Serialize};
 use super::Effects;
 use super::events::{DateMs, Events, NO_DATE};
 use super::log::EventLog;
+use super::tasks::StoredTask;
 use super::timers::{Queue, Timers, UnrunnableTimers};
 use crate::bugs::effects::EffectBug;
+use crate::bugs::tasks::TaskBug;
 use crate::rsm::InvalidInput;
 use crate::services::raft::Index;
 
@@ -35,6 +38,9 @@ pub(in crate::rsm) struct EffectsHeader {
     failed: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     paused: u64,
+    /// Only format 7 has these.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    tasks: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     events: Option<EventsHeader>,
 }
@@ -62,13 +68,10 @@ pub(in crate::rsm) struct SavedEvents {
     pub(in crate::rsm) has_dates: bool,
 }
 
-/// A timer as a snapshot holds it.
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only `state export` reads all fields"))]
-pub(in crate::rsm) struct SavedTimer {
-    pub(in crate::rsm) queue: Queue,
-    pub(in crate::rsm) due_ms: u64,
-    pub(in crate::rsm) key: String,
-    pub(in crate::rsm) call: String,
+/// A timer or a task, as a snapshot holds it.
+pub(in crate::rsm) enum SavedCall {
+    Timer { queue: Queue, due_ms: u64, key: String, call: String },
+    Task(StoredTask),
 }
 
 /// The timers and events that were read from a snapshot.
@@ -87,11 +90,16 @@ impl Effects {
         // A snapshot includes the timers, because it replaces the entries that have set them. Only a test of the
         // simulator switches on this bug, which leaves them out.
         let timers = if EffectBug::SnapshotForgetsTimers.is_seeded() { &no_timers } else { &*locked_timers };
+        let mut captured_tasks: Vec<_> = timers.tasks.iter().cloned().collect();
+        if TaskBug::SnapshotForgetsTasks.is_seeded() {
+            captured_tasks.clear();
+        }
         let mut header = EffectsHeader {
             timers: timers.queue(Queue::Time).len() as u64,
             dated: timers.queue(Queue::Date).len() as u64,
             failed: timers.queue(Queue::Failed).len() as u64,
             paused: timers.queue(Queue::Paused).len() as u64,
+            tasks: captured_tasks.len() as u64,
             events: None,
         };
         // This clones only `Arc`s, queue after queue, which is the order of the records.
@@ -104,9 +112,12 @@ impl Effects {
         }
         let timer_records =
             captured_timers.into_iter().map(|timer| encode_record(timer.due_ms, timer.key(), timer.call()));
+        let task_records = captured_tasks
+            .into_iter()
+            .map(|task| encode_record(0, &serde_json::to_string(&*task).expect("it has string keys"), &task.call));
         let has_dates = saved_events.is_some_and(|saved| saved.has_dates);
         let event_records = streams.into_iter().flat_map(move |(name, stream)| encode_items(name, stream, has_dates));
-        (header, RecordReader::new(timer_records.chain(event_records)))
+        (header, RecordReader::new(timer_records.chain(task_records).chain(event_records)))
     }
 
     /// Replaces all timers and events by those of the snapshot at `index`, and wakes the subscribers.
@@ -124,6 +135,7 @@ impl Effects {
             events = Events::default();
         }
         *self.0.events.lock() = events;
+        self.note_due_tasks();
         // This wakes the subscribers.
         self.0.emitted.send_replace(());
     }
@@ -152,13 +164,20 @@ impl EffectsHeader {
         *self == Self::default()
     }
 
+    pub(in crate::rsm) fn has_tasks(&self) -> bool {
+        self.tasks > 0
+    }
+
     /// Reads the timers and events that this header counts, from the records that follow it.
     pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<SavedEffects> {
         let mut timers = Timers::default();
-        for queue in self.queue_of_each_timer() {
-            let Record { number: due_ms, name: key, text: call } = read_record(snapshot)?;
-            timers.set(&key, queue, due_ms, &call);
-        }
+        self.read_calls(snapshot, &mut |saved| {
+            match saved {
+                SavedCall::Timer { queue, due_ms, key, call } => timers.set(&key, queue, due_ms, &call),
+                SavedCall::Task(task) => timers.tasks.insert(task),
+            }
+            Ok(())
+        })?;
         let Some(header) = &self.events else { return Ok(SavedEffects { timers, events: None }) };
         let mut events = Events::beginning_at(header.beginning);
         for (name, dropped_up_to) in &header.dropped {
@@ -174,7 +193,7 @@ impl EffectsHeader {
 
     /// Checks that the records can be read, and keeps nothing.
     pub(in crate::rsm) fn skip(&self, snapshot: &mut dyn Read) -> io::Result<()> {
-        self.for_each_timer(snapshot, &mut |_| Ok(()))
+        self.for_each_call(snapshot, &mut |_| Ok(()))
     }
 
     /// Reads the records that this header counts, without keeping them, to find out whether this binary could restore
@@ -188,29 +207,46 @@ impl EffectsHeader {
         check_timer: fn(&str) -> Result<(), InvalidInput>,
     ) -> io::Result<Result<(), String>> {
         let mut unrunnable = UnrunnableTimers::new(check_timer);
-        self.for_each_timer(snapshot, &mut |timer| {
+        self.for_each_call(snapshot, &mut |saved| {
             // This only counts a call that cannot run. `finish` turns the counts into one error.
-            unrunnable.check(&timer.call);
+            match &saved {
+                SavedCall::Timer { key, call, .. } => unrunnable.check(key, call),
+                SavedCall::Task(task) => unrunnable.check(&task.id, &task.call),
+            }
             Ok(())
         })?;
         Ok(unrunnable.finish())
     }
 
-    /// Reads all records that this header counts. It passes each timer to `visit`, and skips the events.
-    pub(in crate::rsm) fn for_each_timer(
+    /// Reads all records that this header counts. It passes each timer and task to `visit`, and skips the events.
+    pub(in crate::rsm) fn for_each_call(
         &self,
         snapshot: &mut dyn Read,
-        visit: &mut dyn FnMut(SavedTimer) -> io::Result<()>,
+        visit: &mut dyn FnMut(SavedCall) -> io::Result<()>,
     ) -> io::Result<()> {
-        for queue in self.queue_of_each_timer() {
-            let Record { number: due_ms, name: key, text: call } = read_record(snapshot)?;
-            visit(SavedTimer { queue, due_ms, key, call })?;
-        }
+        self.read_calls(snapshot, visit)?;
         if let Some(events) = &self.events {
             for _ in 0..events.items {
                 events.read_date(snapshot)?;
                 skip_record(snapshot)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Reads the records of the timers and the tasks.
+    fn read_calls(
+        &self,
+        snapshot: &mut dyn Read,
+        visit: &mut dyn FnMut(SavedCall) -> io::Result<()>,
+    ) -> io::Result<()> {
+        for queue in self.queue_of_each_timer() {
+            let Record { number: due_ms, name: key, text: call } = read_record(snapshot)?;
+            visit(SavedCall::Timer { queue, due_ms, key, call })?;
+        }
+        for _ in 0..self.tasks {
+            let Record { name: fields, text: call, .. } = read_record(snapshot)?;
+            visit(SavedCall::Task(StoredTask { call, ..serde_json::from_str(&fields)? }))?;
         }
         Ok(())
     }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use traitwire::log::Excerpt;
 use traitwire_raft_client::replicated::call::first_member;
 
+use super::tasks::Tasks;
 use crate::rsm::InvalidInput;
+use crate::rsm::machine::task_id::is_task_id;
 use crate::rsm::machine::timer_turn::TimerTurn;
 use crate::services::rsm::TimerCount;
 
@@ -26,7 +28,7 @@ pub(crate) enum Queue {
     Time,
     /// A date, in milliseconds since 1970.
     Date,
-    /// It has panicked, and waits for another version or for an operator.
+    /// It has panicked or returned `Err`, and waits for another version or for an operator.
     Failed,
     /// It became due while its method was paused. Here it holds back neither other timers nor command time.
     Paused,
@@ -87,6 +89,7 @@ pub(super) struct UnrunnableTimers {
 
 struct UnrunnableMethod {
     timer_count: u64,
+    is_task: bool,
     first_reason: String,
 }
 
@@ -96,11 +99,13 @@ impl UnrunnableTimers {
         Self { check, by_method: BTreeMap::new() }
     }
 
-    /// Counts the call of a timer if it cannot run.
-    pub(super) fn check(&mut self, call: &str) {
+    /// Counts the call of a timer or a task if it cannot run. `key` is its stored key.
+    pub(super) fn check(&mut self, key: &str, call: &str) {
         if let Err(InvalidInput(first_reason)) = (self.check)(call) {
             let method = self.by_method.entry(method_of(call).to_owned());
-            method.or_insert(UnrunnableMethod { timer_count: 0, first_reason }).timer_count += 1;
+            method
+                .or_insert(UnrunnableMethod { timer_count: 0, is_task: is_task_id(key), first_reason })
+                .timer_count += 1;
         }
     }
 
@@ -110,30 +115,41 @@ impl UnrunnableTimers {
             return Ok(());
         }
         let mut descriptions = Vec::new();
-        for (method, UnrunnableMethod { timer_count, first_reason }) in &self.by_method {
-            let timers = if *timer_count == 1 { "timer" } else { "timers" };
+        for (method, UnrunnableMethod { timer_count, is_task, first_reason }) in &self.by_method {
+            let kind = if *is_task { "task" } else { "timer" };
+            let timers = if *timer_count == 1 { kind.to_owned() } else { format!("{kind}s") };
             let reason = Excerpt(first_reason);
             descriptions.push(format!("{timer_count} pending {timers} of `{}` ({reason})", Excerpt(method)));
         }
         let list = descriptions.join(", ");
         Err(format!(
-            "this binary cannot run {list}. Keep the method and its arguments until `status` shows no such timers"
+            "this binary cannot run {list}. Keep the method and its arguments until `status` shows none of them"
         ))
     }
 }
 
-/// The timers of a state, pending and failed.
+/// The timers of one method.
+#[derive(Default)]
+struct MethodTimers {
+    /// Indexed by [`Queue`].
+    counts: [u64; QUEUE_COUNT],
+    bytes: u64,
+}
+
+/// The timers of a state, pending and failed, and the tasks, which become timers.
 ///
-/// Invariant: each timer is in `by_key`, in its queue, and in `counts`.
+/// Invariant: each timer is in `by_key`, in its queue, and in `methods`.
 #[derive(Default)]
 pub(in crate::rsm) struct Timers {
     by_key: BTreeSet<ByKey>,
     /// Indexed by [`Queue`].
     queues: [BTreeSet<ByTime>; QUEUE_COUNT],
-    /// How many timers each method has in each queue, also indexed by [`Queue`].
-    counts: BTreeMap<Box<str>, [u64; QUEUE_COUNT]>,
+    methods: BTreeMap<Box<str>, MethodTimers>,
+    pub(in crate::rsm) tasks: Tasks,
+    /// Whether a timer has ever had the key of a task.
+    has_had_outcome: bool,
     /// The date at which log time was 0, by the clock of the leader.
-    pub(super) date_offset_ms: u64,
+    pub(in crate::rsm) date_offset_ms: u64,
     /// How many timers were ever set, which gives each its [`Timer::number`].
     set_count: u64,
     /// The sum of [`Timer::bytes`].
@@ -151,7 +167,10 @@ impl Timers {
         let key_bytes = key.len() as u32;
         let timer = Arc::new(Timer { queue, due_ms, number: self.set_count, key_bytes, text });
         self.bytes += timer.bytes();
-        self.counts.entry(method_of(call).into()).or_default()[queue as usize] += 1;
+        self.has_had_outcome |= is_task_id(key);
+        let method = self.methods.entry(method_of(call).into()).or_default();
+        method.counts[queue as usize] += 1;
+        method.bytes += timer.bytes();
         self.by_key.insert(ByKey(timer.clone()));
         self.queues[queue as usize].insert(ByTime(timer));
     }
@@ -176,7 +195,9 @@ impl Timers {
         let ByKey(timer) = self.by_key.take(key)?;
         let queue = timer.queue as usize;
         self.bytes -= timer.bytes();
-        self.counts.get_mut(method_of(timer.call())).expect("it was counted")[queue] -= 1;
+        let method = self.methods.get_mut(method_of(timer.call())).expect("it was counted");
+        method.counts[queue] -= 1;
+        method.bytes -= timer.bytes();
         self.queues[queue].remove(&ByTime(timer.clone()));
         Some(timer)
     }
@@ -258,16 +279,34 @@ impl Timers {
         self.queues.iter().flatten().map(|ByTime(timer)| timer)
     }
 
-    /// The numbers of pending and of failed timers, for each method that has any.
+    /// Whether a task has this id, or the timer that has its outcome.
+    pub(super) fn is_taken(&self, id: &str) -> bool {
+        self.tasks.get(id).is_some() || self.get(id).is_some()
+    }
+
+    /// False only if [`Timers::is_taken`] is false for each id of a task.
+    pub(super) fn may_have_taken_ids(&self) -> bool {
+        self.has_had_outcome || self.tasks.len() > 0
+    }
+
+    /// The numbers of pending and of failed timers or tasks, for each method that has any.
     pub(super) fn counts(&self) -> Vec<TimerCount> {
         let mut counts = Vec::new();
-        for (method, &[by_time, by_date, failed, paused]) in &self.counts {
+        for (method, timers) in &self.methods {
+            let [by_time, by_date, failed, paused] = timers.counts;
             let pending = by_time + by_date + paused;
             if pending > 0 || failed > 0 {
                 counts.push(TimerCount::new(method.to_string(), pending, failed).with_paused(paused));
             }
         }
+        for (method, tasks) in self.tasks.by_method() {
+            counts.push(TimerCount::new(method.to_owned(), tasks.pending().len() as u64, tasks.failed).of_tasks());
+        }
         counts
+    }
+
+    pub(super) fn bytes_of(&self, method: &str) -> u64 {
+        self.methods.get(method).map_or(0, |timers| timers.bytes)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -106,6 +106,7 @@ fn name_of(decision: &Decision) -> &'static str {
         Decision::Limits(_) => "set_limits",
         Decision::InForce { .. } => "set_binaries_in_force",
         Decision::DropKeys { .. } => "drop_keys",
+        Decision::Attempts(_) => "end_attempts",
         Decision::Pause { reason: Some(_), .. } | Decision::Hold { reason: Some(_), .. } => "pause_command",
         Decision::Pause { reason: None, .. } | Decision::Hold { reason: None, .. } => "resume_command",
     }

@@ -9,11 +9,12 @@ use traitwire::{RpcError, RpcResult};
 
 use super::fields::{Field, Path, Roots, for_each_below, for_each_table_within};
 use super::tables::{StoredRow, key_json, value_json};
-use super::timers::describe_timer;
+use super::timers::{describe_task, describe_timer};
 use crate::reflect::json::{Budget, Json, to_whole_json};
 use crate::reflect::{Label, Reflect, Stop, for_each_child};
 use crate::rows::serde_context::{self, InspectedTable};
 use crate::rows::{Backend, Direction, InspectedType, KeyRange, RowStore, TableId, read_rows};
+use crate::rsm::effects::SavedCall;
 use crate::rsm::state::header::SnapshotHeader;
 use crate::rsm::{DynMachine, Parts};
 use crate::services::state::StateTimer;
@@ -56,12 +57,17 @@ pub(crate) fn export(
     }
     let mut export = Export { output, failure: None, stored_tables: BTreeMap::new() };
     let unknown_fields = header.read_plain(&mut snapshot, &mut |plain| {
-        header.effects.for_each_timer(plain, &mut |timer| {
+        header.effects.for_each_call(plain, &mut |saved| {
             if !only.is_empty() {
                 return Ok(());
             }
-            let date_ms = timer.queue.date_of(timer.due_ms, header.calendar.offset_ms);
-            let described = describe_timer(&timer.key, timer.queue, date_ms, &timer.call);
+            let offset_ms = header.calendar.offset_ms;
+            let described = match &saved {
+                SavedCall::Timer { queue, due_ms, key, call } => {
+                    describe_timer(key, *queue, queue.date_of(*due_ms, offset_ms), call)
+                }
+                SavedCall::Task(task) => describe_task(task, offset_ms),
+            };
             export.send(Item::Timer(&described)).map_err(io::Error::other)
         })?;
         header.skip_keys(plain)?;

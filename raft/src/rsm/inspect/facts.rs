@@ -37,6 +37,8 @@ pub(crate) enum Kind {
     InForce,
     /// An operator pauses or resumes methods.
     Pause,
+    /// Attempts of tasks have ended.
+    Attempts,
     #[default]
     Other,
 }
@@ -78,6 +80,7 @@ fn kind_of(decision: &Decision) -> Kind {
         Decision::Ran { index } => Kind::Ran(*index),
         Decision::InForce { .. } => Kind::InForce,
         Decision::Pause { .. } | Decision::Hold { .. } => Kind::Pause,
+        Decision::Attempts(_) => Kind::Attempts,
         _ => Kind::Other,
     }
 }

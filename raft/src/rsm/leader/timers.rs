@@ -77,7 +77,7 @@ impl LeaderTasks {
     }
 
     /// Whether timers have been adding data, and the disk has only the room left that belongs to deleting.
-    fn would_take_room_of_deleting(&self) -> bool {
+    pub(super) fn would_take_room_of_deleting(&self) -> bool {
         self.handles.footprints.growth_of(TIMERS).has_grown() && self.reporter.budget.allowance().is_only_for_deleting()
     }
 

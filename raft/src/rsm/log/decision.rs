@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::rsm::effects::EndedAttempt;
 use crate::rsm::machine::digest::Sums;
 use crate::rsm::machine::parts::Layout;
 use crate::services::raft::{Command, Entry, Index, MemoryLimits, NodeId, Payload, SnapshotBytes, Term};
@@ -70,7 +71,7 @@ pub(in crate::rsm) enum Decision {
     ExpireReplies { index: Index },
     /// Some idempotency keys that have expired are freed.
     FreeKeys,
-    /// All panics are forgotten: the failed timers are due again, and so is a failed upgrade.
+    /// All panics are forgotten: the failed timers and tasks are due again, and so is a failed upgrade.
     RetryTimers,
     /// The date is this one, in milliseconds since 1970, even if commands have seen a later one.
     ResetDate { wall: u64 },
@@ -81,7 +82,8 @@ pub(in crate::rsm) enum Decision {
     /// This command is refused from now on, under all its names. Without a reason, it runs again. From version 7 of
     /// `rsm` on, leaders write `Hold`.
     Pause { method: String, aliases: Vec<String>, reason: Option<String> },
-    /// These methods are paused from now on: commands are refused, and timers wait. Without a reason, they run again.
+    /// These methods are paused from now on: commands are refused, and timers and tasks wait. Without a reason, they
+    /// run again.
     Hold {
         methods: MethodNames,
         reason: Option<String>,
@@ -91,6 +93,8 @@ pub(in crate::rsm) enum Decision {
     },
     /// These binaries are in force from now on, and all others on trial.
     InForce { binaries: BTreeSet<u64> },
+    /// These attempts of tasks have ended.
+    Attempts(Vec<EndedAttempt>),
 }
 
 /// The names of methods on the wire, each with its aliases.
@@ -160,7 +164,8 @@ impl Decision {
     /// The first format of entries that has this kind of decision.
     fn lowest_format(&self) -> u32 {
         match self {
-            Self::InForce { .. } | Self::Hold { .. } | Self::Bootstrap { in_force: Some(_), .. } => 7,
+            Self::InForce { .. } | Self::Hold { .. } | Self::Attempts(_) => 7,
+            Self::Bootstrap { in_force: Some(_), .. } => 7,
             Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
             Self::EndCheck(CheckResult { replies: Comparison::Disputed { upheld: Some(_), .. }, .. }) => 6,
             Self::Pause { .. } => 6,
@@ -235,7 +240,8 @@ impl Decision {
             | Self::DropKeys { .. }
             | Self::Pause { .. }
             | Self::Hold { .. }
-            | Self::InForce { .. } => None,
+            | Self::InForce { .. }
+            | Self::Attempts(_) => None,
         }
     }
 }
@@ -244,6 +250,8 @@ impl Decision {
 mod tests {
     use super::super::entry::{self, Action};
     use super::*;
+    use crate::rsm::effects::TaskNumber;
+    use crate::rsm::machine::task::Verdict;
 
     #[test]
     fn a_decision_counts_only_in_its_term() {
@@ -268,6 +276,17 @@ mod tests {
             (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),
             (Decision::EndCheck(result), r#"{"verdict":{"mark":5,"digests":2,"replies":{"disputed":{"field":"a"}}}}"#),
             (Decision::InForce { binaries: [7].into() }, r#"{"in_force":{"binaries":[7]}}"#),
+            (
+                Decision::Attempts(vec![EndedAttempt {
+                    task: TaskNumber { revision: 9, place: 1 },
+                    attempt: 2,
+                    verdict: Verdict::Then { method: "a".into(), outcome: "7".into() },
+                }]),
+                concat!(
+                    r#"{"attempts":[{"task":{"revision":9,"place":1},"attempt":2,"#,
+                    r#""verdict":{"then":{"method":"a","outcome":"7"}}}]}"#
+                ),
+            ),
             (Decision::DropKeys { caller: None }, r#"{"drop_keys":{"caller":null}}"#),
             (
                 Decision::Limits(MemoryLimits { key_bytes: 1, reply_bytes: 2, timer_bytes: Some(3) }),

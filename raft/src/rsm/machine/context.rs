@@ -1,6 +1,7 @@
 //! What a command may take from outside its arguments, and where it records its effects.
 
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,9 +13,11 @@ use traitwire::codegen::encode_message;
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use super::digest::{Digest, mix};
+use super::task_id::TakenIds;
 use super::timer_turn::TimerTurn;
 use super::version::Versions;
 use crate::access::caller_name;
+use crate::bugs::tasks::TaskBug;
 use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.
@@ -47,6 +50,10 @@ pub struct ApplyContext {
     keeps_none_in_timers: bool,
     /// Whether an atomic command is undone if its reply is an `Err`.
     undoes_err_replies: bool,
+    /// Whether a timer runs under a savepoint, so that its panic needs no rebuild.
+    undoes_panic: bool,
+    /// `None` while the state has never had a task.
+    taken_ids: Option<TakenIds>,
     has_read_time: Cell<bool>,
     /// The state of the random number generator.
     random: Cell<u64>,
@@ -76,6 +83,8 @@ pub enum Effect {
     Cancel { key: String },
     /// Adds an event to the stream with this name.
     Emit { stream: &'static str, json: String },
+    /// Starts a task whose id is free. `call` has the form of a command.
+    Start { id: String, call: String },
 }
 
 /// What a command has produced so far. A clone of the context begins with none of it.
@@ -87,6 +96,8 @@ struct Recorded {
     /// Whether the reply or the error of the command has been added to the digest.
     has_reply: Cell<bool>,
     effects: Cell<Vec<Effect>>,
+    /// The ids of the tasks among them.
+    started: Cell<Option<BTreeSet<String>>>,
 }
 
 impl Recorded {
@@ -94,6 +105,7 @@ impl Recorded {
     fn swap_with(&self, other: &Self) {
         self.digest.swap(&other.digest);
         self.effects.swap(&other.effects);
+        self.started.swap(&other.started);
     }
 }
 
@@ -121,6 +133,8 @@ impl ApplyContext {
             refuses_unreadable_timers: true,
             keeps_none_in_timers: true,
             undoes_err_replies: true,
+            undoes_panic: false,
+            taken_ids: None,
             has_read_time: Cell::new(false),
             random: Cell::new(seed),
             version: Cell::new(1),
@@ -396,6 +410,34 @@ impl ApplyContext {
         self.undoes_err_replies = undoes;
     }
 
+    pub(super) fn undoes_panic(&self) -> bool {
+        self.undoes_panic
+    }
+
+    pub(in crate::rsm) fn undo_panic(&mut self) {
+        self.undoes_panic = true;
+    }
+
+    pub(in crate::rsm) fn set_taken_ids(&mut self, ids: TakenIds) {
+        self.taken_ids = Some(ids);
+    }
+
+    /// Records the start of a task of `method`, unless its id is taken. Returns whether it was free.
+    pub(crate) fn start_task(&self, method: &str, id: String, call: String) -> bool {
+        if self.taken_ids.as_ref().is_some_and(|taken| taken.contains(&id)) {
+            return false;
+        }
+        let mut started = self.recorded.started.take().unwrap_or_default();
+        let is_new = started.insert(id.clone());
+        self.recorded.started.set(Some(started));
+        if is_new {
+            // As a value, the id also shows a task of another method. See `record`.
+            self.change_digest(|digest| digest.add_reply(STARTED, self.revision, &id));
+            self.record(Effect::Start { id: id.clone(), call }, method, &id);
+        }
+        is_new
+    }
+
     /// Records that the timer with this key is removed.
     pub(crate) fn cancel_timer(&self, key: String) {
         self.record(Effect::Cancel { key: key.clone() }, CANCELLED, &key);
@@ -428,10 +470,15 @@ impl ApplyContext {
         self.change_digest(Digest::take_savepoint);
     }
 
-    /// Drops the timers and events of the command. They leave the digest too, so a release may check its arguments
-    /// before or after it records them.
+    /// Drops the timers, tasks and events of the command. They leave the digest too, so a release may check its
+    /// arguments before or after it records them.
     pub(super) fn return_to_savepoint(&self) {
-        self.take_effects();
+        let mut effects = self.take_effects();
+        if TaskBug::UndoneCommandStartsTask.is_seeded() {
+            effects.retain(|effect| matches!(effect, Effect::Start { .. }));
+            self.recorded.effects.set(effects);
+        }
+        self.recorded.started.take();
         self.change_digest(Digest::return_to_savepoint);
     }
 
@@ -503,6 +550,9 @@ fn millis(time: Duration) -> u64 {
 
 /// The name in digests of the timers that commands cancel.
 const CANCELLED: &str = "cancel";
+
+/// The name in digests of the tasks that commands start.
+const STARTED: &str = "the id of a task";
 
 /// The name in digests of the commands of a state machine without methods.
 pub(in crate::rsm) const UNNAMED: &str = "command";

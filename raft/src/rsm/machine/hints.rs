@@ -24,6 +24,11 @@ impl MissingEffects {
     }
 
     /// Does not compile.
+    pub fn task<K: HasTasks>(&self, key: K) -> K::Starter {
+        key.starter()
+    }
+
+    /// Does not compile.
     pub fn emit(&self, _event: impl HasEvents) {}
 }
 
@@ -38,6 +43,19 @@ pub trait HasTimers {
 
     /// Is never called.
     fn timer(self) -> Self::Timer;
+}
+
+/// Required by `task` on a context without tasks.
+#[diagnostic::on_unimplemented(
+    message = "this context has no tasks: declare one with `#[rpc(task)]`, and take the service's own context",
+    label = "in a trait `Shop`, the command needs `cx: &ShopContext`"
+)]
+pub trait HasTasks {
+    /// Stays unknown, so that its use causes no further errors.
+    type Starter;
+
+    /// Is never called.
+    fn starter(self) -> Self::Starter;
 }
 
 /// Required by `emit` on a context without events.

@@ -1,13 +1,17 @@
-//! Undoes a command of an `atomic` service that returns `Err`.
+//! Undoes a command of an `atomic` service that returns `Err`, and a timer of any service that fails.
 //!
 //! | what | is kept as |
 //! |---|---|
 //! | the plain fields | their encoding, in which each table is only a number |
 //! | the rows | a journal in each table |
 //! | the digests of rows and of replies | their sums |
-//! | timers and events | nothing: they are only carried out after the command |
+//! | timers, tasks and events | nothing: they are only carried out after the command |
 
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use traitwire::codegen::FromFailedCall;
+use traitwire::{RpcError, RpcResult};
 
 use super::context::ApplyContext;
 use super::snapshot::Snapshot;
@@ -43,6 +47,31 @@ pub fn atomically<S: Snapshot, T, E>(
         cx.return_to_savepoint();
     }
     result
+}
+
+/// For generated code: runs a timer or a `then` that returns a `Result`. Nobody could make up for a part of its work,
+/// so an `Err` undoes it in every service.
+pub fn run_fallible_timer<S: Snapshot, E: FromFailedCall>(
+    state: &mut S,
+    cx: &ApplyContext,
+    timer: impl FnOnce(&mut S) -> Result<(), E>,
+) -> Result<(), E> {
+    atomically(state, cx, 0, |state| {
+        if !cx.undoes_panic() {
+            return timer(state);
+        }
+        let panicked = || RpcError::internal("the timer has panicked, and has no effect").not_executed();
+        catch_unwind(AssertUnwindSafe(|| timer(state))).unwrap_or_else(|_| Err(E::from_failed_call(panicked())))
+    })
+}
+
+/// For generated code: runs one that returns nothing. It needs a savepoint only if its method has just panicked.
+pub fn run_timer<S: Snapshot>(state: &mut S, cx: &ApplyContext, timer: impl FnOnce(&mut S)) -> RpcResult<()> {
+    let run = |state: &mut S| {
+        timer(state);
+        Ok(())
+    };
+    if cx.undoes_panic() { run_fallible_timer(state, cx, run) } else { run(state) }
 }
 
 /// For generated code: a command that returns an `R`, which is not spelt as a `Result` but may be an alias of one.

@@ -10,6 +10,7 @@ use traitwire::codegen::Unwritten;
 
 use super::context::UNNAMED;
 use super::parts::{PartType, Tree};
+use super::task::{TaskType, Worker};
 use crate::rsm::{ApplyContext, InvalidInput, Snapshot};
 
 /// A state that changes only by commands. An [`RsmHandle`](crate::rsm::RsmHandle) keeps a copy of it on every node of a
@@ -169,7 +170,22 @@ pub trait RawStateMachine: Snapshot {
         Ok(Vec::new())
     }
 
-    /// Checks that the call of a pending timer can run.
+    /// The tasks that commands can start.
+    #[doc(hidden)]
+    fn task_types() -> Vec<TaskType>
+    where
+        Self: Sized,
+    {
+        Vec::new()
+    }
+
+    /// Their functions. Only a node asks for them, so nothing else that runs a log can reach the outside.
+    #[doc(hidden)]
+    fn worker(&self) -> Option<Worker> {
+        None
+    }
+
+    /// Checks that the call of a pending timer or task can run.
     #[doc(hidden)]
     fn check_timer_call(_call: &str) -> Result<(), InvalidInput>
     where

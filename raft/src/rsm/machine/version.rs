@@ -275,6 +275,16 @@ impl RsmVersion {
         self.0 >= 7
     }
 
+    /// A leader runs tasks, and writes the ends of their attempts to the log.
+    pub(crate) fn runs_tasks(self) -> bool {
+        self.0 >= 7
+    }
+
+    /// After a timer has panicked, the next ones of its method run under a savepoint.
+    pub(crate) fn undoes_repeated_timer_panics(self) -> bool {
+        self.0 >= 7
+    }
+
     /// An `atomic` service also undoes a command that returns `Err` through an alias of `Result`.
     pub(crate) fn undoes_err_replies(self) -> bool {
         self.0 >= 7

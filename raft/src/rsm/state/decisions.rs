@@ -53,7 +53,12 @@ impl AppliedState {
             Decision::DropKeys { caller } => self.dedup.keys.drop_keys_of(caller.as_deref(), now_ms),
             Decision::Limits(limits) => self.set_limits(limits),
             Decision::InForce { binaries } => self.in_force = Some(Arc::new(binaries)),
-            Decision::RetryTimers => self.forget_panics(),
+            Decision::RetryTimers => {
+                self.forget_panics();
+                // A task reaches the outside, so only an operator runs it again, and no new version does.
+                self.handles.effects.retry_failed_tasks(now_ms);
+            }
+            Decision::Attempts(attempts) => self.handles.effects.end_attempts(&attempts, now_ms),
             Decision::Pause { .. } | Decision::Hold { .. } => {
                 self.pauses.apply(decision);
                 self.handles.effects.resume_paused(|call| !self.pauses.holds_timer(call));

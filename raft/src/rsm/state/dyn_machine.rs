@@ -15,6 +15,7 @@ use crate::rsm::log::decision::MethodNames;
 use crate::rsm::machine::cbor::Survey;
 use crate::rsm::machine::parts::{self, TakeSurvey};
 use crate::rsm::machine::supported::SupportedVersions;
+use crate::rsm::machine::task::TaskType;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::{InvalidInput, PartType, RawStateMachine, Tree};
 use crate::storage::Check;
@@ -53,6 +54,7 @@ pub(crate) struct MachineType {
     pub(crate) variant_names: fn() -> Option<Vec<String>>,
     pub(crate) variants_in: fn(&str) -> Result<Vec<String>, InvalidInput>,
     pub(crate) check_timer: fn(&str) -> Result<(), InvalidInput>,
+    pub(crate) task_types: fn() -> Vec<TaskType>,
     pub(crate) part_types: fn() -> Option<Tree<PartType>>,
     /// Checks the state machine's own part of a snapshot.
     pub(crate) check_snapshot: Check,
@@ -76,6 +78,7 @@ impl MachineType {
                 variant_names: M::variant_names,
                 variants_in: M::variants_in,
                 check_timer: M::check_timer_call,
+                task_types: M::task_types,
                 part_types: M::state_part_types,
                 check_snapshot: M::check_snapshot,
                 survey_snapshot: M::survey_snapshot,
@@ -84,7 +87,7 @@ impl MachineType {
         }
     }
 
-    /// The commands and timers that an operator can pause.
+    /// The commands, timers and tasks that an operator can pause.
     pub(crate) fn pausable_methods(&self) -> MethodNames {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         (self.pausable_methods)().into_iter().map(|(name, aliases)| (name.to_owned(), owned(aliases))).collect()

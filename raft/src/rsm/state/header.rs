@@ -8,7 +8,7 @@
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //! | 5 | `limits`, `row_sums`, `unreadable_rows`, `gaps`, `splits_values`, the callers of keys, the dates of events |
 //! | 6 | `failed_upgrade` and `pauses` |
-//! | 7 | `in_force`, pauses that hold timers, and the timers that they hold |
+//! | 7 | `in_force`, tasks, pauses that hold timers, the timers that they hold, and timers under a savepoint |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -113,7 +113,7 @@ impl SnapshotHeader {
         calendar: CalendarSetting,
         effects: EffectsHeader,
     ) -> Self {
-        let format = if versions.rsm().names_binaries_in_force() {
+        let format = if versions.rsm().names_binaries_in_force() || effects.has_tasks() {
             Some(7)
         } else if versions.rsm().aborts_panicked_upgrades() {
             Some(6)

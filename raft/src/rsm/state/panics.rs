@@ -27,6 +27,10 @@ const METHODS_MAX: usize = 256;
 /// source, and not after the second.
 const SOURCES_TOLERATED: u32 = 4;
 
+/// After a timer has panicked, this many of its method must succeed in a row before they run without a savepoint again.
+/// A savepoint copies the plain state, and a rebuild also replays the log.
+const GUARDED_TIMERS: u32 = 64;
+
 /// The longest name of a method.
 const NAME_BYTES_MAX: usize = 128;
 
@@ -40,6 +44,13 @@ struct Streak {
     count: u32,
     /// The log time at which commands may run again. After a tolerated panic, it is the time of that panic.
     refused_until_ms: u64,
+    /// How many further timers of the method run under a savepoint. Only format 7 has this.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    guarded_timers: u32,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl Panics {
@@ -81,17 +92,35 @@ impl Panics {
         streak.count
     }
 
-    /// Forgets the panics of a method after one of its timers has run, which shows that the method works for others.
+    /// Notes that a timer has run, which shows that its method works for others. The method's panics are forgotten once
+    /// no further timer needs a savepoint.
     pub(in crate::rsm) fn note_success(&mut self, command: &str) {
-        if !self.is_empty() {
-            self.0.remove(&self.method_of(command));
+        if self.is_empty() {
+            return;
         }
+        let method = self.method_of(command);
+        match self.0.get_mut(&method) {
+            Some(streak) if streak.guarded_timers > 1 => streak.guarded_timers -= 1,
+            Some(_) | None => drop(self.0.remove(&method)),
+        }
+    }
+
+    /// Lets the next timers of a method run under a savepoint, after one has panicked.
+    pub(in crate::rsm) fn guard_timers(&mut self, command: &str, now_ms: u64) {
+        let streak = self.0.entry(self.method_of(command)).or_default();
+        streak.guarded_timers = GUARDED_TIMERS;
+        streak.refused_until_ms = streak.refused_until_ms.max(now_ms);
+    }
+
+    /// Whether a timer with this call runs under a savepoint.
+    pub(in crate::rsm) fn guards_timer(&self, command: &str) -> bool {
+        !self.is_empty() && self.0.get(&self.method_of(command)).is_some_and(|streak| streak.guarded_timers > 0)
     }
 
     /// The message for the caller if a command must not run now. This also forgets the panics that are old enough.
     pub(in crate::rsm) fn refusal(&mut self, command: &str, source: Option<&str>, now_ms: u64) -> Option<String> {
         self.0.retain(|_, streak| now_ms.saturating_sub(streak.refused_until_ms) < FORGOTTEN_AFTER_MS);
-        let Streak { count, refused_until_ms } = self.refusing_streak(command, source, now_ms)?;
+        let Streak { count, refused_until_ms, .. } = self.refusing_streak(command, source, now_ms)?;
         let method = self.method_of(command);
         let seconds = (refused_until_ms - now_ms).div_ceil(1_000);
         Some(format!("`{}` has panicked {count} times, and is refused for another {seconds} s", Excerpt(&method)))
@@ -158,6 +187,18 @@ mod tests {
             assert!(seconds == 0 || panics.refusal(r#"{ "pot.\u0073hare": 7 }"#, None, now - 1).is_some(), "{seconds}");
         }
         assert_eq!(panics.refusal(SHARE, None, now + FORGOTTEN_AFTER_MS), None);
+        assert!(panics.is_empty());
+    }
+
+    #[test]
+    fn timers_keep_their_savepoint_until_many_have_succeeded_in_a_row() {
+        let mut panics = Panics::default();
+        panics.guard_timers(SHARE, 0);
+        assert!(!panics.guards_timer(r#"{"pot.add":{}}"#) && panics.refusal(SHARE, None, 0).is_none());
+        for _ in 0..GUARDED_TIMERS {
+            assert!(panics.guards_timer(SHARE));
+            panics.note_success(SHARE);
+        }
         assert!(panics.is_empty());
     }
 

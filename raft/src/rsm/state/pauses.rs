@@ -1,4 +1,4 @@
-//! The commands and timers that an operator has paused.
+//! The commands, timers and tasks that an operator has paused.
 //!
 //! Each node looks them up when it applies an entry. So none runs after the entry of its pause, whatever was in flight,
 //! and a retry of a command that ran before still gets its reply.
@@ -11,9 +11,10 @@ use traitwire_raft_client::replicated::call::LoggedCall;
 
 use crate::program_name::program_name;
 use crate::rsm::log::decision::{Decision, MethodNames};
+use crate::rsm::machine::task::TaskType;
 use crate::services::rsm::ReplyErr;
 
-/// Stands for all commands and timers in a request.
+/// Stands for all commands, timers and tasks in a request.
 pub(crate) const ALL_METHODS: &str = "*";
 
 /// By the name of the method. Snapshots save this, so the names of the fields are stored.
@@ -37,11 +38,16 @@ impl Pause {
 }
 
 impl Pauses {
-    #[cfg(feature = "cli")]
     pub(crate) fn of(methods: MethodNames, reason: &str) -> Self {
         let mut pauses = Self::default();
         pauses.apply(Decision::Hold { methods, reason: Some(reason.to_owned()), by: None });
         pauses
+    }
+
+    /// The pauses with which a restored cluster begins. It has lost outcomes, and would repeat their work outside.
+    pub(crate) fn of_restored_tasks(tasks: &[TaskType]) -> Self {
+        let methods = tasks.iter().map(|task| (task.method.name.to_owned(), Vec::new())).collect();
+        Self::of(methods, "the cluster was restored, and its tasks may repeat work")
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -74,7 +80,6 @@ impl Pauses {
     }
 
     /// Adds those of `later`, which win over these.
-    #[cfg(feature = "cli")]
     pub(crate) fn extend(&mut self, later: Self) {
         for (method, pause) in later.0 {
             self.remove(&method, &pause.aliases);
@@ -93,6 +98,11 @@ impl Pauses {
         }
         let (called, _) = LoggedCall::parts(call).ok()?;
         self.0.iter().find(|(name, pause)| pause.covers(name, called))
+    }
+
+    /// Whether the method with this name is paused.
+    pub(in crate::rsm) fn has(&self, method: &str) -> bool {
+        self.0.contains_key(method)
     }
 
     /// The error for the caller of a command, if that is paused.

@@ -14,10 +14,13 @@ use super::playback::{Mode, Outcome, Playback, PlaybackError, Played, Step, pars
 use super::run::{KeyedCommand, silence_tracing};
 pub(crate) use super::trace::Difference;
 use super::trace::{Trace, Tracer};
+use crate::reflect::json::is_same_json;
 use crate::rsm::ApplyContext;
-use crate::rsm::effects::Timer;
+use crate::rsm::effects::{Effects, EndedAttempt, StoredTask, Timer};
+use crate::rsm::log::decision::Decision;
 use crate::rsm::log::entry::Action;
 use crate::rsm::machine::digest::mix;
+use crate::rsm::machine::task::Verdict;
 use crate::rsm::outcome::CommandOutcome;
 use crate::rsm::runner;
 use crate::services::raft::Index;
@@ -64,6 +67,8 @@ pub(crate) struct Compared {
     pub(crate) stays_refused: bool,
     /// The timers that only the new history has, and that became due. They have run first.
     pub(crate) own_timers: Vec<Played>,
+    /// The tasks that have ended in the original history, and that the new one lacks. Their work outside is done.
+    pub(crate) gone_tasks: Vec<Arc<StoredTask>>,
 }
 
 impl Plan {
@@ -112,7 +117,7 @@ impl Rerun {
             self.upgrade(index)?;
         }
         let mut own_timers = self.run_own_timers_before(step, at_ms)?;
-        let Some(call) = parse_call(step.entry()) else { return self.apply_other(step, own_timers) };
+        let Some(call) = parse_call(step.entry()) else { return self.apply_other(step, at_ms, own_timers) };
         let has_departed = self.plan.has_departed(index);
         let mut cx = self.new.playback.enter(index, step.entry().term, &call);
         self.run_due_own_timers(step, &mut own_timers)?;
@@ -149,7 +154,7 @@ impl Rerun {
         };
         self.new.playback.flush_if_due()?;
         let difference = original_trace.zip(new_trace).and_then(|(original, new)| original.difference(&new));
-        Ok(Compared { before, after, difference, stays_refused, own_timers })
+        Ok(Compared { before, after, difference, stays_refused, own_timers, gone_tasks: Vec::new() })
     }
 
     fn upgrade(&mut self, index: Index) -> Result<(), PlaybackError> {
@@ -162,14 +167,58 @@ impl Rerun {
     }
 
     /// Applies an entry that runs no call. An upgrade that the cluster has aborted stays aborted.
-    fn apply_other(&mut self, step: Step<'_>, mut own_timers: Vec<Played>) -> Result<Compared, PlaybackError> {
-        self.new.playback.apply(step, Mode::Ignore)?;
+    fn apply_other(
+        &mut self,
+        step: Step<'_>,
+        at_ms: Option<u64>,
+        mut own_timers: Vec<Played>,
+    ) -> Result<Compared, PlaybackError> {
+        let mut gone_tasks = Vec::new();
+        match Decision::peek(step.entry()) {
+            Some(Decision::Attempts(attempts)) => gone_tasks = self.end_attempts_in_new(step, at_ms, attempts),
+            Some(_) | None => drop(self.new.playback.apply(step, Mode::Ignore)?),
+        }
         // The entry may make paused or failed timers due, and those that both histories have wait for their entries.
         self.apply_to_original(step, false)?;
         self.run_due_own_timers(step, &mut own_timers)?;
         self.original.tracer.forget();
         self.new.tracer.forget();
-        Ok(Compared { own_timers, ..Compared::default() })
+        Ok(Compared { own_timers, gone_tasks, ..Compared::default() })
+    }
+
+    /// An attempt says something only about a task with the same method, key and arguments, whichever call has started
+    /// it. Returns the tasks that end, and have no such twin.
+    fn end_attempts_in_new(
+        &mut self,
+        step: Step<'_>,
+        at_ms: Option<u64>,
+        attempts: Vec<EndedAttempt>,
+    ) -> Vec<Arc<StoredTask>> {
+        let mut of_twins = Vec::new();
+        let mut gone = Vec::new();
+        for ended in attempts {
+            let original = self.original.playback.effects().read_tasks(|tasks| tasks.awaiting(&ended).cloned());
+            let Some(original) = original else { continue };
+            match self.new.playback.twin_of(&original) {
+                Some(twin) => of_twins.push(EndedAttempt { task: twin.number, attempt: twin.attempt(), ..ended }),
+                None if matches!(ended.verdict, Verdict::Retry { .. }) => {}
+                None => gone.push(original),
+            }
+        }
+        let new = &mut self.new.playback;
+        let now_ms = new.state.handles.clock.advance(at_ms.unwrap_or(0));
+        new.effects().end_attempts(&of_twins, now_ms);
+        new.state.position.index = step.index;
+        new.state.position.term = step.entry().term;
+        gone
+    }
+
+    /// The tasks that are left at the end, and that only the original history has, or only the new one.
+    pub(crate) fn unequal_tasks(&self) -> [Vec<Arc<StoredTask>>; 2] {
+        [(&self.original, &self.new), (&self.new, &self.original)].map(|(own, other)| {
+            let tasks: Vec<_> = own.playback.effects().read_tasks(|tasks| tasks.iter().cloned().collect());
+            tasks.into_iter().filter(|task| other.playback.twin_of(task).is_none()).collect()
+        })
     }
 
     fn apply_to_original(
@@ -241,6 +290,8 @@ impl Rerun {
             let new = &mut self.new.playback;
             let seed = mix(index).wrapping_add(played.len() as u64);
             let mut cx = new.state.command_context(index, now_ms, mix(seed));
+            // No entry could abort it.
+            cx.undo_panic();
             played.extend(new.run_first_timer(&mut cx).map_err(blame_own_timer)?);
             new.flush_if_due()?;
         }
@@ -257,7 +308,7 @@ impl Rerun {
     pub(crate) fn unequal_timers(&self) -> BTreeMap<String, [u64; 2]> {
         let mut counts = BTreeMap::<String, [u64; 2]>::new();
         for (place, side) in [&self.original, &self.new].into_iter().enumerate() {
-            for count in side.playback.state.handles.effects.timer_counts() {
+            for count in side.playback.effects().timer_counts().into_iter().filter(|count| !count.is_task) {
                 counts.entry(count.method).or_default()[place] = count.pending + count.failed;
             }
         }
@@ -283,7 +334,8 @@ impl Rerun {
     }
 }
 
-/// The revision of such a timer is that of another call, which must not be skipped for it.
+/// Such a timer ends the rerun only if its savepoint fails. Its revision is that of another call, which must not be
+/// skipped for it.
 fn blame_own_timer(halt: Halt) -> PlaybackError {
     match halt {
         Halt::Panicked { index, command } => {
@@ -316,6 +368,15 @@ fn run_timer(
 }
 
 impl Playback {
+    fn effects(&self) -> &Effects {
+        &self.state.handles.effects
+    }
+
+    fn twin_of(&self, task: &StoredTask) -> Option<Arc<StoredTask>> {
+        let same_key = self.effects().read_tasks(|tasks| tasks.get(&task.id).cloned());
+        same_key.filter(|own| is_same_json(&own.call, &task.call))
+    }
+
     fn has_timer(&self, timer: &Timer) -> bool {
         let same = self.state.handles.effects.read_timers(|timers| timers.get(timer.key()).cloned());
         same.is_some_and(|same| same.due_ms == timer.due_ms && same.queue() == timer.queue())

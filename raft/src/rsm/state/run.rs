@@ -1,11 +1,13 @@
 //! Runs one command on the state: once for each request id and idempotency key, and not at all if it is aborted.
 
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use tracing::Dispatch;
 use tracing::dispatcher::{DefaultGuard, set_default};
 use tracing::subscriber::NoSubscriber;
-use traitwire::log::Excerpt;
+use traitwire::log::{Excerpt, LogThrottle, brief};
+use traitwire_raft_client::replicated::call::is_error;
 
 use super::AppliedState;
 use super::footprints::{Growth, TIMERS};
@@ -25,6 +27,8 @@ use crate::rsm::outcome::{CommandOutcome, Outcome};
 use crate::rsm::runner::{Ran, Rules, Step};
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
+
+static FAILED_TIMER_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 
 /// What an entry says about the idempotency key of its command.
 #[derive(Clone, Copy)]
@@ -213,20 +217,51 @@ impl AppliedState {
 
         // This timer no longer holds the time back, even if it is aborted.
         self.runner.set_command_time(self.versions.rsm(), cx);
+        if self.panics.guards_timer(timer.call()) {
+            cx.undo_panic();
+        }
         let outcome = self.run(cx, Step::Timer(&timer), timer.call())?;
-        let is_aborted = matches!(outcome, CommandOutcome::NotRun(_));
         self.note_left_behind(TIMERS, 0, timers);
-        if is_aborted && !self.lookahead.is_replayed(index) {
-            tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
-        }
-        if self.versions.rsm().keeps_failed_timers() {
-            if is_aborted {
-                self.handles.effects.put_back(&timer, Queue::Failed, now_ms);
-            } else {
-                self.panics.note_success(timer.call());
-            }
-        }
+        self.note_timer_end(cx, &timer, &outcome);
         Ok(Some((timer, outcome)))
+    }
+
+    /// Logs a timer that has failed, and notes whether the next ones of its method need a savepoint.
+    fn note_timer_end(&mut self, cx: &ApplyContext, timer: &Timer, outcome: &CommandOutcome) {
+        let index = cx.revision();
+        let call = timer.call();
+        let rsm = self.versions.rsm();
+        let is_logged = !self.lookahead.is_replayed(index);
+        match outcome {
+            CommandOutcome::NotRun(_) => {
+                if is_logged {
+                    tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(call));
+                }
+                if rsm.keeps_failed_timers() {
+                    self.handles.effects.put_back(timer, Queue::Failed, cx.time_ms());
+                }
+                if rsm.undoes_repeated_timer_panics() {
+                    self.panics.guard_timers(call, cx.time_ms());
+                }
+            }
+            // The runner has kept it as failed.
+            CommandOutcome::Reply(reply) if is_error(reply) => {
+                if is_logged && let Some(suppressed) = FAILED_TIMER_LOG.permit() {
+                    let call = Excerpt(call);
+                    tracing::error!(
+                        index,
+                        suppressed,
+                        "a timer has failed, and has no effect: {call}: {}",
+                        brief(reply)
+                    );
+                }
+                if self.panics.guards_timer(call) {
+                    self.panics.guard_timers(call, cx.time_ms());
+                }
+            }
+            _ if rsm.keeps_failed_timers() => self.panics.note_success(call),
+            _ => {}
+        }
     }
 
     /// What a panic of a command counts against, beside its method: the caller, or without one the arguments.

@@ -4,15 +4,17 @@ use std::io::{self, Read};
 
 use super::header::SnapshotHeader;
 use super::pauses::Pauses;
-use crate::rsm::log::decision::Decision;
-use crate::services::raft::Entry;
+#[cfg(feature = "cli")]
+use crate::{rsm::log::decision::Decision, services::raft::Entry};
 
 impl Pauses {
+    #[cfg(feature = "cli")]
     pub(crate) fn of_snapshot(snapshot: impl Read) -> io::Result<Self> {
         Ok(SnapshotHeader::read(snapshot)?.pauses)
     }
 
     /// Goes on by an entry of the log.
+    #[cfg(feature = "cli")]
     pub(crate) fn follow(&mut self, entry: &Entry) {
         if let Some(decision) = Decision::peek(entry) {
             self.apply(decision);

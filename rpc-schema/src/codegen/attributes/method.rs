@@ -6,10 +6,10 @@ use proc_macro2::Span;
 use syn::{Attribute, Ident, LitStr, Meta};
 
 use super::service::wire_names;
-use super::{METHOD_OPTIONS, Setting, grpc, settings, unknown};
+use super::{METHOD_OPTIONS, Setting, TASK_OPTIONS, grpc, settings, unknown};
 use crate::Idempotency;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{ResumeFields, Stream, WireName};
+use crate::codegen::model::{ResumeFields, Stream, TaskOptions, WireName};
 use crate::codegen::names::is_named;
 
 /// The heartbeat interval of a stream that does not set one.
@@ -26,6 +26,8 @@ pub(crate) struct MethodAttributes {
     pub(crate) deprecated: Option<LitStr>,
     pub(crate) frees_space: Option<Ident>,
     pub(crate) timer: Option<Ident>,
+    pub(crate) task: Option<Ident>,
+    pub(crate) task_options: TaskOptions,
     pub(crate) live: Option<Ident>,
     pub(crate) err_is_reply: Option<Ident>,
     pub(crate) grpc: Option<LitStr>,
@@ -144,6 +146,8 @@ impl MethodAttributes {
             "urgent" => self.urgent = setting.flag(diagnostics),
             "frees_space" => self.frees_space = setting.flag(diagnostics),
             "timer" => self.timer = setting.flag(diagnostics),
+            "task" => self.task = setting.flag(diagnostics),
+            name if TASK_OPTIONS.contains(&name) => self.task_options.set(&setting, diagnostics),
             "live" => self.live = setting.flag(diagnostics),
             "err_is_reply" => self.err_is_reply = setting.flag(diagnostics),
             "grpc" => self.grpc = setting.text(diagnostics).and_then(|name| grpc::method(name, diagnostics)),
@@ -164,6 +168,11 @@ impl MethodAttributes {
             && self.read_only.is_some()
         {
             diagnostics.report(idempotent, "`read_only` implies `idempotent`: remove this");
+        }
+        if self.task.is_none()
+            && let Some(option) = self.names.iter().find(|name| TASK_OPTIONS.iter().any(|option| *name == option))
+        {
+            diagnostics.report(option, format_args!("`{option}` is for tasks: add `task`, or remove it"));
         }
         if let Some(hedge) = &self.hedge
             && self.read_only.is_none()

@@ -17,8 +17,8 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let docs = docs_expression(&service.attributes, docs);
     let name = &service.names.service;
     let descriptor = &service.names.descriptor;
-    // No client calls a timer, so the extensions list those instead.
-    let methods = constants(service, |method| !extensions.is_timer(method));
+    // No client calls a timer or a task, so the extensions list those instead.
+    let methods = constants(service, |method| !extensions.is_run_by_node(method));
     let reserved = texts(&service.reserved);
     let is_internal = service.is_internal;
     let is_replicated = service.is_replicated;
@@ -62,12 +62,14 @@ fn constants(service: &Service, is_wanted: impl Fn(&Method) -> bool) -> TokenStr
 }
 
 /// Generates the function `extensions`, which returns what the descriptor has no fields for: versions, state, timers,
-/// streams from clients, the lifetime of idempotency keys, tools and gRPC options.
+/// tasks, streams from clients, the lifetime of idempotency keys, tools and gRPC options.
 fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let Extensions { version, oldest, state, .. } = extensions;
     let atomic = extensions.atomic_since.map(|since| quote! { .with_atomic_since(#since) });
     let timers = constants(service, |method| extensions.is_timer(method));
-    let timers = extensions.has_timers.then(|| quote! { .with_timers(#timers) });
+    let timers = (!extensions.timers.is_empty()).then(|| quote! { .with_timers(#timers) });
+    let tasks = constants(service, |method| extensions.task(method).is_some());
+    let tasks = extensions.has_tasks.then(|| quote! { .with_tasks(#tasks) });
     let runtime = &service.runtime;
     let methods = &service.names.methods;
     let node_cfg = extensions.node_cfg();
@@ -110,6 +112,7 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
                     .with_versions(#oldest, #version)
                     #atomic
                     #timers
+                    #tasks
                     #streams
                     #keep_keys
                     #tools

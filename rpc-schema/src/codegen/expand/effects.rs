@@ -1,4 +1,4 @@
-//! The typed context of a replicated service with timers or events.
+//! The typed context of a replicated service with timers, tasks or events.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -93,7 +93,7 @@ fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option
     let timers = format_ident!("{}Timers", ident.unraw(), span = ident.span());
     let mut methods = Vec::new();
     for method in &service.methods {
-        if extensions.is_timer(method) {
+        if extensions.is_timer(method) && !extensions.is_then(method) {
             methods.push(timer(service, method));
         } else if method.idempotency != Idempotency::ReadOnly {
             // A stand-in, so that setting a timer for any other command fails to compile with a hint.
@@ -182,7 +182,7 @@ fn missing_context(service: &Service) -> Option<TokenStream> {
     let Parameter { ty, .. } =
         method.parameters.list.first().filter(|first| first.ident == "cx" || first.ident == "_cx")?;
     let cfgs = &method.cfgs;
-    let note = "it needs `events = ..` or a `#[rpc(timer)]`: add one, or take `&ApplyContext`";
+    let note = "it needs `events = ..`, a `#[rpc(timer)]` or a `#[rpc(task)]`: add one, or take `&ApplyContext`";
     Some(quote! {
         #(#cfgs)*
         #[allow(dead_code, unused_imports, clippy::pedantic)]
@@ -197,10 +197,10 @@ fn missing_context(service: &Service) -> Option<TokenStream> {
     })
 }
 
-/// Generates the functions `is_timer` and `check_timer`, which check a timer's name and arguments. `None` if the
-/// service has no timers.
+/// Generates the functions `is_timer` and `check_timer`, which check the name and the arguments of a timer or a
+/// task. `None` if the service has neither.
 pub(super) fn is_timer(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let timers = service.methods.iter().filter(|method| extensions.is_timer(method));
+    let timers = service.methods.iter().filter(|method| extensions.is_run_by_node(method));
     let runtime = &service.runtime;
     let stub = &service.names.stub;
     let checks = timers.clone().map(|method| {

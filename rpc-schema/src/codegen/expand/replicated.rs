@@ -6,7 +6,7 @@ use quote::quote;
 use syn::Ident;
 
 use super::methods::{is_borrowed, message, parameters, turbofish, whole_message};
-use super::{arguments, descriptor, effects, methods, result_alias};
+use super::{arguments, descriptor, effects, methods, result_alias, tasks};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::model::{Extensions, Method, Names, Parameter, Service, Upgrade};
 use crate::codegen::names::unused;
@@ -25,7 +25,8 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let runtime = &service.runtime;
     let contract = only_for_nodes(extensions, quote! { #runtime::codegen::needs_raft! {} #contract });
     let nodes = only_for_nodes(extensions, quote! { #calls #nodes });
-    let context = only_for_nodes(extensions, quote! { #context });
+    let tasks = tasks::items(service, extensions);
+    let context = only_for_nodes(extensions, quote! { #context #tasks });
     let documented = documented_contract(service, extensions);
     let warnings = result_alias::warnings(service, extensions);
     quote! { #contract #documented #arguments #methods #descriptor #nodes #stub #context #warnings }
@@ -57,7 +58,7 @@ fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { attributes, visibility, ident, supertraits, broken, .. } = service;
     let colon = (!supertraits.is_empty()).then(|| quote! { : });
     // The streams for events and live queries are generated, and are not members of the trait.
-    let methods = written(service).map(|method| &method.item);
+    let methods = written(service, extensions).map(|method| &method.item);
     let upgrade = extensions.upgrade.as_ref().map(|upgrade| &upgrade.item);
     quote! {
         #(#attributes)*
@@ -69,14 +70,14 @@ fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
     }
 }
 
-/// The methods of the trait, without the streams that are generated.
-fn written(service: &Service) -> impl Iterator<Item = &Method> {
-    service.methods.iter().filter(|method| method.stream.is_none())
+/// The methods that the state implements. Streams are generated, and the worker implements the tasks.
+fn written<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<Item = &'a Method> {
+    service.methods.iter().filter(|method| method.stream.is_none() && extensions.task(method).is_none())
 }
 
 /// The methods that clients can call.
 fn offered<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<Item = &'a Method> {
-    service.methods.iter().filter(|method| !extensions.is_timer(method))
+    service.methods.iter().filter(|method| !extensions.is_run_by_node(method))
 }
 
 /// Generates the type `KvCalls` for a trait `Kv`. It dispatches by wire name: `check` validates arguments, `run`
@@ -88,7 +89,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let docs = format!(" The methods of [`{name}`] over its state.");
     // These are match arms. Timers have none in `check`, because no client may call them.
     let checks = offered(service, extensions).map(|method| check(service, method));
-    let (queries, commands): (Vec<_>, Vec<_>) = written(service).partition(|method| is_query(method));
+    let (queries, commands): (Vec<_>, Vec<_>) = written(service, extensions).partition(|method| is_query(method));
     let commands = commands.into_iter().map(|method| run(service, extensions, method));
     let queries = queries.into_iter().map(|method| run(service, extensions, method));
     let version = extensions.version;
@@ -311,17 +312,7 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     let context = method.parameters.has_context.then(|| quote! { cx, });
     let state = state_type(service);
     let call = quote! { <#state as #contract>::#ident(state, #context #(#values),*) };
-    let call = effects::with_context(extensions, &method.item.sig, call);
-    let call = match extensions.atomic_since {
-        Some(since) if !is_query(method) => atomically(service, method, since, call),
-        Some(_) | None => call,
-    };
-    // A method that returns its reply alone gets an `Ok`, so that the runtime always sees a result.
-    let call = if method.is_infallible {
-        quote! { ::core::result::Result::Ok(#call) }
-    } else {
-        call
-    };
+    let call = as_result(service, extensions, method, call);
     // `replied` and `replied_typed` add the reply of a command to the digest that nodes compare, and pass it on.
     let call = match (is_query(method), &method.error) {
         (true, _) => call,
@@ -356,11 +347,39 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     }
 }
 
+/// Wraps the call of a method in its context and its savepoint. The expression is a result, also if the method returns
+/// its reply alone.
+fn as_result(service: &Service, extensions: &Extensions, method: &Method, call: TokenStream) -> TokenStream {
+    let signature = &method.item.sig;
+    if extensions.is_timer(method) {
+        let state = state_type(service);
+        let run = if method.is_infallible {
+            quote! { run_timer }
+        } else {
+            quote! { run_fallible_timer }
+        };
+        // A panic is caught within the typed context, which must hand back what it has borrowed.
+        let call = quote! { ::traitwire_raft::replicated::#run(state, cx, |state: &mut #state| #call) };
+        return effects::with_context(extensions, signature, call);
+    }
+    let call = effects::with_context(extensions, signature, call);
+    let call = match extensions.atomic_since {
+        Some(since) if !is_query(method) => atomically(service, method, since, call),
+        Some(_) | None => call,
+    };
+    if method.is_infallible {
+        quote! { ::core::result::Result::Ok(#call) }
+    } else {
+        call
+    }
+}
+
 /// Further functions of the trait `Replicated`. Each is generated only if some method needs it.
-fn optional_functions(service: &Service, extensions: &Extensions) -> [Option<TokenStream>; 4] {
+fn optional_functions(service: &Service, extensions: &Extensions) -> [Option<TokenStream>; 5] {
     [
         frees_space(&extensions.freeing),
         effects::is_timer(service, extensions),
+        tasks::declarations(service, extensions),
         parameter(service),
         result_alias::for_check(service, extensions),
     ]

@@ -110,7 +110,9 @@ pub(super) fn parse(
     let is_valid = diagnostics.count() == before;
     let (reply, error) = output?;
     // The name of the struct for the parameters, unless the only one is the whole message.
-    let arguments = (!is_message(&parameters, diagnostics)).then(|| names::arguments(service, &item.sig.ident));
+    // A task always has one, since its `then` gets those members and one more.
+    let has_struct = attributes.task.is_some() || !is_message(&parameters, diagnostics);
+    let arguments = has_struct.then(|| names::arguments(service, &item.sig.ident));
     // If the only parameter is the whole message, `resume` names a field of it, which only the compiler can check.
     if let Some(resume) = stream.as_ref().and_then(|stream| stream.resume.as_ref())
         && arguments.is_some()

@@ -36,14 +36,14 @@ impl Upgrade<'_> {
                 Some(new) if new == old => {}
                 Some(new) => changes.extend(self.stored_type_changes(name, old, new)),
                 None => {
-                    let change = Change::new(Rule::Removed, Breaks::BACKWARD, name, "the timer is gone");
-                    changes.push((change, self.needs_oldest("a pending timer would stop every node")));
+                    let change = Change::new(Rule::Removed, Breaks::BACKWARD, name, "the timer or task is gone");
+                    changes.push((change, self.needs_oldest("a pending one would stop every node")));
                 }
             }
         }
         for name in self.new.timers.keys().filter(|name| !self.old.timers.contains_key(*name)) {
-            let change = Change::new(Rule::CallChanged, Breaks::FORWARD, name, "the timer is new");
-            changes.push((change, self.needs_version(Severity::Note, "the old binary neither sets nor runs it")));
+            let change = Change::new(Rule::CallChanged, Breaks::FORWARD, name, "the timer or task is new");
+            changes.push((change, self.needs_version(Severity::Note, "the old binary neither starts nor runs it")));
         }
         changes
     }

@@ -290,6 +290,13 @@ impl ::traitwire_raft::replicated::ConnectStub for SeatsStub {
 #[allow(unused_imports, unreachable_pub)]
 pub use ::traitwire_raft::replicated::ConnectStub as _;
 
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[automatically_derived]
+impl<
+    S: Seats + ::traitwire_raft::rsm::Snapshot,
+    W,
+> ::traitwire_raft::replicated::RunsTasksWith<W> for SeatsCalls<S> {}
+
 const _: () = {
     #[allow(unused_imports)]
     use ::traitwire::codegen::PlainReply as _;

@@ -8,12 +8,14 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use traitwire::stream::StreamExt;
 use traitwire::sync::Mutex;
-use traitwire::{Code, RpcClient};
+use traitwire::{Code, RpcClient, RpcResult};
+use traitwire_raft::replicated::TaskType;
 use traitwire_raft::rsm::{ApplyContext, Effect};
 use traitwire_raft::services::raft::{Index, NodeId};
 
 use super::alike;
 use super::log::RunLog;
+use super::tasks::OpenTasks;
 use crate::violation::{Rule, Violation, ensure};
 
 /// How late a timer may be in a cluster without faults.
@@ -32,6 +34,9 @@ pub(super) struct Expected {
     timers: BTreeMap<String, (u64, u64, String)>,
     /// The same for timers with dates.
     dated: BTreeMap<String, (u64, u64, String)>,
+    /// The calls of the timers that have returned an error. They run again when a version rises.
+    failed: Vec<String>,
+    pub(super) tasks: OpenTasks,
     /// The time that the last command has seen.
     time: Duration,
     /// By how much its date was ahead of the time of the log.
@@ -42,13 +47,37 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// Notes that a timer has run.
-    pub(super) fn ran(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> Result<(), Violation> {
-        let (index, call) = (cx.revision(), format!(r#"{{"{method}":{arguments}}}"#));
+    pub(super) fn new(tasks: &[TaskType]) -> Self {
+        Self { tasks: OpenTasks::new(tasks), ..Self::default() }
+    }
+
+    /// Notes that a timer or a `then` has run, with this result.
+    pub(super) fn ran(
+        &mut self,
+        cx: &ApplyContext,
+        method: &str,
+        arguments: &str,
+        result: &RpcResult<String>,
+    ) -> Result<(), Violation> {
+        let call = format!(r#"{{"{method}":{arguments}}}"#);
+        let ran = self.tasks.ran(cx.revision(), method, arguments).unwrap_or_else(|| self.take_due(cx, &call));
+        if ran.is_err() {
+            let Some(place) = self.failed.iter().position(|failed| *failed == call) else { return ran };
+            self.failed.remove(place);
+        }
+        if result.is_err() {
+            self.failed.push(call);
+        }
+        Ok(())
+    }
+
+    /// Removes the first timer, which must have this call and be due.
+    fn take_due(&mut self, cx: &ApplyContext, call: &str) -> Result<(), Violation> {
+        let index = cx.revision();
         let mut what = format!("the timer {call} ran at index {index}, although it was not the first one that is set");
         for (timers, now) in [(&mut self.timers, cx.time()), (&mut self.dated, date_of(cx))] {
             // Another release may have set it, whose arguments have further fields.
-            let first = first_in(timers).filter(|(_, (_, own))| alike::replies(own, &call));
+            let first = first_in(timers).filter(|(_, (_, own))| alike::replies(own, call));
             let Some((key, (due, _))) = first else { continue };
             if due <= now {
                 timers.remove(&key);
@@ -99,6 +128,7 @@ impl Expected {
                 }
                 Effect::Cancel { key } => self.cancel(&key),
                 Effect::Emit { stream, json } => emitted.entry(stream).or_default().extend(json.parse()),
+                Effect::Start { id, call } => self.tasks.start(index, &id, &call),
                 other => panic!("the simulator has no rule for the effect {other:?}"),
             }
         }

@@ -24,17 +24,17 @@ pub(super) fn compare_timers<Old: Replicated, New: Replicated>(
     mut old: Old::State,
     mut new: New::State,
 ) -> Result<(), Violation> {
-    let (mut expected, mut last) = (Expected::default(), None);
+    let (mut expected, mut last) = (Expected::new(&Old::tasks()), None);
     // The old release takes part until a version rises or a new command runs.
     for (cx, step) in witness.steps() {
-        let Step::Command { method, arguments, is_timer, .. } = step else { break };
+        let Step::Command { method, arguments, is_timer, outcome } = step else { break };
         let old_cx = cx.clone();
         if Old::run(&mut old, &old_cx, &method, &arguments).is_err() {
             break;
         }
         let _compared_before = New::run(&mut new, &cx.clone(), &method, &arguments);
         // A timer that has panicked leaves no step, so the pending ones are unknown.
-        if is_timer && expected.ran(&cx, &method, &arguments).is_err() {
+        if is_timer && expected.ran(&cx, &method, &arguments, &outcome).is_err() {
             return Ok(());
         }
         expected.add(cx.revision(), &effects_in(&old_cx));
@@ -79,6 +79,7 @@ fn are_alike(old: &[Effect], new: &[Effect]) -> bool {
         | (&Effect::SetDate { date_ms: old, .. }, &Effect::SetDate { date_ms: new, .. }) => old == new,
         (Effect::Cancel { key: old }, Effect::Cancel { key: new }) => old == new,
         (Effect::Emit { json: old, .. }, Effect::Emit { json: new, .. }) => alike::replies(old, new),
+        (Effect::Start { id: old, .. }, Effect::Start { id: new, .. }) => old == new,
         _ => false,
     };
     old.len() == new.len() && old.iter().zip(new).all(is_alike)

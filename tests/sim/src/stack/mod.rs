@@ -39,6 +39,7 @@ mod saved;
 pub mod scripts;
 mod simulate;
 mod site;
+mod tasks;
 pub mod timing;
 pub mod unwell;
 mod watched;

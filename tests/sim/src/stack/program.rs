@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use traitwire::{RpcClient, Services};
-use traitwire_raft::replicated::{Machine, Replica, Replicated};
+use traitwire_raft::replicated::{Machine, Replica, Replicated, Worker};
 use traitwire_raft::rsm::{RsmConfig, RsmHandle};
 use traitwire_raft::services::raft::{Index, NodeId};
-use traitwire_raft::services::rsm::{ReplyErr, VersionInfo};
+use traitwire_raft::services::rsm::{ReplyErr, TimerCount, VersionInfo};
 use traitwire_raft::{ApplyStream, RaftHandle};
 
 use super::saved::SavedState;
@@ -49,6 +49,9 @@ pub(super) trait Node: Send + Sync {
     /// The versions of the machinery, and then of the services.
     fn versions(&self) -> Vec<VersionInfo>;
 
+    /// The timers and tasks of each method.
+    fn timer_counts(&self) -> Vec<TimerCount>;
+
     /// Submits a command without a client.
     async fn submit(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr>;
 
@@ -65,10 +68,12 @@ pub(super) trait Node: Send + Sync {
 /// Nodes of these services, with the first state that `first` returns, and with what `add` adds to each.
 pub(super) fn nodes_with<R: Replicated>(
     first: impl Fn(NodeId) -> R::State + Send + Sync + 'static,
+    worker: Option<Worker>,
     add: impl Fn(Replica<R>) -> Replica<R> + Send + Sync + 'static,
 ) -> Program {
     Arc::new(move |Start { id, raft, apply_stream, config, others, .. }| {
-        let rsm = RsmHandle::start(raft, apply_stream, Machine::<R>::new(first(id)), config);
+        let machine = Machine::<R>::new(first(id)).with_worker(worker.clone());
+        let rsm = RsmHandle::start(raft, apply_stream, machine, config);
         running(add(Replica::with_clients(rsm, others)))
     })
 }
@@ -110,6 +115,10 @@ impl<R: Replicated> Node for Running<R> {
 
     fn versions(&self) -> Vec<VersionInfo> {
         self.rsm.versions().versions
+    }
+
+    fn timer_counts(&self) -> Vec<TimerCount> {
+        self.rsm.versions().timers
     }
 
     async fn submit(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr> {

@@ -139,7 +139,7 @@ pub fn run_plan(plan: &StackPlan, with_lines: bool) -> Outcome {
 
 /// Nodes of the replicated store.
 pub(super) fn store() -> Program {
-    nodes_with::<KvCalls<KvState>>(|_| KvState::default(), with_watch)
+    nodes_with::<KvCalls<KvState>>(|_| KvState::default(), None, with_watch)
 }
 
 /// The same with a bug.

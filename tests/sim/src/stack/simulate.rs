@@ -9,7 +9,9 @@ use fastrand::Rng;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
 use traitwire::{Invariants, RpcClient, RpcResult};
-use traitwire_raft::replicated::{Leading, Machine, Replicated};
+use traitwire_raft::replicated::{
+    Leading, Machine, Replicated, RunsTasksWith, TaskFunction, TaskType, made_up_function,
+};
 use traitwire_raft::rsm::MACHINERY;
 use traitwire_raft::services::rsm::VersionInfo;
 
@@ -102,6 +104,7 @@ const UPGRADE_ADVICE: &str = "If only the upgrade fails, the new binary cannot t
 /// - the clients' replies are linearizable: a single copy of the service, which runs the same commands one after the
 ///   other, gives the same ones,
 /// - each timer has run once, in its turn and not early, and subscribers have received each event once and in order,
+/// - each attempt of a task has the key that a committed command has given it, and each `then` has run once,
 /// - no command has had another caller than its own,
 /// - the cluster recovers, no node ends by itself, and no command panics,
 /// - `work` does not panic, so it can make assertions of its own.
@@ -124,7 +127,8 @@ pub fn simulate<R: Replicated>(
         }),
         older: None,
         compare_timers: Box::new(|_| Ok(())),
-        tasks: Vec::new(),
+        while_leading: Vec::new(),
+        task_function: Box::new(made_up_function),
         expects: Expects::default(),
         key_lifetime: None,
         invariants: Vec::new(),
@@ -144,8 +148,11 @@ type Check = Box<dyn Fn(&Witness, bool) -> Result<Option<SavedState>, Violation>
 /// Lets clients work in tasks of their own.
 type BeginWork = Box<dyn Fn(Vec<Worker>, &mut JoinSet<()>)>;
 
-/// Makes a program whose nodes report to a witness.
-type MakeNodes = Box<dyn Fn(Arc<Witness>) -> Program>;
+/// Makes a program whose nodes report to a witness, for the run with a seed.
+type MakeNodes = Box<dyn Fn(Arc<Witness>, u64) -> Program>;
+
+/// Makes the function of a task, for the run with a seed.
+type MakeTaskFunction = Box<dyn Fn(TaskType, u64) -> TaskFunction>;
 
 /// A simulation that [`simulate`] has prepared.
 pub struct Simulation<R: Replicated> {
@@ -154,7 +161,8 @@ pub struct Simulation<R: Replicated> {
     begin_work: BeginWork,
     older: Option<MakeNodes>,
     compare_timers: CompareTimers,
-    tasks: Vec<Task>,
+    while_leading: Vec<Task>,
+    task_function: MakeTaskFunction,
     expects: Expects,
     key_lifetime: Option<Duration>,
     invariants: Vec<Invariants<R::State>>,
@@ -185,8 +193,10 @@ impl<R: Replicated> Simulation<R> {
         let first: First<Old> = Arc::new(first);
         let (old, new) = (first.clone(), self.first.clone());
         let compare_timers: CompareTimers = Box::new(move |it| later::compare_timers::<Old, R>(it, old(), new()));
-        let older: MakeNodes =
-            Box::new(move |witness| watched_nodes::<Old>(first.clone(), Vec::new(), Vec::new(), witness));
+        let older: MakeNodes = Box::new(move |witness, seed| {
+            let functions = Old::tasks().into_iter().map(|task| (task, made_up_function(task, seed))).collect();
+            watched_nodes::<Old>(first.clone(), functions, Vec::new(), Vec::new(), witness)
+        });
         Self { older: Some(older), compare_timers, expects: Expects { upgrade: true, ..self.expects }, ..self }
     }
 
@@ -196,8 +206,21 @@ impl<R: Replicated> Simulation<R> {
     where
         F: Future<Output = RpcResult<()>> + Send + 'static,
     {
-        self.tasks.push(Arc::new(move |leading| Box::pin(task(leading))));
+        self.while_leading.push(Arc::new(move |leading| Box::pin(task(leading))));
         self
+    }
+
+    /// Lets `worker` run the tasks on all nodes and in all runs, such as a model of a provider. It may sleep with
+    /// Tokio. Without it, their outcomes are made from their schemas, with errors and with used-up attempts.
+    pub fn tasks<W: 'static>(self, worker: W) -> Self
+    where
+        R: RunsTasksWith<W>,
+    {
+        let worker = Arc::new(worker);
+        let function = move |task: TaskType, _| {
+            R::task_function(&worker, task.method.name).expect("both are generated from one trait")
+        };
+        Self { task_function: Box::new(function), ..self }
     }
 
     /// Lets the clients call as those in other languages do: at any node, with idempotency keys instead of sessions.
@@ -294,13 +317,13 @@ impl<R: Replicated> Simulation<R> {
         }
         let promises_hold = plan.promises_hold();
         let archive = Archive::default();
-        let program = self.program(witness);
+        let program = self.program(witness, seed);
         let program = if self.expects.restore { archive.following(program) } else { program };
         let mut world = World::new(plan, program, witness.log.clone())?;
         let mut working = JoinSet::new();
         let streams = event_streams::<R>();
         let has_timers = R::services().iter().any(|service| !service.extensions().timers().is_empty());
-        let has_effects = has_timers || !streams.is_empty() || !self.tasks.is_empty();
+        let has_effects = has_timers || !streams.is_empty() || !self.while_leading.is_empty() || !R::tasks().is_empty();
         // Calls with names share no batches, so only some runs have them.
         (self.begin_work)(workers(&world, witness, has_effects && seed % 2 == 1, self.key_lifetime), &mut working);
         // The earlier version may have no events.
@@ -321,7 +344,7 @@ impl<R: Replicated> Simulation<R> {
         }
         // A node that has ended explains what the others do afterwards.
         witness.log.check().and(world.check_alive().await)?;
-        witness.check_effects()?;
+        witness.check_effects(&R::tasks())?;
         // Timers and tasks may go on, so there is no pause between this and the look at the state.
         let end = Instant::now() + CATCH_UP_MAX;
         while lived.is_ok() && world.nodes().all(|node| node.applied_index() < witness.last_index()) {
@@ -365,9 +388,12 @@ impl<R: Replicated> Simulation<R> {
     /// Checks that a cluster without faults runs its timers, and that its events reach the subscribers.
     async fn check_effects(&self, world: &World, witness: &Witness, all: &[Subscriber]) -> Result<(), Violation> {
         sleep(3 * LATE_MAX).await;
+        if !self.expects.panics {
+            finish_tasks(world, witness, &R::tasks()).await?;
+        }
         let (through, end) = (witness.last_index(), Instant::now() + CATCH_UP_MAX);
         loop {
-            let expected = witness.check_effects()?;
+            let expected = witness.check_effects(&R::tasks())?;
             if let Some(now) = world.nodes().find_map(|node| node.log_time()).filter(|_| !self.expects.panics) {
                 expected.check_timers(now)?;
             }
@@ -379,12 +405,15 @@ impl<R: Replicated> Simulation<R> {
         }
     }
 
-    fn program(&self, witness: &Arc<Witness>) -> Program {
-        let new = watched_nodes::<R>(self.first.clone(), self.tasks.clone(), self.invariants.clone(), witness.clone());
+    fn program(&self, witness: &Arc<Witness>, seed: u64) -> Program {
+        let functions = R::tasks().into_iter().map(|task| (task, (self.task_function)(task, seed))).collect();
+        let while_leading = self.while_leading.clone();
+        let new =
+            watched_nodes::<R>(self.first.clone(), functions, while_leading, self.invariants.clone(), witness.clone());
         match &self.older {
             None => new,
             Some(older) => {
-                let old = older(witness.clone());
+                let old = older(witness.clone(), seed);
                 Arc::new(move |start| if start.life == 1 { old(start) } else { new(start) })
             }
         }
@@ -394,6 +423,30 @@ impl<R: Replicated> Simulation<R> {
 /// Runs the commands on one more copy, whose state must be that of the nodes in the end.
 fn check_against_itself<R: Replicated>(first: First<R>) -> Check {
     Box::new(move |witness, promises_hold| SavedState::new(&witness.check::<R>(first(), promises_hold)?).map(Some))
+}
+
+/// Gives the tasks time to end, and checks that none is lost. Some may stay, after a long backoff or in a chain.
+async fn finish_tasks(world: &World, witness: &Witness, tasks: &[TaskType]) -> Result<(), Violation> {
+    if tasks.is_empty() {
+        return Ok(());
+    }
+    let through = witness.last_index();
+    let end = Instant::now() + CATCH_UP_MAX;
+    loop {
+        let open = witness.check_effects(tasks)?.tasks;
+        let is_late = Instant::now() >= end;
+        match world.nodes().find(|node| node.applied_index() >= witness.last_index()) {
+            Some(node) => {
+                let counts = node.timer_counts();
+                let has_pending = counts.iter().any(|count| count.is_task && count.pending > 0);
+                if is_late || (open.is_empty() && !has_pending) {
+                    return open.check(&counts, &witness.attempts, through);
+                }
+            }
+            None => ensure(!is_late, Rule::Liveness, || "no node has all commands".to_owned())?,
+        }
+        sleep(LATE_MAX).await;
+    }
 }
 
 /// Waits until all nodes run the new program by its versions. `before` has those with which the cluster began.
@@ -427,10 +480,12 @@ async fn finish_upgrade(
 
 fn watched_nodes<R: Replicated>(
     first: First<R>,
+    functions: Vec<(TaskType, TaskFunction)>,
     tasks: Vec<Task>,
     invariants: Vec<Invariants<R::State>>,
     witness: Arc<Witness>,
 ) -> Program {
+    let worker = (!functions.is_empty()).then(|| witness.attempts.watch(&witness.log, functions));
     let of_tasks = witness.clone();
     let first = move |node| WatchedState {
         state: first(),
@@ -438,7 +493,7 @@ fn watched_nodes<R: Replicated>(
         witness: witness.clone(),
         invariants: NewestInvariants::new::<R>(&invariants),
     };
-    nodes_with::<Watched<R>>(first, move |replica| {
+    nodes_with::<Watched<R>>(first, worker, move |replica| {
         tasks.iter().for_each(|task| add_task(&replica, task.clone(), of_tasks.clone()));
         replica
     })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use traitwire::codegen::Unwritten;
 use traitwire::{Invariants, MethodDescriptor, RpcResult, ServiceDescriptor};
-use traitwire_raft::replicated::Replicated;
+use traitwire_raft::replicated::{Replicated, TaskType};
 use traitwire_raft::rsm::{ApplyContext, Digest, Effect, PartType, Snapshot, Tree};
 use traitwire_raft::services::raft::NodeId;
 
@@ -70,6 +70,10 @@ impl<R: Replicated> Replicated for Watched<R> {
 
     fn is_timer(method: &str) -> bool {
         R::is_timer(method)
+    }
+
+    fn tasks() -> Vec<TaskType> {
+        R::tasks()
     }
 
     fn check_timer(method: &str, arguments: &str) -> RpcResult<()> {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use traitwire::{Bytes, Call, Executed, Layer, Next, RpcResult};
-use traitwire_raft::replicated::Replicated;
+use traitwire_raft::replicated::{Replicated, TaskType};
 use traitwire_raft::rsm::{ApplyContext, Digest, Effect, Snapshot};
 use traitwire_raft::services::raft::{Index, NodeId};
 
@@ -20,6 +20,7 @@ use super::effects::{Expected, Tokens};
 use super::log::RunLog;
 use super::matching::Matching;
 use super::saved::digest_of;
+use super::tasks::Attempts;
 use crate::violation::{Rule, Violation, ensure};
 
 /// Counts what happens in a run.
@@ -32,6 +33,7 @@ pub(super) const RESTORED: NodeId = 0;
 pub(super) struct Witness {
     pub(super) log: Arc<RunLog>,
     pub(super) tokens: Tokens,
+    pub(super) attempts: Arc<Attempts>,
     expects: Expects,
     records: Mutex<Records>,
 }
@@ -130,7 +132,7 @@ struct ClientCall {
 
 impl Witness {
     pub(super) fn new(log: Arc<RunLog>, expects: Expects) -> Arc<Self> {
-        Arc::new(Self { log, tokens: Tokens::default(), expects, records: Mutex::default() })
+        Arc::new(Self { log, tokens: Tokens::default(), attempts: Arc::default(), expects, records: Mutex::default() })
     }
 
     fn records(&self) -> MutexGuard<'_, Records> {
@@ -158,6 +160,11 @@ impl Witness {
             records.restored.insert(cx.revision());
         }
         let Some(first) = records.applied.get(&cx.revision()) else {
+            for effect in &effects {
+                if let Effect::Start { id, .. } = effect {
+                    self.attempts.note_start(id);
+                }
+            }
             let is_compared = self.expects.upgrade || self.expects.restore;
             let state = if is_compared { Some(digest_of(state)) } else { None };
             records.applied.insert(cx.revision(), Applied { node, at, cx, step, effects, state });
@@ -187,13 +194,13 @@ impl Witness {
         self.records().applied.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    /// Checks that each timer has run once and in its turn. Returns what is still to come.
-    pub(super) fn check_effects(&self) -> Result<Expected, Violation> {
-        let mut expected = Expected::default();
+    /// Checks that each timer has run once and in its turn, and each `then` once. Returns what is still to come.
+    pub(super) fn check_effects(&self, tasks: &[TaskType]) -> Result<Expected, Violation> {
+        let mut expected = Expected::new(tasks);
         for (index, Applied { cx, step, effects, .. }) in &self.records().applied {
             // A timer that panics leaves no step, and delays others.
-            if let (Step::Command { method, arguments, is_timer: true, .. }, false) = (step, self.expects.panics) {
-                expected.ran(cx, method, arguments)?;
+            if let (Step::Command { method, arguments, is_timer: true, outcome }, false) = (step, self.expects.panics) {
+                expected.ran(cx, method, arguments, outcome)?;
             }
             if !self.expects.panics {
                 expected.check_time(cx)?;

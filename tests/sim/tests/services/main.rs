@@ -14,6 +14,7 @@ mod effects;
 mod keys;
 mod simulate;
 mod tables;
+mod tasks;
 mod upgrades;
 mod versions;
 

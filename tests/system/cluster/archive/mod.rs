@@ -6,6 +6,7 @@ mod incident;
 mod past;
 mod proofs;
 mod rerun;
+mod tasks;
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -60,7 +61,7 @@ impl Site {
     }
 
     fn beside(machines: Machines) -> Self {
-        let variables = ["JOBS_ENDPOINTS", "LEDGER_ENDPOINTS", "NOTES_ENDPOINTS"]
+        let variables = ["JOBS_ENDPOINTS", "LEDGER_ENDPOINTS", "NOTES_ENDPOINTS", "SHOP_ENDPOINTS"]
             .map(|name| (name, machines.urls().join(",")))
             .into();
         let site = Self { program: "jobs", machines, directory: tempfile::tempdir().unwrap(), variables };

@@ -23,16 +23,19 @@ mod runners;
 mod safety;
 mod same_command;
 mod tables;
+mod tasks;
 mod upgrade;
 mod versions;
 
 /// The examples, for the tests of their histories.
 #[path = "../../../../examples"]
 #[expect(dead_code, reason = "their `main` is not called")]
-mod examples {
+pub(crate) mod examples {
     mod counter;
     mod jobs;
     mod ledger;
+    #[path = "shop/main.rs"]
+    pub(crate) mod shop;
 }
 
 #[path = "../../../../examples/seats"]

@@ -47,6 +47,7 @@ type Shared<T> = Arc<Mutex<T>>;
 const JOBS_PER_KILL: u64 = 100;
 const FIRST_TIME: Duration = Duration::from_secs(1);
 
+/// Refuses the result `bad`.
 async fn webhook(listener: TcpListener, deliveries: Shared<Vec<Delivery>>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
@@ -55,8 +56,14 @@ async fn webhook(listener: TcpListener, deliveries: Shared<Vec<Delivery>>) {
             let deliveries = deliveries.clone();
             async move {
                 let body = request.into_body().collect().await?.to_bytes();
-                deliveries.lock().push(serde_json::from_slice(&body).unwrap());
-                Ok::<_, hyper::Error>(hyper::Response::new(Empty::<Bytes>::new()))
+                let delivery: Delivery = serde_json::from_slice(&body).unwrap();
+                let mut response = hyper::Response::new(Empty::<Bytes>::new());
+                if delivery.result == "bad" {
+                    *response.status_mut() = hyper::StatusCode::BAD_REQUEST;
+                } else {
+                    deliveries.lock().push(delivery);
+                }
+                Ok::<_, hyper::Error>(response)
             }
         });
         connections.spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), receive));
@@ -87,6 +94,24 @@ async fn work(jobs: JobsStub, asked: Shared<BTreeMap<u64, Instant>>) {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_results_hold_up_no_other_and_are_a_problem() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut cluster = Machines::with_program(1, Program::Example("jobs")).await;
+    cluster.start_all(&[&format!("--webhook=http://{}", listener.local_addr().unwrap())]).await;
+    let deliveries = Shared::default();
+    let _serving = JoinSet::from_iter([webhook(listener, deliveries.clone())]);
+    let jobs = JobsStub::cluster(cluster.urls()).with(CallOptions::new().timeout(PATIENCE));
+    // More are refused than one page of the outbox has.
+    for result in std::iter::repeat_n("bad", 25).chain(["good"; 5]) {
+        jobs.add(String::new()).await.unwrap();
+        let Job { number, attempt } = jobs.take(3_600).await.unwrap().unwrap();
+        jobs.finish(number, attempt, result.to_owned()).await.unwrap();
+    }
+    until(PATIENCE, "the good results", async || (deliveries.lock().len() >= 5).then_some(())).await;
+    cluster.problem(1, &["a `while_leading` task keeps failing", "400 Bad Request for job 25"]).await;
 }
 
 /// `TRAITWIRE_LEADER_KILLS` sets how many leaders die.
