@@ -29,7 +29,7 @@ const PAGES: &[&str] = &[
     "operating/undo-a-mistake.md",
 ];
 /// The pages whose programs and commands make a crate of their own.
-const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
+const TUTORIALS: [&str; 4] = ["first-service.md", "shop.md", "job-queue.md", "tasks.md"];
 /// Pages with commands that other tests run.
 const ELSEWHERE: &[&str] = &[
     "python.md",
@@ -289,6 +289,13 @@ fn the_job_queue_is_printed_as_it_is_compiled() {
     let blocks = steps.split("```rust\n").skip(1);
     let pieces: Vec<_> = blocks.map(|rest| rest.split_once("\n```").unwrap().0).collect();
     assert_eq!(pieces.join("\n\n") + "\n", read("examples/jobs.rs"), "the pieces add up to the example");
+}
+
+#[test]
+fn the_shop_is_printed_as_it_is_compiled() {
+    let page = read("docs/shop.md");
+    let files = ["service.rs", "main.rs", "tests.rs"].map(|name| read(Path::new("examples/shop").join(name)));
+    assert_eq!(blocks(&page, "rust").join("\n\n") + "\n", files.join("\n"), "the pieces add up to the example");
 }
 
 #[test]

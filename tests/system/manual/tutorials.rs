@@ -3,6 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use regex::{Captures, Regex};
+use tokio::sync::Mutex;
+
 use super::guide::{assert_contains, read, root};
 use super::reader::follow_comments;
 use crate::common::process::free_ports;
@@ -10,6 +13,10 @@ use crate::common::script::run_script_within;
 
 /// How long a page may take. The first time, some dependencies are compiled for it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// The ports on the pages: that of the first of three nodes, and that of the shop's provider.
+const NODE_PORT: &str = "7101";
+const PROVIDER_PORT: &str = "7300";
 
 /// The crates of this repository, and their folders.
 const CRATES: [(&str, &str); 3] =
@@ -47,7 +54,7 @@ fn script_of(page: &str) -> String {
 /// Runs such a script, which makes the crate `name`, with these settings of cargo. The crate shares the lock of this
 /// repository, and depends on it by path: on the code of this folder, and not on that of the last commit.
 async fn run(mut script: String, name: &str, settings: &str) -> (String, String) {
-    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let (port, folder) = (free_ports(4), tempfile::tempdir().unwrap());
     let cargo = folder.path().join(".cargo");
     std::fs::create_dir(&cargo).unwrap();
     std::fs::write(cargo.join("config.toml"), format!("[net]\noffline = true\n{settings}")).unwrap();
@@ -58,7 +65,10 @@ async fn run(mut script: String, name: &str, settings: &str) -> (String, String)
         script = script.replace(&format!(r#"{name} = {{ git = "REPOSITORY_URL""#), &by_path);
     }
     script = script.replace(&format!("cd {name}\n"), &format!("cd {name}\ncp {}/Cargo.lock .\n", root().display()));
-    script = script.replace("7101", &port.to_string()).replace("curl ", "curl --fail --silent --show-error ");
+    // A single pass, because a new port can contain one of the page.
+    let own_port = |found: &Captures<'_>| (if &found[0] == NODE_PORT { port } else { port + 3 }).to_string();
+    let ports = Regex::new(&format!("{NODE_PORT}|{PROVIDER_PORT}")).unwrap();
+    let script = ports.replace_all(&script, own_port).replace("curl ", "curl --fail --silent --show-error ");
     let (out, err) = run_script_within(PAGE_TIMEOUT, &script, folder.path(), port).await;
     assert!(!err.contains("warning"), "{err}");
     (out, err)
@@ -83,21 +93,43 @@ async fn first_service() {
     assert_contains(&out, &parts);
 }
 
-/// This crate has many dependencies. With the features and the profile of the workspace, it finds most of them built.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "compiles a crate of its own"]
-async fn job_queue() {
+/// Runs the script of a replicated service, which has many dependencies. With the features and the profile of the
+/// workspace, it finds most of them built. Returns its standard output.
+async fn run_replicated(script: &str, name: &str) -> String {
+    // The pages share a target directory. A `cargo run` that waited for another page's build would start its node late.
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let _turn = TURN.lock().await;
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
     let manifest = read("Cargo.toml");
     let profile = manifest[manifest.find("[profile.dev]").unwrap()..].lines();
     let profile: Vec<_> = profile.filter(|line| !line.starts_with("traitwire")).collect();
     let settings = format!("[build]\ntarget-dir = {target:?}\n{}\n", profile.join("\n"));
     let features = format!("traitwire-features = {{ path = {:?} }}\nschemars =", root().join("tests/features"));
-    let script = script_of("job-queue.md").replacen("schemars =", &features, 1);
+    let script = script.replacen("schemars =", &features, 1);
     let script = script.replace("$PWD/target", target.to_str().unwrap());
-    let script = script.replace("> bob.token", &format!("> bob.token\n{AWAIT_TOKENS}"));
+    run(script, name, &settings).await.0
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compiles a crate of its own"]
+async fn shop() {
+    let out = run_replicated(&script_of("shop.md"), "shop").await;
+    assert_contains(&out, &["3 passed", "sold out", "\n900\n"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compiles a crate of its own"]
+async fn tasks() {
+    let out = run_replicated(&script_of("tasks.md"), "billing").await;
+    assert_contains(&out, &["2 passed", "BILLING_PROVIDER"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compiles a crate of its own"]
+async fn job_queue() {
+    let script = script_of("job-queue.md").replace("> bob.token", &format!("> bob.token\n{AWAIT_TOKENS}"));
     let help = "queue --help; queue serve --help; queue token add --help\n";
-    let (out, _) = run(script + help, "queue", &settings).await;
+    let out = run_replicated(&(script + help), "queue").await;
     let parts = [
         r#""water the plants""#,
         r#""task": "print the invoices""#,
