@@ -3,12 +3,14 @@
 //! Dates come from the clocks of leaders, which can jump. A time is refused unless the entries on its two sides are in
 //! order with all others.
 
+use std::iter::once;
+
 use super::backup_file::BackupFile;
 use super::error::ArchiveError;
 use super::history::History;
-use super::moment::{Moment, SKEW_MS_MAX};
+use super::moment::{Moment, Point, SKEW_MS_MAX};
 use crate::bugs::archive::ArchiveBug;
-use crate::rsm::inspect::facts::{Dates, Facts};
+use crate::rsm::inspect::facts::Facts;
 use crate::services::raft::Index;
 
 /// Where a time lies among the moments of a history.
@@ -69,32 +71,27 @@ fn goes_back(first: Moment, second: Moment) -> bool {
     first.date_ms.zip(second.date_ms).is_some_and(|(first, second)| second.saturating_add(SKEW_MS_MAX) < first)
 }
 
-/// How many backups come before the first that is later than a time, or whose clock has been set back.
-fn count_in_order(backups: &[Dates], until_ms: u64) -> usize {
-    let is_set_back = |place: usize| {
-        let earlier_ms = backups[..place].last().and_then(|dates| dates.offset_ms);
-        earlier_ms.zip(backups[place].offset_ms).is_some_and(|(earlier, own)| own.saturating_add(SKEW_MS_MAX) < earlier)
-    };
-    (0..backups.len()).take_while(|place| backups[*place].last_ms <= Some(until_ms) && !is_set_back(*place)).count()
-}
-
 impl History {
-    /// Reads the log from the last backup before a time up to the end, since the date may go back anywhere.
-    pub(super) fn place_of(&self, until_ms: u64) -> Result<Place, ArchiveError> {
-        let dates: Vec<_> = self.backups.iter().map(BackupFile::dates).collect();
-        let mut search = Search::new(until_ms);
-        for place in count_in_order(&dates, until_ms).saturating_sub(1)..self.backups.len() {
-            let after = self.backups[place].revision();
+    /// Its moments in the order of their revisions. The backups alone say nothing about the dates between them, since a
+    /// clock can jump ahead and back there. So each question about a time reads the log from its start.
+    fn moments(&self) -> impl Iterator<Item = Moment> {
+        self.backups.iter().enumerate().flat_map(|(place, backup)| {
             let next_backup = self.backups.get(place + 1).map_or(Index::MAX, BackupFile::revision);
-            let mut dates = dates[place];
-            search.add(Moment { revision: after, date_ms: dates.last_ms });
-            for (revision, entry) in self.entries_after(after).take_while(|(revision, _)| *revision <= next_backup) {
-                search.add(Moment { revision, date_ms: dates.next(&Facts::of(&entry)) });
-            }
-        }
+            let mut dates = backup.dates();
+            let first = Moment { revision: backup.revision(), date_ms: dates.last_ms };
+            let entries = self.entries_after(first.revision).take_while(move |(revision, _)| *revision <= next_backup);
+            let later =
+                entries.map(move |(revision, entry)| Moment { revision, date_ms: dates.next(&Facts::of(&entry)) });
+            once(first).chain(later)
+        })
+    }
+
+    pub(super) fn place_of(&self, until_ms: u64) -> Result<Place, ArchiveError> {
+        let mut search = Search::new(until_ms);
+        self.moments().for_each(|moment| search.add(moment));
         let place = search.finish()?;
         // A restored cluster begins with the date of the moment that it came from, when it did not exist yet.
-        let is_before_first_backup = self.begins_after(until_ms) && dates[0].last_ms != Some(until_ms);
+        let is_before_first_backup = self.begins_after(until_ms) && self.backups[0].dates().last_ms != Some(until_ms);
         Ok(if is_before_first_backup { Place::BeforeAll } else { place })
     }
 
@@ -103,21 +100,25 @@ impl History {
         self.backups.first().is_some_and(|first| date_ms.saturating_add(SKEW_MS_MAX) < first.header.time_ms)
     }
 
-    /// The revision of the last backup before all calls from a time on, or 0.
-    pub(super) fn start_for_date(&self, since_ms: u64) -> Index {
-        let dates: Vec<_> = self.backups.iter().map(BackupFile::dates).collect();
-        self.backups[..count_in_order(&dates, since_ms.saturating_sub(1))].last().map_or(0, BackupFile::revision)
+    /// The first revision that a point includes. `None` if the history has no date from that time on.
+    pub(super) fn first_since(&self, since: Point) -> Option<Index> {
+        match since {
+            Point::Revision(revision) => Some(revision),
+            Point::Date(since_ms) => Some(self.moments().find(|moment| moment.date_ms >= Some(since_ms))?.revision),
+        }
     }
 
-    /// The revision of a backup after all calls up to a time, if the backups show a steady clock.
+    /// A revision after all calls up to a time. `None` if the last moment is not later than that.
     pub(super) fn end_for_date(&self, until_ms: u64) -> Option<Index> {
-        let dates: Vec<_> = self.backups.iter().map(BackupFile::dates).collect();
-        if count_in_order(&dates, u64::MAX) < dates.len() {
-            return None;
+        let mut end = None;
+        for moment in self.moments() {
+            if moment.date_ms <= Some(until_ms) {
+                end = None;
+            } else {
+                end.get_or_insert(moment.revision);
+            }
         }
-        // The log after the newest backup is read too if that is the one, since nothing vouches for its date.
-        let later = count_in_order(&dates, until_ms);
-        if later + 1 < dates.len() { self.backups.get(later).map(BackupFile::revision) } else { None }
+        end
     }
 }
 
@@ -151,13 +152,5 @@ mod tests {
         ] {
             assert_eq!(place(dates_s, until_s), expected, "{case}");
         }
-    }
-
-    #[test]
-    fn the_search_begins_before_the_first_backup_whose_clock_was_set_back() {
-        let backup =
-            |offset_s: u64, date_s: u64| Dates { offset_ms: Some(offset_s * 1_000), last_ms: Some(date_s * 1_000) };
-        let backups = [backup(50, 60), backup(55, 70), backup(20, 45), backup(20, 90)];
-        assert_eq!([50, 65, 80].map(|until_s| count_in_order(&backups, until_s * 1_000)), [0, 1, 2]);
     }
 }

@@ -1,6 +1,5 @@
 //! Lists the calls of a history, with the outcomes that a playback gives them.
 
-use super::clock::Place;
 use super::error::{ArchiveError, Obstacle};
 use super::history::{History, Segment};
 use super::lines::{CallLine, describe};
@@ -51,7 +50,8 @@ impl History {
         visit: &mut dyn FnMut(Listed) -> Result<(), E>,
     ) -> Result<(), E> {
         let Some(first_file) = self.log_files.first() else { return Err(ArchiveError::NoLog(self.directory()).into()) };
-        let start = self.start_for(since);
+        let first = self.first_wanted(since);
+        let start = self.start_for(first);
         let end = match until {
             Some(Point::Revision(revision)) => revision,
             Some(Point::Date(until_ms)) => self.end_for_date(until_ms).unwrap_or(Index::MAX),
@@ -71,12 +71,7 @@ impl History {
         if since.is_some() && start < log_start {
             visit(Listed::BeginsAfter(log_start))?;
         }
-        let begins_after_end = match since {
-            Some(Point::Revision(revision)) => revision > self.end(),
-            Some(Point::Date(since_ms)) => matches!(self.place_of(since_ms), Ok(Place::After(_))),
-            None => false,
-        };
-        if begins_after_end {
+        if first > self.end() {
             visit(Listed::EndsAt(self.end()))?;
         }
         if let Some(file) = self.contradiction(Revisions { first: start.saturating_add(1), last: end }) {

@@ -22,15 +22,14 @@ pub struct Replayed {
 }
 
 impl History {
-    /// The revision from which the log must be read, to see all calls from a point on.
-    pub(super) fn start_for(&self, since: Option<Point>) -> Index {
-        match since {
-            None => 0,
-            Some(Point::Revision(since)) => {
-                self.backups.iter().map(BackupFile::revision).rfind(|backup| *backup < since).unwrap_or(0)
-            }
-            Some(Point::Date(since_ms)) => self.start_for_date(since_ms),
-        }
+    /// The first revision that is wanted. It lies beyond the end if the history has none from `since` on.
+    pub(super) fn first_wanted(&self, since: Option<Point>) -> Index {
+        since.map_or(0, |since| self.first_since(since).unwrap_or(Index::MAX))
+    }
+
+    /// The revision after which the log must be read, to see all calls from `first` on.
+    pub(super) fn start_for(&self, first: Index) -> Index {
+        self.backups.iter().map(BackupFile::revision).rfind(|backup| *backup < first).unwrap_or(0)
     }
 
     /// Plays each segment from its own backup, and leaves the playback in the last state.
@@ -40,7 +39,7 @@ impl History {
         playback: &mut Playback,
         progress: &dyn Progress,
     ) -> Result<Replayed, ArchiveError> {
-        let start = self.start_for(since);
+        let start = self.start_for(self.first_wanted(since));
         if let Some(file) = self.contradiction(Revisions { first: start.saturating_add(1), last: self.end() }) {
             return Err(ArchiveError::Unreadable(file));
         }

@@ -156,6 +156,25 @@ fn a_tail_reaches_back_over_blank_entries_to_one_with_a_log_time() {
 }
 
 #[test]
+fn a_clock_that_has_jumped_ahead_and_back_between_two_backups_hides_no_call() {
+    let files = Files::new();
+    files.add_backups("a1@1 a5@4");
+    let mut records = Vec::new();
+    for day in [2, 8, 3, 4, 5, 9] {
+        let wall = (day * DAY).as_millis();
+        let json = format!(r#"{{"id":1,"at":0,"wall":{wall},"action":{{"run":{{"command":null}}}}}}"#);
+        write_record(&Entry { term: 1, payload: Payload::Command(Command::from_json(json).unwrap()) }, &mut records);
+    }
+    files.archive().empty_history(FIRST).log().write(Revisions { first: 2, last: 7 }, &records).unwrap();
+
+    let history = files.history();
+    let day_6 = (6 * DAY).as_millis() as u64;
+    assert_eq!(history.first_since(Point::Date(day_6)), Some(3));
+    assert_eq!(history.end_for_date(day_6), Some(7));
+    assert!(matches!(history.place_of(day_6), Err(ArchiveError::TwoReadings { .. })));
+}
+
+#[test]
 fn a_damaged_file_ends_the_log_unless_another_one_has_its_entries() {
     let files = Files::new();
     let paths = [(1, 4), (3, 6), (5, 8), (12, 13)].map(|(first, last)| files.add_log(first, last));
