@@ -220,11 +220,27 @@ impl DynLeaderClient {
         let ask = |route: Route<RsmStub>| async move {
             match route {
                 Route::Local => self.rsm.read_index().await,
-                Route::Remote(stub) => Ok(stub.read_index().await?.index),
+                Route::Remote(stub) => self.read_index_from(&stub).await,
             }
         };
         // The 0 is the size of the command, by which the time limit grows. A read has none.
         self.call(0, ask).await
+    }
+
+    /// The read index of another node, which leads.
+    ///
+    /// It lies below what this node has applied only if a quorum has gone back to earlier disks. Terms repeat then, so
+    /// Raft may see no conflict, and the state of this node must not pass for that of the cluster.
+    pub(crate) async fn read_index_from(&self, leader: &RsmStub) -> Result<Index, ReplyErr> {
+        let applied = self.rsm.applied_index();
+        let index = leader.read_index().await?.index;
+        if index < applied {
+            let message = format!(
+                "this node has applied revision {applied}, but its leader only {index}: a quorum has lost data"
+            );
+            return Err(ReplyErr::NoAnswer { message, submitted: false, cause: None });
+        }
+        Ok(index)
     }
 
     /// Waits until the state of this node contains every command acknowledged before this call.

@@ -102,7 +102,7 @@ impl ReplicaService {
                     let mut is_current = self.leader.catch_up_by_shared_read().await;
                     // `expects` says whether the last answer to this query was large, as `note` below has recorded.
                     if !is_current && self.rsm.large().expects(&(name, args)) {
-                        let read_index = stub.read_index().await?.index;
+                        let read_index = self.leader.read_index_from(&stub).await?;
                         is_current = self.rsm.catches_up(read_index).await;
                     }
                     if !is_current {

@@ -13,7 +13,6 @@ use super::{DynLeaderClient, Route};
 use crate::client::batch::Counted;
 use crate::rsm::deadline;
 use crate::services::raft::Index;
-use crate::services::rsm::Rsm as _;
 use crate::shared::batched_oneshot::Answer;
 
 /// With fewer queries under way, it is as quick to let the leader answer.
@@ -80,8 +79,7 @@ impl DynLeaderClient {
         let term = self.rsm.raft().status().term;
         let Route::Remote(stub) = self.route()? else { return None };
         // `deadline(0)` is the usual time limit, without extra time for the bytes of a command.
-        let reply = self.while_leader_lasts(term, deadline(0), stub.read_index()).await.ok()?;
-        Some(reply.index)
+        self.while_leader_lasts(term, deadline(0), self.read_index_from(&stub)).await.ok()
     }
 }
 

@@ -71,6 +71,34 @@ async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_keeps_what_a_quorum_has_lost_does_not_pass_for_the_cluster() {
+    let mut site = Site::start(3, &[]).await;
+    site.machines.kill_all().await;
+    for id in [1, 2] {
+        copy_directory(&site.machines.data(id), &site.path(&format!("copy-{id}")));
+    }
+    site.machines.start_all(&[]).await;
+    site.machines.settled().await;
+    site.add_jobs(200).await;
+    site.machines.settled().await;
+
+    site.machines.kill_all().await;
+    for id in [1, 2] {
+        site.machines.wipe(id);
+        copy_directory(&site.path(&format!("copy-{id}")), &site.machines.data(id));
+    }
+    site.machines.start_together(&[1, 2], |_| Vec::new()).await;
+    site.add_jobs(5).await;
+    site.machines.start(3, &[]).await;
+    // If the elections have given other terms than before, Raft finds the conflict, and either log may win.
+    let backup = site.run(&format!("backup --out third.backup --endpoints {}", site.machines.url(3))).await;
+    if backup.code == exit::SUCCESS {
+        let of_first = site.out(&format!("state get added --endpoints {}", site.machines.url(1))).await;
+        assert_eq!(site.out("state get added --backup third.backup").await, of_first);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_fork_keeps_its_alert_through_a_kill_and_gives_its_pauses_to_the_history_before() {
     let mut site = Site::start(1, &[]).await;
     let archiver = site.follow().await;
