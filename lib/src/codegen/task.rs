@@ -2,23 +2,60 @@
 
 use std::mem::discriminant;
 
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 use traitwire_schema::MethodDescriptor;
 
-use super::bounds::{FromFailedCall as _, Method};
+use super::bounds::{FromFailedCall, Method};
+use super::status::Status;
 use crate::error::{RpcError, embedded};
 use crate::json::encode;
 
-/// The error inside the variant for failed calls. `None` for any other variant, even one that holds an [`RpcError`].
+/// The error inside the variant for failed calls. Any other variant is handed back, even one that holds an
+/// [`RpcError`].
 pub fn failed_call<M: Method<INDEX>, const INDEX: usize>(
     method: &MethodDescriptor,
-    error: &M::Error,
-) -> Option<RpcError> {
+    status: Status<M::Error>,
+    error: M::Error,
+) -> Result<RpcError, M::Error> {
     let sample = RpcError::unavailable("the attempt has failed");
-    if discriminant(error) != discriminant(&M::Error::from_failed_call(sample.clone())) {
-        return None;
+    if discriminant(&error) != discriminant(&M::Error::from_failed_call(sample.clone())) {
+        return Err(error);
     }
-    let (_, inside) = embedded::encode(method, || encode::typed(error));
-    Some(inside.unwrap_or(sample))
+    // Encoding finds nothing in a variant with `#[serde(skip)]`, and not every type has a conversion.
+    let (_, inside) = embedded::encode(method, || encode::typed(&error));
+    Ok(inside.or_else(|| status(error)).unwrap_or(sample))
+}
+
+/// An outcome as the log has it: a `Result`, or a failed call. That has a form of its own, since the variant for it
+/// usually has `#[serde(skip)]`.
+#[derive(Serialize, Deserialize)]
+enum StoredOutcome<T, E> {
+    Ok(T),
+    Err(E),
+    Failed(RpcError),
+}
+
+/// The JSON of the outcome of a task that has no result of its own.
+pub fn failed_outcome(error: RpcError) -> String {
+    serde_json::to_string(&StoredOutcome::<(), ()>::Failed(error)).expect("an error has only JSON values")
+}
+
+/// The last parameter of a `then` method.
+#[diagnostic::on_unimplemented(message = "the last parameter of a `then` method takes the `Result` of its task")]
+pub trait TaskOutcome: Sized {
+    /// Decodes a `Result`, or what [`failed_outcome`] has made.
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
+}
+
+impl<T: DeserializeOwned, E: DeserializeOwned + FromFailedCall> TaskOutcome for Result<T, E> {
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(match StoredOutcome::deserialize(deserializer)? {
+            StoredOutcome::Ok(value) => Ok(value),
+            StoredOutcome::Err(error) => Err(error),
+            StoredOutcome::Failed(error) => Err(E::from_failed_call(error)),
+        })
+    }
 }
 
 /// Holds if a parameter of a `then` method has the type that its task gives it.

@@ -44,9 +44,7 @@ impl Outcomes {
             (1, Some(error)) => self.result("Err", error, random.u64(..), arguments),
             _ => self.result("Ok", &self.reply, random.u64(..), arguments),
         };
-        made.unwrap_or_else(|| {
-            Attempted::Refused(self.declared.outcome_of(self.declared.given_up("the failure is made up")))
-        })
+        made.unwrap_or_else(|| Attempted::Refused(Err(self.declared.given_up("the failure is made up"))))
     }
 
     fn result(&self, variant: &str, document: &Document, seed: u64, arguments: &str) -> Option<Attempted> {

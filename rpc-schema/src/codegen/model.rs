@@ -280,6 +280,8 @@ pub struct Parameter {
     pub check: Option<Expr>,
     /// The attributes `#[schemars(..)]` of the field.
     pub schema: Vec<Attribute>,
+    /// Whether it is the last one of a `then` method, and gets the result of a task.
+    pub is_outcome: bool,
 }
 
 /// The value of a parameter that a caller omits.

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tracing::Instrument;
-use traitwire::codegen::{FromFailedCall, Method, encode_message, failed_call};
+use traitwire::codegen::{Method, Status, encode_message, failed_call, failed_outcome};
 use traitwire::log::{Excerpt, brief};
 use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
@@ -76,12 +76,13 @@ impl Attempted {
     /// Sorts and encodes the result of a function.
     pub fn new<M: Method<INDEX>, const INDEX: usize>(
         method: &MethodDescriptor,
-        result: &Result<M::Reply, M::Error>,
+        status: Status<M::Error>,
+        result: Result<M::Reply, M::Error>,
     ) -> Self {
-        let Err(error) = result else { return Self::Succeeded(encode_outcome::<M, INDEX>(method, result)) };
-        match failed_call::<M, INDEX>(method, error) {
-            Some(failure) => Self::Failed(failure.to_string()),
-            None => Self::Refused(encode_outcome::<M, INDEX>(method, result)),
+        let Err(error) = result else { return Self::Succeeded(encode_outcome::<M, INDEX>(method, &result)) };
+        match failed_call::<M, INDEX>(method, status, error) {
+            Ok(failure) => Self::Failed(failure.to_string()),
+            Err(own) => Self::Refused(encode_outcome::<M, INDEX>(method, &Err(own))),
         }
     }
 }
@@ -138,8 +139,6 @@ pub struct TaskType {
     pub attempts: u32,
     pub backoff: Duration,
     pub concurrency: u32,
-    /// The outcome that has an error in the variant for failed calls.
-    wrap_error: fn(&MethodDescriptor, RpcError) -> RpcResult<String>,
     /// Takes the JSON of a `Result` as what a function has returned. `None` if it does not fit the types.
     pub read_result: fn(&MethodDescriptor, &str) -> Option<Attempted>,
 }
@@ -153,8 +152,10 @@ impl TaskType {
             attempts: DEFAULT_ATTEMPTS,
             backoff: DEFAULT_BACKOFF,
             concurrency: DEFAULT_CONCURRENCY,
-            wrap_error: |method, error| encode_outcome::<M, INDEX>(method, &Err(M::Error::from_failed_call(error))),
-            read_result: |method, json| Some(Attempted::new::<M, INDEX>(method, &serde_json::from_str(json).ok()?)),
+            read_result: |method, json| {
+                let result = serde_json::from_str(json).ok()?;
+                Some(Attempted::new::<M, INDEX>(method, |_| None, result))
+            },
         }
     }
 
@@ -174,15 +175,12 @@ impl TaskType {
             }
             Attempted::Failed(error) => Err(self.given_up(&error)),
         };
-        let error = match &outcome {
-            Ok(json) => brief(json),
-            Err(error) => error.to_string(),
-        };
-        let Some(then) = self.then else { return Verdict::Fail { error } };
-        match outcome.or_else(|error| self.outcome_of(error)) {
-            Ok(outcome) => Verdict::Then { method: then.name.to_owned(), outcome },
-            // The type cannot even carry a failed call.
-            Err(_) => Verdict::Fail { error },
+        match (self.then, outcome) {
+            (Some(then), outcome) => {
+                Verdict::Then { method: then.name.to_owned(), outcome: outcome.unwrap_or_else(unknown_outcome) }
+            }
+            (None, Ok(json)) => Verdict::Fail { error: brief(&json) },
+            (None, Err(error)) => Verdict::Fail { error: error.to_string() },
         }
     }
 
@@ -192,19 +190,18 @@ impl TaskType {
         RpcError::unavailable(message).with_reason("attempts_used")
     }
 
-    /// The outcome for an error of Traitwire's own. It promises nothing, since an earlier attempt or an earlier leader
-    /// may have done the work.
-    pub fn outcome_of(&self, error: RpcError) -> RpcResult<String> {
-        let error =
-            if TaskBug::LastFailureIsCertain.is_seeded() { error.not_executed() } else { error.maybe_executed() };
-        (self.wrap_error)(self.method, error)
-    }
-
     /// Up to a quarter is taken off, so that tasks that have failed together do not return together.
     fn wait_after(&self, attempt: u32, jitter: f64) -> Duration {
         let doubled = self.backoff.saturating_mul(2_u32.saturating_pow(attempt.saturating_sub(1)));
         doubled.min(BACKOFF_MAX.max(self.backoff)).mul_f64(1.0 - jitter / 4.0)
     }
+}
+
+/// The outcome for an error of Traitwire's own. It promises nothing, since an earlier attempt or an earlier leader may
+/// have done the work.
+fn unknown_outcome(error: RpcError) -> String {
+    let error = if TaskBug::LastFailureIsCertain.is_seeded() { error.not_executed() } else { error.maybe_executed() };
+    failed_outcome(error)
 }
 
 /// The function of one task, without its types. It takes the JSON of the arguments.
@@ -215,6 +212,7 @@ pub type TaskFunction = Box<dyn Fn(Task, &str) -> BoxFuture<'static, Attempted> 
 #[doc(hidden)]
 pub fn task_function<M: Method<INDEX>, const INDEX: usize, W: Send + Sync + 'static, F>(
     method: &'static MethodDescriptor,
+    status: Status<M::Error>,
     worker: &Arc<W>,
     function: fn(Arc<W>, Task, M::Arguments) -> F,
 ) -> TaskFunction
@@ -226,7 +224,7 @@ where
         let attempt = serde_json::from_str(arguments).map(|arguments| function(worker.clone(), task, arguments));
         Box::pin(async move {
             match attempt {
-                Ok(attempt) => Attempted::new::<M, INDEX>(method, &attempt.await),
+                Ok(attempt) => Attempted::new::<M, INDEX>(method, status, attempt.await),
                 Err(error) => Attempted::Failed(format!("its arguments cannot be read: {error}")),
             }
         })
@@ -333,9 +331,9 @@ mod tests {
         async fn pay(&self) -> Result<String, PayError>;
     }
 
-    fn verdict(then: Option<&'static MethodDescriptor>, result: &Result<String, PayError>, attempt: u32) -> String {
+    fn verdict(then: Option<&'static MethodDescriptor>, result: Result<String, PayError>, attempt: u32) -> String {
         let declared = TaskType { then, attempts: 12, ..TaskType::new::<__BankMethods, 0>(BankStub::PAY) };
-        let attempted = Attempted::new::<__BankMethods, 0>(BankStub::PAY, result);
+        let attempted = Attempted::new::<__BankMethods, 0>(BankStub::PAY, |_| None, result);
         format!("{:?}", declared.verdict(attempted, attempt, 0.0)).replace('\\', "")
     }
 
@@ -358,7 +356,7 @@ mod tests {
             (None, Err(PayError::Declined), 1, &["Fail", "Declined"]),
             (None, Err(PayError::Call(refused())), 12, &["Fail", "12 attempts"]),
         ] {
-            let verdict = verdict(then, &result, attempt);
+            let verdict = verdict(then, result, attempt);
             assert!(parts.iter().all(|part| verdict.contains(part)), "{parts:?}: {verdict}");
         }
     }

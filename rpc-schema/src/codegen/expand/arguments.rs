@@ -126,7 +126,17 @@ fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenSt
     };
     let skip = is_left_out.map(|path| quote! { #[serde(skip_serializing_if = #path)] });
     let schema = &parameter.schema;
-    quote! { #docs #rename #default #skip #(#schema)* #visibility #ident: #ty }
+    let outcome = if parameter.is_outcome { Some(read_as_outcome(service, ty)) } else { None };
+    quote! { #docs #rename #default #skip #outcome #(#schema)* #visibility #ident: #ty }
+}
+
+/// The attribute of a field that also takes a failed call, which the error type itself may be unable to decode.
+fn read_as_outcome(service: &Service, ty: &TokenStream) -> TokenStream {
+    let runtime = &service.runtime;
+    let outcome = path_text(&quote! { #runtime::codegen::TaskOutcome });
+    let read = format!("{outcome}::read");
+    let bound = format!("{ty}: {outcome}");
+    quote! { #[serde(deserialize_with = #read, bound(deserialize = #bound))] }
 }
 
 fn is_option(parameter: &Parameter) -> bool {

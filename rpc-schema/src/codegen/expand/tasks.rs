@@ -88,15 +88,20 @@ fn functions(service: &Service, extensions: &Extensions) -> TokenStream {
         let ident = method.ident();
         let wire_name = &method.wire_name.text;
         let fields = method.parameters.list.iter().map(|parameter| &parameter.ident);
-        quote! {
-            #(#cfgs)*
-            #wire_name => ::core::option::Option::Some(#raft::task_function::<#methods, #index, #worker, _>(
+        let function = quote! {
+            #raft::task_function::<#methods, #index, #worker, _>(
                 #stub::#constant,
+                status,
                 worker,
                 |worker, task, arguments| async move {
                     <#worker as #worker_trait>::#ident(&worker, &task, #(arguments.#fields),*).await
                 },
-            )),
+            )
+        };
+        let function = super::methods::with_status(service, method, &function);
+        quote! {
+            #(#cfgs)*
+            #wire_name => ::core::option::Option::Some(#function),
         }
     });
     let bound = extensions.has_tasks.then(|| quote! { : #worker_trait });

@@ -161,7 +161,10 @@ fn take_wire_form(service: &Ident, task: &Method, then: &mut Method) {
                 parameter.default.clone_from(&given.default);
                 parameter.schema.clone_from(&given.schema);
             }
-            None => parameter.name = Some(OUTCOME.to_owned()),
+            None => {
+                parameter.name = Some(OUTCOME.to_owned());
+                parameter.is_outcome = true;
+            }
         }
     }
 }

@@ -59,6 +59,7 @@ enum PostError {
     #[rpc(code = "failed_precondition")]
     Refused,
     #[rpc(transparent)]
+    #[serde(skip)]
     Call(RpcError),
 }
 
