@@ -24,7 +24,7 @@ use crate::services::rsm::{NodeRole, OverviewReply, RsmStub};
 use crate::services::state::{StateReader as _, StateReaderStub};
 
 /// How many entries are compared. One alone may be equal by chance, as the first entry of a term is.
-const TAIL_ENTRIES: u64 = 16;
+pub(super) const TAIL_ENTRIES: u64 = 16;
 
 /// How far back a tail reaches for its witness.
 const WITNESS_DISTANCE_MAX: u64 = 1_024;

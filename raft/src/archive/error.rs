@@ -186,4 +186,6 @@ pub enum Warning {
     Uncompared(Index),
     #[error("the calls from revision {0} on are left out: that one panics, and the archive does not abort it")]
     StoppedBeforePanic(Index),
+    #[error("later files are damaged or gone, so the new cluster may lack the last pauses: consider --paused")]
+    UnknownPauses,
 }

@@ -16,6 +16,8 @@ pub(crate) enum Listed {
     Call(CallLine),
     /// The log begins after this revision, which is later than the range does.
     BeginsAfter(Index),
+    /// By this revision, the date has gone back across the beginning of the range.
+    ClockSetBack(Index),
     /// Calls are missing.
     Hole(Obstacle),
     /// The calls of these revisions come before their backup, so their outcomes and timers are unknown.
@@ -24,7 +26,7 @@ pub(crate) enum Listed {
     LostStep(Index, ArchiveError),
     /// No check has the replies of these revisions, and the nodes ran another binary.
     Uncompared(Revisions),
-    /// The range begins after this revision, the last of the history.
+    /// The range begins or ends after this revision, the last of the history.
     EndsAt(Index),
     /// The outcomes from here on are those of this binary, and not what the callers were told.
     OtherResults(PlaybackError),
@@ -57,6 +59,7 @@ impl History {
             Some(Point::Date(until_ms)) => self.end_for_date(until_ms).unwrap_or(Index::MAX),
             None => Index::MAX,
         };
+        let ends_later = until.is_some() && end > self.end();
         let end = end.min(self.end());
         // The backups of a plain series may come before the log.
         let log_start = first_file.first - 1;
@@ -71,11 +74,17 @@ impl History {
         if since.is_some() && start < log_start {
             visit(Listed::BeginsAfter(log_start))?;
         }
-        if first > self.end() {
+        if first > self.end() || ends_later {
             visit(Listed::EndsAt(self.end()))?;
         }
-        if let Some(file) = self.contradiction(Revisions { first: start.saturating_add(1), last: end }) {
+        if let Some(file) = self.contradiction(end) {
             visit(Listed::Hole(Obstacle::Unreadable(file)))?;
+        }
+        // The date may also go back within a gap, where no call shows it.
+        if let Some(Point::Date(since_ms)) = since
+            && let Err(ArchiveError::TwoReadings { second, .. }) = self.place_of(since_ms)
+        {
+            visit(Listed::ClockSetBack(second.revision))?;
         }
         let repeats = Repeats::default();
         let mut lister =

@@ -9,7 +9,7 @@ use crate::rsm::inspect::date;
 use crate::services::raft::{ClusterId, Index};
 
 /// The clocks of two leaders may differ by this much without making a time ambiguous.
-pub(super) const SKEW_MS_MAX: u64 = 1_000;
+pub(crate) const SKEW_MS_MAX: u64 = 1_000;
 
 /// One sequence of calls. A restore begins another cluster, and a cluster that goes back to an earlier state of its
 /// disks begins a *fork*.

@@ -1,7 +1,8 @@
 //! Whether files that share revisions agree. Two archivers, or a copy that deletes nothing, can put the files of two
 //! histories into one directory.
 
-use super::chain::{BackupEnd, Fit, checksum};
+use super::backup_file::BackupFile;
+use super::chain::{BackupEnd, Fit, TAIL_ENTRIES, checksum};
 use super::error::Unreadable;
 use super::history::History;
 use super::moment::Revisions;
@@ -35,8 +36,35 @@ impl History {
         true
     }
 
+    /// A file of another history among those up to a revision. Even one before the backup that is used counts, since
+    /// nothing then says of which history the later files are.
+    pub(super) fn contradiction(&self, last: Index) -> Option<Unreadable> {
+        let mut backups = self.backups.iter().filter(|backup| backup.revision() <= last);
+        if let Some(backup) = backups.find(|backup| self.fit(backup) == Fit::Differs) {
+            let revision = backup.revision();
+            let reason = format!("its revision {revision} differs from that in the log: they are of two histories");
+            return Some(Unreadable::damaged(&backup.path, reason));
+        }
+        self.contradicting_log_file(Revisions { first: 1, last })
+    }
+
+    /// Holds a backup against the last entries before it.
+    fn fit(&self, backup: &BackupFile) -> Fit {
+        let revision = backup.revision();
+        let Some(file) = self.log_files.iter().find(|file| file.contains(revision)) else { return Fit::Unknown };
+        let after = revision.saturating_sub(TAIL_ENTRIES).max(file.first - 1);
+        let mut time_ms = None;
+        for (index, entry) in self.entries_after(after) {
+            time_ms = time_ms.max(Facts::of(&entry).at_ms);
+            if index == revision {
+                return BackupEnd::of(backup).fit(Some(entry.term), time_ms);
+            }
+        }
+        Fit::Unknown
+    }
+
     /// The first log file that has another entry than an earlier file, at a revision in this range.
-    pub(super) fn contradiction(&self, range: Revisions) -> Option<Unreadable> {
+    fn contradicting_log_file(&self, range: Revisions) -> Option<Unreadable> {
         let log = self.log();
         let checksums = |file| {
             let mut checksums = Vec::new();

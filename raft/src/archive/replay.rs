@@ -3,7 +3,7 @@
 use super::backup_file::BackupFile;
 use super::error::ArchiveError;
 use super::history::History;
-use super::moment::{Point, Revisions};
+use super::moment::Point;
 use super::progress::Progress;
 use super::restore::{blame_binary, load_file};
 use super::route::Route;
@@ -40,7 +40,7 @@ impl History {
         progress: &dyn Progress,
     ) -> Result<Replayed, ArchiveError> {
         let start = self.start_for(self.first_wanted(since));
-        if let Some(file) = self.contradiction(Revisions { first: start.saturating_add(1), last: self.end() }) {
+        if let Some(file) = self.contradiction(self.end()) {
             return Err(ArchiveError::Unreadable(file));
         }
         let mut segments = self.segments();

@@ -57,10 +57,8 @@ impl History {
         };
         let survey = self.survey(base.revision(), base.dates(), reach.min(revision));
         let reached = survey.reached;
-        if let Some(file) =
-            self.contradiction(Revisions { first: base.revision().saturating_add(1), last: reached.revision })
-        {
-            return Err(self.out_of_reach(wanted, Obstacle::Unreadable(file), Some(base.moment())));
+        if let Some(file) = self.contradiction(reached.revision) {
+            return Err(ArchiveError::Unreadable(file));
         }
         let obstacle = if place == Place::At(reached.revision) {
             if wanted.is_none() { self.later_backup(reached) } else { None }
@@ -132,7 +130,7 @@ impl History {
         let mut damaged = [&self.unreadable[..], &coverage.damaged].concat();
         // Without the record, nothing would show that the last files are missing.
         damaged.extend(self.archive.record().err());
-        damaged.extend(self.contradiction(Revisions { first: 1, last: self.end() }));
+        damaged.extend(self.contradiction(self.end()));
         Ok(Report { spans, gaps: coverage.gaps, damaged, uncompared })
     }
 }

@@ -78,7 +78,7 @@ pub(super) struct Restore {
     /// The file that lists the calls that a rerun has skipped or changed. It must not exist.
     #[arg(long, value_name = "FILE", default_value = "rerun-changes.jsonl")]
     changes: PathBuf,
-    /// Begin with all commands, timers and tasks paused, so that you can look first. `method resume --all` ends that.
+    /// Begin with all commands, timers and tasks paused. Look first, and then run `method resume --all`.
     #[arg(long)]
     paused: bool,
     /// Print a JSON object that describes the new cluster.
@@ -121,7 +121,13 @@ impl Restore {
     /// What the new cluster has paused, besides the pauses of its moment.
     fn pauses(&self, history: Option<&History>, machine_type: &MachineType) -> Result<Pauses, Failure> {
         let mut pauses = Pauses::of_restored_tasks(&(machine_type.task_types)());
-        pauses.extend(history.map(History::last_pauses).transpose()?.unwrap_or_default());
+        if let Some(history) = history {
+            let (last_pauses, warning) = history.last_pauses()?;
+            pauses.extend(last_pauses);
+            if let Some(warning) = warning {
+                note(format_args!("warning: {warning}"));
+            }
+        }
         if self.paused {
             let methods = machine_type.pausable_methods();
             if methods.is_empty() {

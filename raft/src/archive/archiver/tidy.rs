@@ -108,7 +108,15 @@ impl Archiver<'_> {
     pub(super) fn record(&self, followed: Option<Followed>) -> Result<(), ArchiveError> {
         let Some(keep) = self.keep else { return Ok(()) };
         let old = self.archive.record().ok().flatten();
-        let record = old.as_ref().map_or(Record::new(keep, followed), |old| old.next(keep, followed));
+        let mut record = old.clone().unwrap_or(Record::new(keep, None));
+        // The history that it leaves gets no more files, so its end is known now.
+        if let Some((left, new)) = record.followed.zip(followed)
+            && left.history != new.history
+        {
+            let revision = self.archive.history(left.history)?.end();
+            record = record.next(keep, Some(Followed { revision, ..left }));
+        }
+        let record = record.next(keep, followed);
         if old.as_ref() == Some(&record) {
             return Ok(());
         }

@@ -16,18 +16,20 @@ pub(super) fn print(history: &History, playback: Playback, printer: &mut Printer
     // A bar would get between the lines on the same terminal.
     let progress: &dyn Progress = if io::stdout().is_terminal() { &Unwatched } else { &bars };
     let range = [printer.filter.since, printer.filter.until];
+    let last_option = if printer.filter.until.is_some() { "--until" } else { "--since" };
     history.list_calls(range, playback, progress, &mut |listed| {
         let say = |text: String| bars.suspend(|| note(text));
         match listed {
             Listed::Call(line) => printer.print(&line)?,
-            Listed::BeginsAfter(revision) => say(format!("the log of the archive begins after revision {revision}")),
+            Listed::BeginsAfter(revision) => say(format!("warning: the log of the archive begins after revision {revision}")),
             Listed::EndsAt(revision) => {
-                say(format!("warning: the archive ends before --since, at revision {revision}"));
+                say(format!("warning: the archive ends before {last_option}, at revision {revision}"));
             }
             Listed::Uncompared(revisions) => say(format!(
                 "warning: the outcomes of {revisions} are those of this binary, which the nodes may not have \
                  run. No check has these replies"
             )),
+            Listed::ClockSetBack(revision) => printer.note_clock_set_back(revision),
             Listed::Hole(obstacle) => printer.note_hole(obstacle.to_string()),
             Listed::BeforeBackup(revisions) => {
                 say(format!("{revisions} come before their backup, so have no outcomes"));

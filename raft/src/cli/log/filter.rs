@@ -1,7 +1,7 @@
 //! Which calls `log` prints.
 
 use crate::archive::lines::CallLine;
-use crate::archive::moment::Point;
+use crate::archive::moment::{Point, SKEW_MS_MAX};
 use crate::cli::application::application;
 use crate::cli::archive::point::point;
 use crate::cli::failure::Failure;
@@ -39,6 +39,13 @@ impl Filter {
         Some(!is_early && !is_late)
     }
 
+    /// Whether a clock that goes from one date to another is set back across an end of the range. Calls before and
+    /// after others in the list are then left out.
+    fn is_crossed_backwards(&self, from_ms: u64, to_ms: u64) -> bool {
+        let is_crossed = |end| matches!(end, Some(Point::Date(end_ms)) if (to_ms..=from_ms).contains(&end_ms));
+        to_ms.saturating_add(SKEW_MS_MAX) < from_ms && (is_crossed(self.since) || is_crossed(self.until))
+    }
+
     fn has_names_of(&self, line: &CallLine) -> bool {
         let is_listed = |names: &[String], name: &Option<String>| {
             names.is_empty() || names.iter().any(|listed| Some(listed) == name.as_ref())
@@ -52,6 +59,10 @@ pub(super) struct Printer {
     pub(super) filter: Filter,
     printed: u64,
     undated: u64,
+    /// The latest date of a call so far.
+    latest_ms: u64,
+    /// The first call whose date has gone back across an end of the range.
+    set_back_at: Option<Index>,
     /// What is missing of the wanted range.
     holes: Vec<String>,
 }
@@ -66,10 +77,16 @@ impl Printer {
         if is_reversed {
             return Err(Failure::usage("--since is later than --until"));
         }
-        Ok(Self { filter, printed: 0, undated: 0, holes: Vec::new() })
+        Ok(Self { filter, printed: 0, undated: 0, latest_ms: 0, set_back_at: None, holes: Vec::new() })
     }
 
     pub(super) fn print(&mut self, line: &CallLine) -> Result<(), Failure> {
+        if let Some(date_ms) = line.date_ms {
+            if self.filter.is_crossed_backwards(self.latest_ms, date_ms) {
+                self.note_clock_set_back(line.revision);
+            }
+            self.latest_ms = self.latest_ms.max(date_ms);
+        }
         if !self.filter.has_names_of(line) {
             return Ok(());
         }
@@ -93,6 +110,10 @@ impl Printer {
         matches!(self.filter.until, Some(Point::Revision(until)) if revision >= until)
     }
 
+    pub(super) fn note_clock_set_back(&mut self, revision: Index) {
+        self.set_back_at.get_or_insert(revision);
+    }
+
     pub(super) fn note_hole(&mut self, hole: String) {
         self.holes.push(hole);
     }
@@ -101,6 +122,9 @@ impl Printer {
     pub(super) fn finish(mut self) -> Result<u8, Failure> {
         if self.undated > 0 {
             self.holes.push(format!("{} calls have no date, and are left out: give revisions", self.undated));
+        }
+        if let Some(revision) = self.set_back_at {
+            self.holes.push(format!("the clock was set back across that time, at revision {revision}: give revisions"));
         }
         if self.printed == 0 {
             // An old release may have had the method, so an unknown name is not refused.
@@ -123,6 +147,16 @@ impl Printer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clock_that_is_set_back_matters_only_across_an_end() {
+        let filter = Filter { since: Some(Point::Date(20_000)), until: Some(Point::Date(50_000)), ..Filter::default() };
+        for (from_s, to_s, expected) in
+            [(30, 10, true), (60, 40, true), (40, 30, false), (15, 10, false), (10, 60, false), (20, 19, false)]
+        {
+            assert_eq!(filter.is_crossed_backwards(from_s * 1_000, to_s * 1_000), expected, "{from_s} to {to_s}");
+        }
+    }
 
     #[test]
     fn both_ends_of_a_range_belong_to_it() {

@@ -2,6 +2,7 @@
 //! cases.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use super::{Site, stop};
 use crate::alerts::gauge;
@@ -68,6 +69,23 @@ async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
     stop(archiver).await;
     assert_eq!([site.archived_jobs("").await, site.archived_jobs(" --from-fork 0").await], [55, 25]);
     site.out("backup verify archive").await;
+    assert!(site.run("log archive --until 999999").await.error.contains("ends before --until"));
+
+    // The backup of the fork has a revision that the log of the history before has too.
+    copy_directory(&site.path("archive"), &site.path("mixed"));
+    let backup = last_file(&site.path("archive/fork-1"), "backup");
+    fs::copy(&backup, site.path("mixed").join(backup.file_name().unwrap())).unwrap();
+    for line in ["backup verify mixed --from-fork 0", "restore mixed --from-fork 0 --rerun --data restored"] {
+        let ran = site.run(line).await;
+        assert!(ran.code == exit::FAILED && (ran.out + &ran.error).contains("two histories"), "{line}");
+    }
+    fs::remove_file(last_file(&site.path("archive/log"), "log")).unwrap();
+    site.assert_fails("restore archive --from-fork 0 --data restored", exit::FAILED, &["are missing"]).await;
+}
+
+fn last_file(directory: &Path, extension: &str) -> PathBuf {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|own| own == extension)).max().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,6 +170,7 @@ async fn a_restore_finds_the_last_pause_behind_a_file_that_is_gone() {
     fs::remove_file(newest).unwrap();
     let restored = site.run(&format!("restore archive --until {first} --data restored")).await;
     assert!(restored.code == exit::SUCCESS && restored.error.contains("`jobs.add` is paused"), "{restored:?}");
+    assert!(restored.error.contains("may lack the last pauses"), "{restored:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,6 +182,8 @@ async fn a_copy_that_has_collected_the_log_files_of_two_histories_is_refused() {
     let mut archiver = site.start_archiver();
     archiver.logged(&["following cluster"]).await;
     site.add_jobs(30).await;
+    // A restore of the last moment then reads no log, and a rerun begins before this backup.
+    site.out("backup --out archive --keep 7d").await;
     stop(archiver).await;
 
     fs::rename(site.path("archive"), site.path("mixed")).unwrap();
@@ -175,7 +196,7 @@ async fn a_copy_that_has_collected_the_log_files_of_two_histories_is_refused() {
     for file in fs::read_dir(site.path("archive/log")).unwrap().map(Result::unwrap) {
         fs::copy(file.path(), site.path("mixed/log").join(file.file_name())).unwrap();
     }
-    for line in ["backup verify mixed", "restore mixed --data restored", "log mixed", "replay mixed"] {
+    for line in ["backup verify mixed", "restore mixed --data restored", "state export --backup mixed --rerun", "log mixed", "replay mixed"] {
         let ran = site.run(line).await;
         assert!(ran.code == exit::FAILED && (ran.out + &ran.error).contains("two histories"), "{line}");
     }
