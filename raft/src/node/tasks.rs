@@ -12,10 +12,14 @@ use traitwire::prometheus_client::metrics::counter::ConstCounter;
 use traitwire::prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::rsm::DynRsm;
-use crate::rsm::machine::task::{ATTEMPT_RESULTS, TaskType};
+use crate::rsm::machine::task::{ATTEMPT_RESULTS, WorkedTask};
 
 /// Tasks *pile up* once one has waited this long for a place.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// A `then` that starts its task again hides the failures from the log. So the tasks of a method also *keep failing*
+/// once all attempts of the leader have failed for this long.
+const FAILING_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The tasks of one method, at one moment.
 #[derive(Default)]
@@ -30,7 +34,8 @@ struct Backlog {
 }
 
 impl Backlog {
-    fn of(rsm: &DynRsm, declared: &TaskType) -> Self {
+    fn of(rsm: &DynRsm, worked: &WorkedTask) -> Self {
+        let declared = &worked.declared;
         let method = declared.method.name;
         let now_ms = rsm.latest_time_ms();
         let mut backlog = rsm.effects().read_tasks(|tasks| {
@@ -48,6 +53,14 @@ impl Backlog {
         });
         if !backlog.wait.is_zero() && rsm.is_paused(method) {
             backlog.wait = Duration::ZERO;
+        }
+        if let Some(failures) = &*worked.failures.lock()
+            && failures.time >= FAILING_TIME_MAX
+            && backlog.problem().is_none()
+            && rsm.raft().is_leader()
+        {
+            backlog.troubled = backlog.pending;
+            backlog.last_error.clone_from(&failures.last_error);
         }
         backlog
     }
@@ -80,7 +93,7 @@ impl Backlog {
 
 fn backlogs(rsm: &DynRsm) -> Vec<Backlog> {
     let tasks = rsm.worker().map_or(&[][..], |worker| worker.tasks());
-    tasks.iter().map(|task| Backlog::of(rsm, &task.declared)).collect()
+    tasks.iter().map(|task| Backlog::of(rsm, task)).collect()
 }
 
 /// The problem of a node with its tasks, if it has one.

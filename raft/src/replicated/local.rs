@@ -159,7 +159,7 @@ impl<R: Replicated> LocalServer<R> {
     /// After a failed attempt, [`LocalServer::advance`] lets the backoff pass.
     ///
     /// # Panics
-    /// If the server has no [worker](LocalServer::with_tasks).
+    /// If the server has no [worker](LocalServer::with_tasks), or if that panics.
     pub async fn run_due_tasks(&self) -> usize {
         let node = &self.inner.0;
         node.run_due_tasks(node.worker.get().expect("give the server a worker with `with_tasks`")).await

@@ -1,5 +1,6 @@
 //! Runs the tasks of a local server, by its own clock.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -18,7 +19,11 @@ impl LocalNode {
     pub(super) async fn run_due_tasks(&self, worker: &Worker) -> usize {
         for count in 0..ATTEMPTS_PER_RUN_MAX {
             let Some((worked, task)) = self.first_due_task(worker) else { return count };
+            let panics_before = worked.panic_count.load(Ordering::Relaxed);
             self.end_attempts(&[attempt(worked, &task, Duration::ZERO).await]);
+            // Otherwise, a failed assertion in a mock would only be a failed attempt.
+            let has_panicked = worked.panic_count.load(Ordering::Relaxed) > panics_before;
+            assert!(!has_panicked, "the function of `{}` has panicked", worked.declared.method.name);
         }
         ATTEMPTS_PER_RUN_MAX
     }

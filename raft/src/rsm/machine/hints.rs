@@ -67,7 +67,7 @@ pub trait HasEvents {}
 
 /// Required to set a timer for an ordinary command.
 #[diagnostic::on_unimplemented(
-    message = "a timer cannot run this method: add `#[rpc(timer)]` to it",
+    message = "a timer cannot run this method: add `#[rpc(timer)]` to it, or use `cx.task` if it is a task",
     label = "clients cannot call it then; if they must, let a new timer method call it"
 )]
 pub trait IsTimer {}

@@ -9,10 +9,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 use traitwire::codegen::{Method, Status, encode_message, failed_call, failed_outcome};
 use traitwire::log::{Excerpt, brief};
+use traitwire::sync::Mutex;
 use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
 use crate::bugs::tasks::TaskBug;
@@ -237,6 +238,17 @@ pub(crate) struct WorkedTask {
     function: TaskFunction,
     /// The attempts of this process, in the order of [`ATTEMPT_RESULTS`].
     pub(crate) attempt_counts: [AtomicU64; 3],
+    pub(crate) panic_count: AtomicU64,
+    /// `None` if the last of them has not failed.
+    pub(crate) failures: Mutex<Option<Failures>>,
+}
+
+/// Attempts of any tasks of one method, which have failed one after the other.
+pub(crate) struct Failures {
+    first_at: Instant,
+    /// From the first to the last.
+    pub(crate) time: Duration,
+    pub(crate) last_error: String,
 }
 
 /// How metrics and spans name the variants of [`Attempted`].
@@ -258,7 +270,10 @@ impl WorkedTask {
         let call = AssertUnwindSafe(async { (self.function)(task, arguments).await }).catch_unwind();
         let attempted = match timeout(limit, call).instrument(span.clone()).await {
             Ok(Ok(attempted)) => attempted,
-            Ok(Err(_panic)) => Attempted::Failed("it has panicked".to_owned()),
+            Ok(Err(_panic)) => {
+                self.panic_count.fetch_add(1, Ordering::Relaxed);
+                Attempted::Failed("it has panicked".to_owned())
+            }
             Err(_) => Attempted::Failed(format!("it has not ended within {limit:?}")),
         };
         let place = match attempted {
@@ -268,7 +283,18 @@ impl WorkedTask {
         };
         self.attempt_counts[place].fetch_add(1, Ordering::Relaxed);
         span.record("result", ATTEMPT_RESULTS[place]);
+        self.note_failures(&attempted);
         attempted
+    }
+
+    fn note_failures(&self, attempted: &Attempted) {
+        let mut failures = self.failures.lock();
+        let Attempted::Failed(error) = attempted else {
+            *failures = None;
+            return;
+        };
+        let first_at = failures.as_ref().map_or_else(Instant::now, |earlier| earlier.first_at);
+        *failures = Some(Failures { first_at, time: first_at.elapsed(), last_error: brief(error) });
     }
 }
 
@@ -279,7 +305,13 @@ pub struct Worker(AssertUnwindSafe<Arc<[WorkedTask]>>);
 impl Worker {
     /// Takes each task with its function.
     pub fn new(tasks: impl IntoIterator<Item = (TaskType, TaskFunction)>) -> Self {
-        let worked = |(declared, function)| WorkedTask { declared, function, attempt_counts: Default::default() };
+        let worked = |(declared, function)| WorkedTask {
+            declared,
+            function,
+            attempt_counts: Default::default(),
+            panic_count: AtomicU64::new(0),
+            failures: Mutex::new(None),
+        };
         Self(AssertUnwindSafe(tasks.into_iter().map(worked).collect()))
     }
 

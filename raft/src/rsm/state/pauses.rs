@@ -131,7 +131,7 @@ impl Pauses {
             let verb = if names.len() == 1 { "is" } else { "are" };
             groups.push(format!("{} {verb} paused ({reason})", names.join(", ")));
         }
-        Some(format!("{}: `{} method resume` ends that", groups.join(", "), program_name()))
+        Some(format!("{}: `{} method resume --all` ends that", groups.join(", "), program_name()))
     }
 }
 

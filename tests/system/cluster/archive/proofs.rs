@@ -63,7 +63,9 @@ async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
     archiver.logged(&["saved revision", "fork-1"]).await;
     site.assert_fails("restore archive --data restored", exit::FAILED, &["--from-fork 0", "--from-fork 1"]).await;
 
-    site.add_jobs(50).await;
+    site.add_jobs(5).await;
+    site.out("backup --out archive --keep 7d").await;
+    site.add_jobs(45).await;
     let has_alert = async || gauge(&site.machines.url(1), "last_archive_fork_time_seconds").await > 0.0;
     until(PATIENCE, "a report of the fork", async || has_alert().await.then_some(())).await;
     stop(archiver).await;
@@ -196,7 +198,13 @@ async fn a_copy_that_has_collected_the_log_files_of_two_histories_is_refused() {
     for file in fs::read_dir(site.path("archive/log")).unwrap().map(Result::unwrap) {
         fs::copy(file.path(), site.path("mixed/log").join(file.file_name())).unwrap();
     }
-    for line in ["backup verify mixed", "restore mixed --data restored", "state export --backup mixed --rerun", "log mixed", "replay mixed"] {
+    for line in [
+        "backup verify mixed",
+        "restore mixed --data restored",
+        "state export --backup mixed --rerun",
+        "log mixed",
+        "replay mixed",
+    ] {
         let ran = site.run(line).await;
         assert!(ran.code == exit::FAILED && (ran.out + &ran.error).contains("two histories"), "{line}");
     }

@@ -23,7 +23,7 @@ mod runners;
 mod safety;
 mod same_command;
 mod tables;
-mod tasks;
+pub(crate) mod tasks;
 mod upgrade;
 mod versions;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -136,7 +137,7 @@ impl PostTasks for Carrier {
 }
 
 /// A cluster of one node whose log is in memory.
-fn start<R: Replicated>(machine: Machine<R>) -> (Replica<R>, RpcClient) {
+pub(crate) fn start<R: Replicated>(machine: Machine<R>) -> (Replica<R>, RpcClient) {
     let config = RaftConfig::new(1, Membership::from_voters([1]), 1);
     let transport = Arc::new(RpcTransport::new("post", 1, &BTreeMap::new()));
     let (raft, applied) = RaftHandle::start("post", config, Memory::default().open(), transport).unwrap();
@@ -183,11 +184,27 @@ async fn a_node_and_a_local_server_give_each_kind_of_attempt_the_same_outcome() 
         let server = PostServer::local(Office::default()).with_tasks(carrier.clone());
         PostStub::new(server.client()).write(7, 1, kind).await.unwrap();
         for _ in 0..attempts {
-            assert_eq!((server.pending_tasks(), server.run_due_tasks().await), (1, 1), "{kind:?}");
+            assert_eq!(server.pending_tasks(), 1, "{kind:?}");
+            // A panic also fails the test that runs the task.
+            let count = AssertUnwindSafe(server.run_due_tasks()).catch_unwind().await.ok();
+            assert_eq!(count, if matches!(kind, Kind::Panics) { None } else { Some(1) }, "{kind:?}");
             server.advance(Duration::from_secs(2));
         }
         assert_eq!(server.peek(|office| office.outcomes.get(&7)), Some(outcome));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_are_started_again_and_again_are_a_problem_while_all_attempts_fail() {
+    let (node, post, _) = post_node();
+    // No task is left for long enough to have three failures.
+    for number in 0..10 {
+        post.write(number, 1, Kind::Fails).await.unwrap();
+        sleep(Duration::from_millis(1_500)).await;
+    }
+    assert!(problem(&node).contains("`post.send` keep failing"), "{}", problem(&node));
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(problem(&node), "");
 }
 
 #[tokio::test(start_paused = true)]

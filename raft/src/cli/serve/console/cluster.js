@@ -26,7 +26,7 @@ const isDown = (member) => member.reachable === false;
 const named = (members) => `node${members.length === 1 ? "" : "s"} ${new Intl.ListFormat("en").format(members.map(({ id }) => `${id}`))}`;
 
 /** A status has all problems in one text, joined by semicolons. This finds the one that `Pauses::describe` writes. */
-const PAUSE = /(?:^|; )(`[^`]+`(?:, `[^`]+`)* (?:is|are) paused \(.* method resume` ends that)(?=; |$)/;
+const PAUSE = /(?:^|; )(`[^`]+`(?:, `[^`]+`)* (?:is|are) paused \(.* method resume(?: --all)?` ends that)(?=; |$)/;
 
 /**
  * The problems that a node has reported lately, including a pause. Empty if it has none.
