@@ -1,6 +1,7 @@
 //! Why a call failed: [`RpcError`], and whether the failed request may have taken effect.
 
 pub(crate) mod embedded;
+pub(crate) mod foreign;
 pub(crate) mod handshake;
 pub(crate) mod internal;
 mod origin;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use traitwire_schema::MethodDescriptor;
 
+use self::foreign::Foreign;
 use self::origin::Origin;
 use crate::log::brief;
 
@@ -60,7 +62,8 @@ pub enum Executed {
 ///
 /// On the wire, an error is the JSON of the Connect protocol: `{"code": "...", "message": "...", "details": [...]}`. If
 /// the method is not read-only, the first detail has the key `executed`, which is `"no"` or `"unknown"`. Every detail
-/// also has the keys `type` and `value` that clients of the Connect protocol expect. Messages of more than 4 KiB are
+/// also has the keys `type` and `value` that clients of the Connect protocol expect. `"settled": true` in the first
+/// says that the command has returned this error under the call's idempotency key. Messages of more than 4 KiB are
 /// shortened.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RpcError {
@@ -79,6 +82,7 @@ struct Inner {
     exact: Option<String>,
     cause: Uncompared<Cause>,
     origin: Uncompared<Origin>,
+    foreign: Uncompared<Foreign>,
 }
 
 /// What the runtime has made an error of, for code in this process that must not go by its message.
@@ -92,6 +96,8 @@ pub(crate) enum Cause {
     Misfit,
     /// The method has returned it for an earlier call with the same idempotency key.
     Replay,
+    /// The command has returned it, and it is stored under the idempotency key of this call.
+    Outcome,
 }
 
 /// A part of an error that is not sent. An error still equals the one that its receiver reads.
@@ -128,6 +134,7 @@ impl RpcError {
             exact: None,
             cause: Uncompared::default(),
             origin: Uncompared::default(),
+            foreign: Uncompared::default(),
         };
         Self { inner: Box::new(inner) }
     }
@@ -229,6 +236,19 @@ impl RpcError {
     #[must_use]
     pub fn replayed_if(self, is_replayed: bool) -> Self {
         if is_replayed { self.with_cause(Cause::Replay) } else { self }
+    }
+
+    /// Whether this is the command's own outcome under the key of the call. It then speaks for all attempts.
+    #[doc(hidden)]
+    pub fn is_settled(&self) -> bool {
+        matches!(self.inner.cause.0, Cause::Replay | Cause::Outcome)
+    }
+
+    /// Marks the error as such an outcome, if the call `has_key`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settled_if(self, has_key: bool) -> Self {
+        if has_key && self.inner.cause.0 == Cause::Other { self.with_cause(Cause::Outcome) } else { self }
     }
 
     /// Whether a TLS handshake was refused, so that another attempt will fail too unless a certificate changes.

@@ -173,6 +173,8 @@ pub use check::{Check, CheckSummary, Invariants, check_server};
 pub use codegen::mock::clone_mock;
 #[allow(deprecated)]
 pub use deprecated::InProcess;
+#[doc(hidden)]
+pub use error::foreign::Refusal;
 pub use error::{Code, Executed, OrInternal, RpcError, RpcResult, ServiceError};
 pub use http;
 pub use idempotency::{IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED};

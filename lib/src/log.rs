@@ -39,6 +39,17 @@ impl fmt::Display for Excerpt<'_> {
     }
 }
 
+/// A text that was meant as a URL, without the user and the password that it may have.
+#[doc(hidden)]
+pub fn without_password(url: &str) -> String {
+    // A password may have any character that its writer has forgotten to escape.
+    let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    match before.split_once("://") {
+        Some((scheme, _)) => format!("{scheme}://{host}"),
+        None => host.to_owned(),
+    }
+}
+
 /// The byte offset at which the part of `text` that an [`Excerpt`] shows ends.
 fn excerpt_end(text: &str) -> usize {
     text.char_indices().nth(EXCERPT_CHARS_MAX).map_or(text.len(), |(offset, _)| offset)

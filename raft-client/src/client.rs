@@ -19,6 +19,7 @@ pub mod command_id;
 mod discovery;
 mod endpoint;
 mod endpoints;
+mod refusals;
 #[doc(hidden)]
 pub mod routing;
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use reqwest::Url;
-use traitwire::log::Excerpt;
+use traitwire::log::{Excerpt, without_password};
 
 /// The URL of a server: `http://HOST[:PORT][/PATH]`, or the same with `https`.
 ///
@@ -23,7 +23,7 @@ pub struct ServerUrl {
 
 /// Why a text is not the URL of a server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{url}` is not a valid server URL: {problem}", url = Excerpt(.url))]
+#[error("`{url}` is not a valid server URL: {problem}", url = Excerpt(&without_password(.url)))]
 pub struct InvalidUrl {
     /// The text.
     pub url: String,
@@ -152,7 +152,10 @@ mod tests {
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(reason), "{text:?}: {error}");
-            assert!(error.starts_with(&format!("`{}` is not a valid server URL", Excerpt(text))), "{error}");
+            assert!(
+                error.starts_with(&format!("`{}` is not a valid server URL", Excerpt(&without_password(text)))),
+                "{error}"
+            );
         }
     }
 

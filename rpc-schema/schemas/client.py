@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import builtins
+import email.utils
 import importlib.util
 import inspect
 import json
@@ -322,6 +323,9 @@ Code: TypeAlias = Literal[
 Executed: TypeAlias = Literal["no", "unknown"]
 """Whether a call that failed may have taken effect: `no` is a promise."""
 
+# How much of a proxy's text an error quotes.
+_QUOTE_BYTES_MAX = 200
+
 # For responses without an error of Traitwire, such as the pages of a proxy.
 _CODES_BY_STATUS: dict[int, Code] = {
     400: "internal",
@@ -354,6 +358,10 @@ class RpcError(Exception):
         """The HTTP status of the response, or 0 if there was none."""
         self.replayed = False
         """Whether this is the stored error of an earlier call or attempt with the same idempotency key."""
+        # Whether the command has returned it under the key of its call. It then says what became of all attempts.
+        self._is_settled = False
+        # `None` for a node's own answer, and where there was none.
+        self._refusal: _Refusal | None = None
 
     def __str__(self) -> str:
         text = f"{self.method}: {self.code}: {self.message}"
@@ -364,20 +372,33 @@ class RpcError(Exception):
         return text
 
 
-def _error_in(method: _Method[Any], body: object, status: int) -> RpcError:
-    """The error in the JSON of a response, or else the one that its status stands for."""
-    error = RpcError(method.name, _CODES_BY_STATUS.get(status, "unknown"), f"HTTP {status}", method.unanswered)
-    if isinstance(body, dict) and isinstance(body.get("code"), str):
-        details = list(body["details"]) if isinstance(body.get("details"), list) else []
-        executed = method.unanswered
-        if details and isinstance(details[0], dict) and details[0].get("executed") in ("no", "unknown"):
-            executed = details.pop(0)["executed"]
-        own = [detail["error"] for detail in details if isinstance(detail, dict) and "error" in detail]
-        kind = method.error if own else RpcError
-        error = kind(method.name, body["code"], str(body.get("message", "")), executed)
-        error.error = own[0] if own else None
-        error.details = details
+def _error_in(method: _Method[Any], body: object, status: int, text: str = "") -> RpcError:
+    """The error in the JSON of a response, or else the one that its status and its text stand for."""
+    if not isinstance(body, dict) or body.get("code") not in typing.get_args(Code):
+        return _foreign_error(method, status, text)
+    details = list(body["details"]) if isinstance(body.get("details"), list) else []
+    statement = {"executed": method.unanswered}
+    if details and isinstance(details[0], dict) and details[0].get("executed") in ("no", "unknown"):
+        statement = details.pop(0)
+    own = [detail["error"] for detail in details if isinstance(detail, dict) and "error" in detail]
+    kind = method.error if own else RpcError
+    error = kind(method.name, body["code"], str(body.get("message", "")), statement["executed"])
+    error.error = own[0] if own else None
+    error.details = details
     error.status = status
+    error._is_settled = bool(statement.get("settled"))
+    return error
+
+
+def _foreign_error(method: _Method[Any], status: int, text: str) -> RpcError:
+    """The error for the answer of a proxy, or of some other server."""
+    code = _CODES_BY_STATUS.get(status, "unknown" if status >= httpx.codes.BAD_REQUEST else "failed_precondition")
+    quote = "".join(letter if letter.isprintable() else " " for letter in text).strip()
+    # The beginning of a web page says nothing.
+    message = f"HTTP {status}: {quote}" if quote and not quote.startswith("<") else f"HTTP {status}"
+    error = RpcError(method.name, code, message, method.unanswered)
+    error.status = status
+    error._refusal = _refusal_of(status)
     return error
 
 
@@ -445,6 +466,95 @@ def _has_proxy(url: httpx.URL) -> bool:
     return (url.scheme in proxies or "all" in proxies) and not urllib.request.proxy_bypass(url.host)
 
 
+# What an answer that is not a node's own says about another attempt, and the budget for such attempts.
+
+# How many retries a client makes at once after refusals, and how soon it gets another if those were refused too.
+_BUDGET_RETRIES_MAX = 5
+_BUDGET_REFILL_TIME = 2.0
+
+# `down`: no node is behind the proxy, which is like a refused connection. `busy`: a later attempt may pass, and adds to
+# the load. `final`: this URL would answer the same again.
+_Refusal: TypeAlias = Literal["down", "busy", "final"]
+
+
+def _refusal_of(status: int) -> _Refusal:
+    if status in (502, 504):
+        return "down"
+    return "busy" if status in (408, 429) or status >= httpx.codes.INTERNAL_SERVER_ERROR else "final"
+
+
+def _retry_after(value: str) -> float:
+    """The wait that a response asks for. The header has seconds, or a date."""
+    if re.fullmatch("[0-9]+", value):
+        return float(value)
+    try:
+        return max(email.utils.parsedate_to_datetime(value).timestamp() - time.time(), 0)
+    except (ValueError, OverflowError):
+        return 0
+
+
+class _Budget:
+    """All calls of a client share it. A retry that gets through gives its share back, so an outage ends for all soon.
+
+    It has no lock, which a fork could leave held. Threads that meet here may get a retry too many.
+    """
+
+    def __init__(self) -> None:
+        # When it has all retries again.
+        self._full_at = -math.inf
+
+    def take(self) -> bool:
+        now = time.monotonic()
+        if self._full_at - now > (_BUDGET_RETRIES_MAX - 1) * _BUDGET_REFILL_TIME:
+            return False
+        self._full_at = max(self._full_at, now) + _BUDGET_REFILL_TIME
+        return True
+
+    def give_back(self) -> None:
+        self._full_at -= _BUDGET_REFILL_TIME
+
+
+class _Refusals:
+    """What the answers so far say about where and when one call may be tried again."""
+
+    def __init__(self, budget: _Budget, url_count: int) -> None:
+        self._budget = budget
+        self._has_share = False
+        # For each URL, the time from which it may be tried.
+        self._not_before = [-math.inf] * url_count
+        self.last: _Refusal | None = None
+
+    def note(self, node: int, refusal: _Refusal | None, retry_after: float) -> None:
+        self.last = refusal
+        if refusal != "busy":
+            self.note_admission()
+        self._has_share = False
+        self._not_before[node] = math.inf if refusal == "final" else time.monotonic() + retry_after
+
+    def note_admission(self) -> None:
+        """Notes that an attempt was not refused as too many."""
+        if self._has_share:
+            self._budget.give_back()
+        self._has_share = False
+
+    def wait_time(self) -> float:
+        """The time until some URL may be tried. It is infinite once each has given a final answer."""
+        return max(min(self._not_before) - time.monotonic(), 0)
+
+    def node(self, preferred: int) -> int:
+        """The first URL from this one on that may be tried soonest."""
+        count = len(self._not_before)
+        now = time.monotonic()
+        places = [(preferred + step) % count for step in range(count)]
+        return min(places, key=lambda place: max(self._not_before[place], now))
+
+    def may_retry_now(self) -> bool:
+        if self.last != "busy":
+            return True
+        self._has_share = self._budget.take()
+        return self._has_share
+
+
 # What a method, a call and a client say about sending. All times are in seconds.
 
 _Reply = TypeVar("_Reply")
@@ -507,6 +617,7 @@ class _Cluster:
         self.attempt_timeout = attempt_timeout
         # All calls stay with this node until it fails.
         self.node = 0
+        self.budget = _Budget()
         # The header with the id of the cluster, once a node has sent it. Another cluster lacks what this one has done.
         self.own_header: dict[str, str] = {}
 
@@ -532,7 +643,8 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
         raise ValueError("the list of URLs is empty: name at least one node")
     for url in checked:
         if not url.lower().startswith(("http://", "https://")) or not httpx.URL(url).host:
-            raise ValueError(f"{url!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
+            shown = re.sub(r"^(\w+://)?.*@", r"\1", url)
+            raise ValueError(f"{shown!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked
 
 
@@ -1012,12 +1124,14 @@ class _Call(Generic[_Reply]):
         self.refusing_nodes: set[int] = set()
         # Says where another cluster has answered, until the client's own does. Dead nodes must not hide that cause.
         self.other_cluster = ""
+        self.refusals = _Refusals(cluster.budget, len(cluster.urls))
         # The current attempt.
         self.node = cluster.node
         self.attempt = _Deadline(0)
         self.request: _Secret[dict[str, Any]] = _Secret({})
         self.status = 0
         self.is_replayed = False
+        self.retry_after = 0.0
         self.received = _Buffer(method, method.unanswered)
 
     def add_headers(self, headers: Mapping[str, str] | None) -> None:
@@ -1041,7 +1155,8 @@ class _Call(Generic[_Reply]):
     def make_request(self, token: _Secret[object], seconds: float, server_seconds: float) -> None:
         """Sets `request` to the arguments for httpx. The client waits `seconds` for the response."""
         self.check()
-        self.node = self.cluster.node
+        self.node = self.refusals.node(self.cluster.node)
+        self.retry_after = 0
         self.attempt = _Deadline(min(seconds, self.deadline.left()))
         self.received.data.clear()
         with _HiddenFrames():
@@ -1063,7 +1178,7 @@ class _Call(Generic[_Reply]):
             headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
         if server_seconds < _WAIT_MAX:
             headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))
-        if self.last_failure:
+        if self.last_failure and self.refusals.last != "busy":
             # A TCP load balancer picks another node only for a new connection.
             headers["connection"] = "close"
         for name, value in headers.items():
@@ -1081,6 +1196,9 @@ class _Call(Generic[_Reply]):
     def begin_response(self, response: httpx.Response) -> None:
         self.status = response.status_code
         self.is_replayed = response.headers.get("idempotent-replayed") == "true"
+        self.retry_after = _retry_after(response.headers.get("retry-after", "").strip())
+        if self.is_success():
+            self.refusals.note_admission()
         self.check_cluster(response.headers.get(_CLUSTER_HEADER, ""))
 
     def check_cluster(self, cluster_id: str) -> None:
@@ -1115,7 +1233,8 @@ class _Call(Generic[_Reply]):
             body = _decode(self.received.data)
         except httpx.DecodingError:
             body = None
-        error = _error_in(self.method, body, self.status)
+        text = self.received.data[:_QUOTE_BYTES_MAX].decode(errors="replace")
+        error = _error_in(self.method, body, self.status, text)
         error.replayed = self.is_replayed
         return error
 
@@ -1152,8 +1271,9 @@ class _Call(Generic[_Reply]):
         else:
             self.refusing_nodes.add(self.node)
         # Also if the call's own timeout was short: a client whose calls all are would never leave a silent node.
-        if _is_transient(error):
+        if _is_transient(error) or error._refusal is not None:
             self.cluster.leave(self.node)
+        self.refusals.note(self.node, error._refusal, self.retry_after)
         if error.executed == "unknown":
             self.executed = "unknown"
         # An attempt that the deadline has cut short says less than the one before it.
@@ -1168,15 +1288,19 @@ class _Call(Generic[_Reply]):
         """Whether to try again. If that relies on the key, the call now ends before the key can expire."""
         if len(self.refusing_nodes) == len(self.cluster.urls):
             return False
+        may_do_better = _is_transient(error) or error._refusal is not None
         if error.executed == "no":
-            return _is_transient(error)
+            return may_do_better and self.has_url_in_time()
         left = self.repeatable_time() - self.attempt.elapsed()
         # A busy node must not leave an earlier attempt in doubt.
-        if left <= 0 or not (_is_transient(error) or error.code == "resource_exhausted"):
+        if left <= 0 or not (may_do_better or error.code == "resource_exhausted"):
             return False
         if left < self.deadline.left():
             self.deadline.expire_in(left)
-        return True
+        return self.has_url_in_time()
+
+    def has_url_in_time(self) -> bool:
+        return self.refusals.wait_time() < self.deadline.left()
 
     def log_retry(self) -> None:
         self.next_warning = self.next_warning or _Deadline(_FIRST_WARNING_TIME)
@@ -1186,11 +1310,17 @@ class _Call(Generic[_Reply]):
             self.next_warning = _Deadline(_WARNING_INTERVAL)
         _LOG.log(level, "%s is tried again after %r", self.method.name, self.last_failure)
 
-    def next_pause(self) -> float:
+    def pauses(self) -> Iterator[float]:
+        """The waits until a URL and the budget allow the next attempt."""
         self.log_retry()
-        pause = random.uniform(self.backoff / 2, self.backoff)
-        self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
-        return max(min(pause, self.deadline.left()), _WAIT_MIN)
+        while True:
+            # The jitter comes on top, or all calls that were refused together would return together.
+            pause = self.refusals.wait_time() + random.uniform(self.backoff / 2, self.backoff)
+            self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
+            yield max(min(pause, self.deadline.wait_time()), _WAIT_MIN)
+            self.check()
+            if self.refusals.may_retry_now():
+                return
 
 
 class _SingleCall(_Call[_Reply]):
@@ -1218,15 +1348,17 @@ class _SingleCall(_Call[_Reply]):
         return RpcError(self.method.name, "deadline_exceeded", message, "no")
 
     def reply(self) -> _Reply:
-        if not self.is_success():
+        # A login page may come as a success.
+        if not self.is_success() or re.match(rb"\s*<", self.received.data):
             raise self.error()
         reply: _Reply = _decode(self.received.data)
         return reply
 
-    def pause_after(self, cause: _Failure) -> float:
-        """Returns the pause before the next attempt, or raises the error of the call."""
+    def pauses_after(self, cause: _Failure) -> Iterator[float]:
+        """Returns the pauses before the next attempt, or raises the error of the call."""
         # This is the reply of the command itself, which settles all attempts.
-        if isinstance(cause, RpcError) and cause.replayed:
+        if isinstance(cause, RpcError) and (cause.replayed or cause._is_settled):
+            self.refusals.note_admission()
             raise cause
         error = self.record(cause, "deadline_exceeded")
         if self.has_automatic_key and error.executed == "no" and _lacks_keys(error):
@@ -1234,7 +1366,7 @@ class _SingleCall(_Call[_Reply]):
             del self.headers["idempotency-key"], self.headers["idempotency-lifetime"]
         elif not self.allow_retry(error):
             raise error from self.last_cause
-        return self.next_pause()
+        return self.pauses()
 
 
 class _StreamCall(_Call[_Reply]):
@@ -1246,8 +1378,8 @@ class _StreamCall(_Call[_Reply]):
         self.silence = _MISSED_HEARTBEATS_MAX * method.heartbeat
         self.has_items = False
         self.is_complete = False
-        # Begins at the first failure since the stream last worked.
-        self.outage: _Deadline | None = None
+        # Set at the first failure since the stream last worked. This clock stops while the machine sleeps.
+        self.outage_end: float | None = None
 
     @contextmanager
     def counted_in(self, streams: threading.Semaphore) -> Generator[None, None, None]:
@@ -1286,7 +1418,7 @@ class _StreamCall(_Call[_Reply]):
                 self.headers["last-event-id"] = line["id"]
             # A quiet stream has recovered too, once its connection lasts.
             if "item" in line or self.attempt.elapsed() >= self.method.heartbeat:
-                self.outage = None
+                self.outage_end = None
                 self.next_warning = None
                 self.backoff = _BACKOFF_MIN
                 self.patience = self.first_patience()
@@ -1299,16 +1431,22 @@ class _StreamCall(_Call[_Reply]):
             return httpx.ReadError("the connection has ended before the stream")
         return self.error()
 
-    def pause_after(self, cause: _Failure) -> float:
-        """Returns the pause before the next attempt, or raises the error of the stream."""
-        if self.outage is None:
-            self.outage = _Deadline(max(self.cluster.timeout, _RESUME_TIME if self.method.resumes else 0))
+    def pauses_after(self, cause: _Failure) -> Iterator[float]:
+        """Returns the pauses before the next attempt, or raises the error of the stream."""
+        if self.outage_end is None:
+            self.outage_end = time.monotonic() + max(self.cluster.timeout, _RESUME_TIME if self.method.resumes else 0)
         error = self.record(cause, "unavailable")
         # The server has the deadline of the whole stream, so no other attempt could meet it.
         is_final = error.code == "deadline_exceeded" or (self.has_items and not self.method.resumes)
-        if is_final or self.outage.left() <= 0 or not self.allow_retry(error):
+        if is_final or not self.allow_retry(error):
             raise error from self.last_cause
-        return self.next_pause()
+        return self.pauses_until(self.outage_end, error)
+
+    def pauses_until(self, end: float, error: RpcError) -> Iterator[float]:
+        for pause in self.pauses():
+            if time.monotonic() + self.refusals.wait_time() >= end:
+                raise error from self.last_cause
+            yield pause
 
 
 # Sending calls to the nodes, and blocking meanwhile.
@@ -1342,8 +1480,9 @@ class _Transport:
                         call.receive(chunk)
                 return call.reply()
             except _FAILURES as cause:
-                pause = call.pause_after(cause)
-            time.sleep(pause)
+                pauses = call.pauses_after(cause)
+            for pause in pauses:
+                time.sleep(pause)
 
     def stream(
         self, method: _Method[_Reply], messages: Iterable[object], options: _Options
@@ -1362,8 +1501,9 @@ class _Transport:
                                 return
                     raise call.early_end()
                 except _FAILURES as cause:
-                    pause = call.pause_after(cause)
-                time.sleep(pause)
+                    pauses = call.pauses_after(cause)
+                for pause in pauses:
+                    time.sleep(pause)
 
     def exchange(self, call: _Call[Any]) -> Generator[bytes, None, None]:
         """Sends the request of an attempt, and yields the body of its response."""
@@ -1473,8 +1613,9 @@ class _AsyncTransport:
                     await self.exchange(call, receive)
                     return call.reply()
                 except _FAILURES as cause:
-                    pause = call.pause_after(cause)
-                await asyncio.sleep(pause)
+                    pauses = call.pauses_after(cause)
+                for pause in pauses:
+                    await asyncio.sleep(pause)
 
     async def stream(
         self, method: _Method[_Reply], messages: _Messages, options: _Options
@@ -1497,8 +1638,9 @@ class _AsyncTransport:
                         task.result()
                     raise call.early_end()
                 except _FAILURES as cause:
-                    pause = call.pause_after(cause)
-                await asyncio.sleep(pause)
+                    pauses = call.pauses_after(cause)
+                for pause in pauses:
+                    await asyncio.sleep(pause)
 
     async def current_token(self, call: _Call[Any]) -> _Secret[object]:
         token = self.cluster.current_token()

@@ -67,7 +67,21 @@ export class Client {
  * Each command has a *revision*, a number that only grows and is the same on every node.
  */
 export class KvService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.get = this.get.bind(this);
+    this.put = this.put.bind(this);
+    this.delete = this.delete.bind(this);
+    this.range = this.range.bind(this);
+    this.txn = this.txn.bind(this);
+    this.leaseGrant = this.leaseGrant.bind(this);
+    this.leaseRenew = this.leaseRenew.bind(this);
+    this.leaseRevoke = this.leaseRevoke.bind(this);
+    this.leaseList = this.leaseList.bind(this);
+    this.leaseExpire = this.leaseExpire.bind(this);
+  }
 
   /**
    * Reads a key.
@@ -178,7 +192,12 @@ export class KvService {
 
 /** Reports changes of keys. Any node of a cluster answers. */
 export class KvWatchService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.watch = this.watch.bind(this);
+  }
 
   /**
    * Reports the changes after a revision, or from now on.
@@ -206,7 +225,20 @@ export class KvWatchService {
  * With the header `x-traitwire-consistency: stale`, a backup has whatever its node has, and needs no leader.
  */
 export class BackupService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.begin = this.begin.bind(this);
+    this.read = this.read.bind(this);
+    this.end = this.end.bind(this);
+    this.download = this.download.bind(this);
+    this.confirm = this.confirm.bind(this);
+    this.log = this.log.bind(this);
+    this.confirmLog = this.confirmLog.bind(this);
+    this.position = this.position.bind(this);
+    this.reportArchive = this.reportArchive.bind(this);
+  }
 
   /**
    * Begins a backup. A node that has too many of them under way refuses.
@@ -311,7 +343,17 @@ export class BackupService {
  * given as its JSON, and a text needs no quotes. Dates are in UTC, as in RFC 3339.
  */
 export class StateReaderService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.tables = this.tables.bind(this);
+    this.get = this.get.bind(this);
+    this.rows = this.rows.bind(this);
+    this.timers = this.timers.bind(this);
+    this.events = this.events.bind(this);
+    this.key = this.key.bind(this);
+  }
 
   /**
    * Lists the tables and the other fields of the state, and counts its timers and idempotency keys.
@@ -382,7 +424,19 @@ export class StateReaderService {
  * makes the second one by itself.
  */
 export class MembersService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.list = this.list.bind(this);
+    this.watch = this.watch.bind(this);
+    this.add = this.add.bind(this);
+    this.promote = this.promote.bind(this);
+    this.remove = this.remove.bind(this);
+    this.replace = this.replace.bind(this);
+    this.rejoin = this.rejoin.bind(this);
+    this.transfer = this.transfer.bind(this);
+  }
 
   /**
    * Lists the members, as the leader sees them. Where no leader is known, the node answers what it knows itself.
@@ -488,7 +542,18 @@ export class MembersService {
  * Internal: only other parts of the same system call this service.
  */
 export class RaftService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.preVote = this.preVote.bind(this);
+    this.requestVote = this.requestVote.bind(this);
+    this.appendEntries = this.appendEntries.bind(this);
+    this.installSnapshot = this.installSnapshot.bind(this);
+    this.timeoutNow = this.timeoutNow.bind(this);
+    this.identify = this.identify.bind(this);
+    this.report = this.report.bind(this);
+  }
 
   /**
    * Asks whether an election would be won, and changes nothing (Raft dissertation, 9.6).
@@ -566,7 +631,28 @@ export class RaftService {
  * Internal: only other parts of the same system call this service.
  */
 export class RsmService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.openSession = this.openSession.bind(this);
+    this.submit = this.submit.bind(this);
+    this.query = this.query.bind(this);
+    this.submitBatch = this.submitBatch.bind(this);
+    this.queryBatch = this.queryBatch.bind(this);
+    this.readIndex = this.readIndex.bind(this);
+    this.status = this.status.bind(this);
+    this.versions = this.versions.bind(this);
+    this.space = this.space.bind(this);
+    this.retryTimers = this.retryTimers.bind(this);
+    this.resetDate = this.resetDate.bind(this);
+    this.forward = this.forward.bind(this);
+    this.overview = this.overview.bind(this);
+    this.probe = this.probe.bind(this);
+    this.keyHolders = this.keyHolders.bind(this);
+    this.dropKeys = this.dropKeys.bind(this);
+    this.pause = this.pause.bind(this);
+  }
 
   /**
    * Opens a session. Within it, a command takes effect once, however often it is sent.
@@ -2719,7 +2805,7 @@ export type RsmRetryTimersReply = null;
 const RETRY_MS = 30_000;
 /** The default of `attemptTimeoutMs` for a method without a timeout. */
 const ATTEMPT_MS = 5_000;
-/** How long a stream tries to resume after its connection has broken. */
+/** The default of `resumeMs`. */
 const RESUME_MS = 60_000;
 /** A connection counts as broken when this many heartbeats are missing. */
 const MISSED_HEARTBEATS_MAX = 3;
@@ -2730,8 +2816,10 @@ const $CLUSTER_HEADER = "x-traitwire-cluster";
 
 /** How calls are made. */
 export interface ClientOptions {
-  /** Headers of every call. */
-  headers?: Record<string, string>;
+  /** Headers of every call. A function is called before each attempt, so it can renew a token. */
+  headers?: $HeaderList | (() => $HeaderList | Promise<$HeaderList>);
+  /** As for `fetch`: with `"include"`, a page sends its cookies to another origin. */
+  credentials?: "omit" | "same-origin" | "include";
   /** What makes the requests, in place of the global `fetch`. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
   /**
@@ -2744,6 +2832,11 @@ export interface ClientOptions {
    * doubles each time it runs out, so that a slow call can finish.
    */
   attemptTimeoutMs?: number;
+  /**
+   * How long a broken stream tries to resume, in milliseconds: 60,000, or `Infinity`. The time in which the machine
+   * sleeps or the browser is offline does not count.
+   */
+  resumeMs?: number;
 }
 
 /** How one call is made. */
@@ -2753,7 +2846,13 @@ export interface CallOptions {
   /** Ends the wait. A call that has begun may still take effect. */
   signal?: AbortSignal;
   /** Headers of this call. */
-  headers?: Record<string, string>;
+  headers?: $HeaderList;
+  /** Gets the headers of the reply, or of the response that fails the call. A stream calls it for each connection. */
+  onHeaders?: (headers: Response["headers"]) => void;
+  /** Says that a stream has lost its connection, or has failed to get one, and will try again. */
+  onReconnect?: (error: RpcError) => void;
+  /** Ignored. With it, a method fits where TanStack Query passes a context of its own as the second argument. */
+  meta?: unknown;
   /**
    * For a command of a replicated service, 1 to 255 bytes. Calls with the same key run the command once and get the
    * same reply, also from another process. Other methods ignore it.
@@ -2770,57 +2869,73 @@ interface $StreamFacts extends $Facts {
 
 /** Calls methods by their names on the wire. It stays with one node until that fails. */
 export class Transport {
-  private readonly urls: readonly string[];
   private readonly retryMs: number;
-  private node = 0;
   /** The first cluster that has answered. Another one lacks what this one has done. */
   private clusterId: string | undefined;
-  /** Its headers may have a token, and `console.log` does not show a field with `#`. */
-  readonly #options: ClientOptions;
+  /** The places of the URLs that have redirected a request. */
+  private readonly redirecting = new Set<number>();
+  /** The headers may have a token, and `console.log` does not show a field with `#`. */
+  readonly #shared: $Shared;
 
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
-    this.#options = options;
-    this.urls = (typeof urls === "string" ? [urls] : urls).map((url) => url.replace(/\/+$/, ""));
-    if (this.urls.length === 0) throw new TypeError("the list of URLs is empty: name at least one node");
-    this.retryMs = options.retryMs ?? (typeof urls === "string" ? 0 : RETRY_MS);
+    // A variable that is not set gives `undefined`, which then fails like any other bad URL.
+    const isList = typeof urls === "object" && urls !== null;
+    const list = (isList ? urls : [urls]).map((url) => String(url).replace(/\/+$/, ""));
+    if (list.length === 0) throw new TypeError("the list of URLs is empty: name at least one node");
+    this.#shared = { urls: list, options, budget: new $Budget(), node: 0 };
+    this.retryMs = options.retryMs ?? (isList ? RETRY_MS : 0);
   }
 
   /** Calls `method`; `facts` are what its description says. */
   async call(method: string, args: unknown, facts: $Facts, options: CallOptions = {}): Promise<unknown> {
-    const call = new $Call(method, facts, options, this.#options);
+    const call = new $Call(method, facts, options, this.#shared);
     try {
       const body = await bodyOf(args, call);
       const defaultMs = this.retries ? Math.max(this.retryMs, facts.timeoutMs ?? 0) : (facts.timeoutMs ?? Infinity);
       if (options.timeoutMs === undefined) call.scope.expireIn(defaultMs);
-      if (this.retries) call.ensureKey();
-      for (; ; await call.backOff()) {
+      for (;;) {
         call.check();
-        const [node, attempt] = [this.node, new $Scope(call.scope.signal)];
-        // A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
-        const wholeMs = this.retries && options.timeoutMs === undefined ? facts.timeoutMs : undefined;
-        const attemptMs = this.patienceMs(call, facts) ?? wholeMs ?? Infinity;
-        attempt.expireIn(attemptMs);
+        const node = call.node ?? this.#shared.node;
+        const attempt = new $Scope(call.scope.signal);
         let response: Response | undefined;
+        let reply: unknown;
         try {
-          response = await this.post(call, attempt, body, timeoutHeader(Math.min(attemptMs, call.scope.leftMs)));
-          const text = await attempt.race(response.text());
-          if (response.ok) return parse(text);
-          throw errorOf(method, response.status, text, call.unanswered);
+          await call.loadHeaders(attempt);
+          if (this.retries) call.ensureKey();
+          // A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
+          const wholeMs = this.retries && options.timeoutMs === undefined ? facts.timeoutMs : undefined;
+          const attemptMs = this.patienceMs(call, facts) ?? wholeMs ?? Infinity;
+          attempt.expireIn(attemptMs);
+          response = await this.post(call, node, attempt, body, timeoutHeader(Math.min(attemptMs, call.scope.leftMs)));
+          reply = replyOf(call, response, await attempt.race(response.text()));
         } catch (cause) {
+          const isReplayed = response?.headers?.get("Idempotent-Replayed") === "true";
           // This is the reply of the command itself, which settles all attempts.
-          if (cause instanceof RpcError && response?.headers?.get("Idempotent-Replayed") === "true") {
-            cause.replayed = true;
+          if (cause instanceof RpcError && response !== undefined && (isReplayed || $outcomes.has(cause))) {
+            if (isReplayed) cause.replayed = true;
+            call.noteAdmission();
+            options.onHeaders?.(response.headers);
             throw cause;
           }
-          const failure = this.failureOf(call, cause, attempt.isOver ? "deadline_exceeded" : "unavailable");
+          const failure = this.failureOf(call, node, cause, attempt.isOver ? "deadline_exceeded" : "unavailable");
           if (failure.code === "deadline_exceeded") call.timeouts += 1;
-          if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
-          const error = call.record(failure);
-          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
-          if (!this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) throw error;
+          if (!options.signal?.aborted) this.leaveAfter(failure, node);
+          const error = call.record(failure, node, response);
+          const isRefusedByAll = call.noteHandshake(node, cause) === this.#shared.urls.length;
+          if (isRefusedByAll || !this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) {
+            if (response !== undefined) options.onHeaders?.(response.headers);
+            throw error;
+          }
+          attempt.close();
+          do await call.pause();
+          while (!call.mayRetryNow());
+          continue;
         } finally {
           attempt.close();
         }
+        call.noteAdmission();
+        options.onHeaders?.(response.headers);
+        return reply;
       }
     } finally {
       call.scope.close();
@@ -2837,23 +2952,35 @@ export class Transport {
     facts: $StreamFacts,
     options: CallOptions = {},
   ): AsyncGenerator<unknown, void, undefined> {
-    const call = new $Call(method, facts, options, this.#options);
+    const call = new $Call(method, facts, options, this.#shared);
     const resumes = facts.resumes || (facts.live === true && this.retries);
+    const outageMsMax = resumes ? (this.#shared.options.resumeMs ?? RESUME_MS) : this.retryMs;
     const silenceMs = MISSED_HEARTBEATS_MAX * facts.heartbeatMs;
     const headers: Record<string, string> = { Accept: "application/jsonl" };
     let hasItems = false;
-    let brokenMs = stopwatch();
+    let hasConnected = false;
+    // The planned waits since the stream last worked. A clock would also count the sleep of the machine.
+    let outageMs = 0;
     try {
       const body = await bodyOf(args, call);
-      for (; ; await call.backOff()) {
+      for (;;) {
         call.check();
-        const [node, attempt] = [this.node, new $Scope(call.scope.signal)];
-        attempt.expireIn(Math.min(this.patienceMs(call, facts) ?? Infinity, silenceMs));
+        const node = call.node ?? this.#shared.node;
+        const attempt = new $Scope(call.scope.signal);
+        let attemptMs = silenceMs;
+        let response: Response | undefined;
         try {
-          const response = await this.post(call, attempt, body, { ...headers, ...timeoutHeader(call.scope.leftMs) });
-          if (!response.ok) {
+          await call.loadHeaders(attempt);
+          attemptMs = Math.min(this.patienceMs(call, facts) ?? Infinity, silenceMs);
+          attempt.expireIn(attemptMs);
+          if (!takeStreamPlace(this.#shared.urls[node] ?? "", attempt)) throw noStreamPlace(method);
+          response = await this.post(call, node, attempt, body, { ...headers, ...timeoutHeader(call.scope.leftMs) });
+          if (!response.ok || isPage(response)) {
             throw errorOf(method, response.status, await attempt.race(response.text()), call.unanswered);
           }
+          hasConnected = true;
+          call.noteAdmission();
+          options.onHeaders?.(response.headers);
           for await (const line of linesOf(response, attempt, silenceMs)) {
             if (line.end?.error !== undefined) throw errorOf(method, 200, stringify(line.end.error), call.unanswered);
             if (line.end !== undefined) return;
@@ -2866,16 +2993,26 @@ export class Transport {
           }
           throw new Error("the connection has ended before the stream");
         } catch (cause) {
-          const failure = this.failureOf(call, cause, "unavailable");
+          const failure = this.failureOf(call, node, cause, "unavailable");
           if (attempt.isOver) call.timeouts += 1;
-          if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
-          if (call.failures === 0) brokenMs = stopwatch();
-          const error = call.record(failure);
-          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
+          if (!options.signal?.aborted) this.leaveAfter(failure, node);
+          if (call.failures === 0) outageMs = 0;
+          else if (!isOffline()) outageMs += Math.min(attempt.elapsedMs(), attemptMs);
+          const error = call.record(failure, node, response);
+          if (call.noteHandshake(node, cause) === this.#shared.urls.length) throw error;
           // The server has the deadline of the whole stream, so no other attempt could meet it.
           const isFinal = error.code === "deadline_exceeded" || (hasItems && !resumes);
-          const hasTime = brokenMs() < (resumes ? RESUME_MS : this.retryMs);
-          if (isFinal || !hasTime || !call.allowRetry(error, attempt)) throw error;
+          // Its token has expired, or the function could not fetch a new one. Only a server's refusal of that is final.
+          const hasFunction = typeof this.#shared.options.headers === "function";
+          const awaitsToken = hasFunction && hasConnected && error.code === "unauthenticated" && response?.ok !== false;
+          if (isFinal || !(awaitsToken || call.allowRetry(error, attempt))) throw error;
+          attempt.close();
+          if (outageMs < outageMsMax) options.onReconnect?.(error);
+          do {
+            if (outageMs >= outageMsMax) throw error;
+            const pauseMs = await call.pause();
+            if (!isOffline()) outageMs += pauseMs;
+          } while (!call.mayRetryNow());
         } finally {
           attempt.close();
         }
@@ -2891,22 +3028,52 @@ export class Transport {
 
   /** How long to wait for a silent node, if the call can go to another one afterwards. */
   private patienceMs(call: $Call, facts: $Facts): number | undefined {
-    const ms = (this.#options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
+    const ms = (this.#shared.options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
     return this.retries && ms < call.repeatableMs ? ms : undefined;
   }
 
-  private async post(call: $Call, attempt: $Scope, body: $Body, more: Record<string, string>): Promise<Response> {
-    const send = this.#options.fetch ?? ((url, init) => fetch(url, init));
+  private async post(
+    call: $Call,
+    node: number,
+    attempt: $Scope,
+    body: $Body,
+    more: Record<string, string>,
+  ): Promise<Response> {
+    const { urls, options } = this.#shared;
+    const url = urls[node] ?? "";
+    // The caller's own `fetch` may know other kinds of URLs.
+    const flaw = options.fetch === undefined ? flawOfUrl(url) : undefined;
+    if (flaw !== undefined) {
+      const message = `${JSON.stringify(withoutPassword(url))} is not a valid server URL: ${flaw}`;
+      throw withRefusal(new RpcError(call.method, "invalid_argument", message, "no"), "final");
+    }
     const headers: Record<string, string> = { ...call.headers(), "Content-Type": body.type, ...more };
     // A caller that names a cluster itself has chosen.
-    const hasChosen = Object.keys(headers).some((name) => name.toLowerCase() === $CLUSTER_HEADER);
+    const hasChosen = headerOf(headers, $CLUSTER_HEADER) !== undefined;
     // Only a server that has shown the header gets it, so that the CORS rules of others need not allow it.
     if (!hasChosen && this.clusterId !== undefined) headers[$CLUSTER_HEADER] = this.clusterId;
-    const node = this.urls[this.node];
-    const init = { method: "POST", headers, body: body.text, signal: attempt.signal };
-    const response = await attempt.race(send(`${node}/${call.method}`, init));
-    if (!hasChosen) this.checkCluster(call, `${node}`, response);
+    const init: RequestInit = { method: "POST", headers, body: body.text, signal: attempt.signal };
+    if (options.credentials !== undefined) init.credentials = options.credentials;
+    const response = await attempt.race(this.send(call, node, init));
+    if (!hasChosen) this.checkCluster(call, url, response);
     return response;
+  }
+
+  /** Follows 307 and 308. After any other redirect, `fetch` would take the answer to a `GET` for the reply. */
+  private async send(call: $Call, node: number, init: RequestInit): Promise<Response> {
+    const send = this.#shared.options.fetch ?? ((url, init) => fetch(url, init));
+    const url = `${this.#shared.urls[node]}/${call.method}`;
+    if (!this.redirecting.has(node)) {
+      const response = await send(url, { ...init, redirect: "manual" });
+      // A browser hides the status of a redirect. Only its target shows whether it leads to the method.
+      const mayKeepMethod = response.type === "opaqueredirect" || response.status === 307 || response.status === 308;
+      if (!mayKeepMethod) return response;
+      this.redirecting.add(node);
+    }
+    const response = await send(url, init);
+    if (!response.redirected || parsedUrl(response.url)?.pathname.endsWith(`/${call.method}`)) return response;
+    const message = `the call was redirected to ${response.url.replace(/\?.*/, "")}, which is not its method`;
+    throw withRefusal(new RpcError(call.method, "failed_precondition", message, call.unanswered), "final");
   }
 
   /** Learns the cluster from the first response that names one. Throws if another has taken the call. */
@@ -2919,8 +3086,7 @@ export class Transport {
       call.otherCluster = undefined;
       return;
     }
-    // A URL may have a password.
-    const host = url.replace(/^.*@|^\w+:\/\//, "");
+    const host = withoutPassword(url).replace(/^\w+:\/\//, "");
     call.otherCluster =
       `${host} belongs to the cluster ${clusterId}, and the client has used the cluster ${this.clusterId}. ` +
       "If its data was replaced on purpose, restart the client";
@@ -2931,17 +3097,42 @@ export class Transport {
     }
   }
 
-  /** What an attempt has thrown, with `code` unless it has one. */
-  private failureOf(call: $Call, cause: unknown, code: Code): RpcError {
+  /** What an attempt at `node` has thrown, with `code` unless it has one. */
+  private failureOf(call: $Call, node: number, cause: unknown, code: Code): RpcError {
     if (cause instanceof RpcError) return cause;
     const executed = isUnconnected(cause) || isRefusedHandshake(cause) ? "no" : call.unanswered;
-    return withCause(new RpcError(call.method, code, messageOf(cause), executed), cause);
+    const hint = cause instanceof TypeError ? hintForPage(this.#shared.urls[node] ?? "") : "";
+    return withCause(new RpcError(call.method, code, withoutPassword(messageOf(cause)) + hint, executed), cause);
   }
 
-  /** Moves on from `node`, unless a concurrent call has done so. */
-  private leave(node: number): void {
-    if (this.node === node) this.node = (node + 1) % this.urls.length;
+  /** Moves on from `node` if another may do better, unless a concurrent call has done so. */
+  private leaveAfter(failure: RpcError, node: number): void {
+    const isOfNode = isTransient(failure) || $refusals.has(failure);
+    if (isOfNode && this.#shared.node === node) this.#shared.node = (node + 1) % this.#shared.urls.length;
   }
+}
+
+function replyOf(call: $Call, response: Response, text: string): unknown {
+  if (!response.ok) throw errorOf(call.method, response.status, text, call.unanswered);
+  try {
+    return parse(text);
+  } catch (cause) {
+    // Other text may be a reply that was cut short.
+    if (!text.trim().startsWith("<")) throw cause;
+    throw foreignError(call.method, response.status, text, call.unanswered);
+  }
+}
+
+/** Whether a response is a web page, such as that of a login. */
+function isPage(response: Response): boolean {
+  return response.headers?.get("Content-Type")?.startsWith("text/html") === true;
+}
+
+function noStreamPlace(method: string): RpcError {
+  const message =
+    `this page has ${PAGE_STREAMS_MAX} streams at each URL, and by HTTP/1.1 one more would block all its calls: ` +
+    "close one, or serve the page's calls by HTTPS with HTTP/2";
+  return withRefusal(new RpcError(method, "resource_exhausted", message, "no"), "final");
 }
 
 function timeoutHeader(ms: number): Record<string, string> {
@@ -2949,13 +3140,15 @@ function timeoutHeader(ms: number): Record<string, string> {
   return { "Connect-Timeout-Ms": String(Math.min(Math.max(Math.ceil(ms), 0), TIMEOUT_HEADER_MAX)) };
 }
 
-// One call across its attempts: its key, its deadline, and whether it may be sent again.
+// One call across its attempts: its key, its deadline, and whether, where and when it may be sent again.
 
 /** The pause before a retry is random, from half its bound to the bound, which doubles from one value to the other. */
 const BACKOFF_MS_MIN = 25;
 const BACKOFF_MS_MAX = 1_000;
 /** Part of the lifetime of an automatic key, for copies that a proxy or a stalled node delivers late. */
 const KEY_MARGIN_MS = 240_000;
+/** How long the caller's function may take to return the headers. */
+const HEADERS_MS_MAX = 30_000;
 
 /** What the description of a method says. */
 interface $Facts {
@@ -2966,7 +3159,17 @@ interface $Facts {
   keepKeysMs?: number;
 }
 
+/** What the calls of a client have in common. */
+interface $Shared {
+  readonly urls: readonly string[];
+  readonly options: ClientOptions;
+  readonly budget: $Budget;
+  /** The place of the URL that they stay with until it fails. */
+  node: number;
+}
+
 class $Call {
+  readonly method: string;
   readonly scope: $Scope;
   /** The outcome of a request that has no answer. */
   readonly unanswered: Executed;
@@ -2976,49 +3179,77 @@ class $Call {
   timeouts = 0;
   /** Says where another cluster has answered, until the client's own does. Dead nodes must not hide that cause. */
   otherCluster: string | undefined;
+  private readonly facts: $Facts;
+  private readonly options: CallOptions;
+  private readonly shared: $Shared;
   private executed: Executed = "no";
   private lastFailure: RpcError | undefined;
+  private lastRefusal: $Refusal | undefined;
+  private hasShareOfBudget = false;
+  /** For each URL, the time of this call from which it may be tried. It is `Infinity` after a final answer. */
+  private readonly notBeforeMs: number[];
   /** The nodes whose last handshake was refused. */
   private readonly refusingNodes = new Set<number>();
-  private automaticKey: Record<string, string> | undefined;
+  /** What the caller's options said when they were last asked. */
+  private givenHeaders: Record<string, string> = {};
+  /** The headers of the key. They are the same in all attempts, whatever a function returns. */
+  private key: Record<string, string> | undefined;
+  private hasAutomaticKey = false;
 
-  constructor(
-    readonly method: string,
-    private readonly facts: $Facts,
-    private readonly options: CallOptions,
-    private readonly client: ClientOptions,
-  ) {
+  constructor(method: string, facts: $Facts, options: CallOptions, shared: $Shared) {
+    this.method = method;
+    this.facts = facts;
+    this.options = options;
+    this.shared = shared;
     this.unanswered = facts.readOnly ? "no" : "unknown";
-    for (const [name, value] of Object.entries(this.headers())) {
-      // `fetch` reports such a header like a broken connection, which would be retried.
-      if (/^[\w!#$%&'*+.^`|~-]+$/.test(name) && /^[\t -~\x80-\xff]*$/.test(String(value).trim())) continue;
-      throw new RpcError(method, "invalid_argument", `the header \`${name}\` has an invalid character`, "no");
-    }
+    this.notBeforeMs = shared.urls.map(() => 0);
     this.scope = new $Scope(options.signal);
     this.scope.expireIn(options.timeoutMs ?? Infinity);
   }
 
-  /** The caller's headers, with those of the key. */
-  headers(): Record<string, string> {
-    const { headers, idempotencyKey } = this.options;
-    // A header has one byte for each character. As UTF-8, the key is the same as in other languages.
-    const bytes = (text: string) => Array.from(new TextEncoder().encode(text), (it) => String.fromCharCode(it));
-    const key = idempotencyKey === undefined ? {} : { "Idempotency-Key": bytes(idempotencyKey).join("") };
-    const all = [this.automaticKey, this.client.headers, headers, key].flatMap((it) => Object.entries(it ?? {}));
-    return Object.fromEntries(new Map(all.map((header) => [header[0].toLowerCase(), header])).values());
+  /** Asks the caller's options for the headers of the next attempt. */
+  async loadHeaders(attempt: $Scope): Promise<void> {
+    const { headers } = this.shared.options;
+    let ofClient;
+    try {
+      if (typeof headers === "function") attempt.expireIn(HEADERS_MS_MAX);
+      ofClient = typeof headers === "function" ? await attempt.race(headers()) : headers;
+    } catch (cause) {
+      this.check();
+      const reason = attempt.isOver ? `it has not returned in ${HEADERS_MS_MAX} ms` : messageOf(cause);
+      const message = `the function of the option \`headers\` has failed: ${reason}`;
+      throw withCause(new RpcError(this.method, "unauthenticated", message, "no"), cause);
+    }
+    this.givenHeaders = mergeHeaders(ofClient, this.options.headers, keyHeader(this.options.idempotencyKey));
+    const invalid = invalidHeader(this.givenHeaders);
+    if (invalid !== undefined) {
+      throw new RpcError(this.method, "invalid_argument", `the header \`${invalid}\` has an invalid character`, "no");
+    }
   }
 
-  /** Gives a command a key that outlives its deadline, unless it has one. */
+  headers(): Record<string, string> {
+    return mergeHeaders(this.givenHeaders, this.key);
+  }
+
+  /** Keeps the caller's key for all attempts, or gives a command one that outlives its deadline. */
   ensureKey(): void {
-    if (this.facts.keepKeysMs === undefined || this.keyLifetimeMs !== undefined) return;
+    if (this.facts.keepKeysMs === undefined || this.key !== undefined) return;
+    const given = headerOf(this.givenHeaders, "idempotency-key");
+    if (given !== undefined) {
+      this.key = { "Idempotency-Key": given };
+      return;
+    }
     const seconds = Math.ceil(Math.min(2 * this.scope.leftMs + KEY_MARGIN_MS, this.facts.keepKeysMs) / 1_000);
-    this.automaticKey = { "Idempotency-Key": randomKey(), "Idempotency-Lifetime": String(seconds) };
+    const lifetime = headerOf(this.givenHeaders, "idempotency-lifetime") ?? String(seconds);
+    this.key = { "Idempotency-Key": randomKey(), "Idempotency-Lifetime": lifetime };
+    this.hasAutomaticKey = true;
   }
 
   /** Drops an automatic key that `failure` refuses, if no attempt can have run with it. Says whether it has. */
   dropKey(failure: RpcError): boolean {
-    if (this.automaticKey === undefined || this.executed !== "no" || !lacksKeys(failure)) return false;
-    this.automaticKey = undefined;
+    if (!this.hasAutomaticKey || this.executed !== "no" || !lacksKeys(failure)) return false;
+    this.hasAutomaticKey = false;
+    this.key = {};
     return true;
   }
 
@@ -3028,8 +3259,20 @@ class $Call {
     return this.facts.readOnly || this.facts.idempotent ? Infinity : (this.keyLifetimeMs ?? 0) / 2;
   }
 
-  /** Notes the failure of an attempt, and returns it as the error of the whole call. */
-  record(failure: RpcError): RpcError {
+  /** The first URL that this call may try now, from the client's own on. */
+  get node(): number | undefined {
+    const { urls, node } = this.shared;
+    const places = urls.map((_, step) => (node + step) % urls.length);
+    return places.find((place) => (this.notBeforeMs[place] ?? 0) <= this.scope.elapsedMs());
+  }
+
+  /** Notes the failure of an attempt at `node`, and returns it as the error of the whole call. */
+  record(failure: RpcError, node: number, response: Response | undefined): RpcError {
+    this.lastRefusal = $refusals.get(failure);
+    if (this.lastRefusal !== "busy") this.noteAdmission();
+    this.hasShareOfBudget = false;
+    const waitMs = this.lastRefusal === "final" ? Infinity : retryAfterMs(response);
+    this.notBeforeMs[node] = this.scope.elapsedMs() + waitMs;
     if (failure.executed === "unknown") this.executed = "unknown";
     this.check();
     if (this.otherCluster !== undefined && !failure.message.includes("the client has used the cluster")) {
@@ -3041,6 +3284,12 @@ class $Call {
     return withCause(new RpcError(this.method, code, message, this.executed, details, status), causeOf(failure));
   }
 
+  /** Notes that an attempt was not refused as too many. */
+  noteAdmission(): void {
+    if (this.hasShareOfBudget) this.shared.budget.giveBack();
+    this.hasShareOfBudget = false;
+  }
+
   /** Notes what an attempt at `node` has thrown. Returns how many nodes have refused their last handshake. */
   noteHandshake(node: number, cause: unknown): number {
     if (isRefusedHandshake(cause)) this.refusingNodes.add(node);
@@ -3050,34 +3299,139 @@ class $Call {
 
   /** Whether to try again after `error`. If that relies on the key, the call now ends before the key can expire. */
   allowRetry(error: RpcError, attempt: $Scope): boolean {
-    if (error.executed === "no") return isTransient(error);
+    const mayDoBetter = isTransient(error) || this.lastRefusal !== undefined;
+    if (error.executed === "no") return mayDoBetter && this.hasUrlInTime;
     const leftMs = this.repeatableMs - attempt.elapsedMs();
     // A busy node must not leave an earlier attempt in doubt.
-    if (!(leftMs > 0 && (isTransient(error) || error.code === "resource_exhausted"))) return false;
+    if (!(leftMs > 0 && (mayDoBetter || error.code === "resource_exhausted"))) return false;
     if (leftMs < this.scope.leftMs) this.scope.expireIn(leftMs);
-    return true;
+    return this.hasUrlInTime;
   }
 
-  async backOff(): Promise<void> {
+  /** Waits once before a retry, and returns the planned time. It may take several waits: see `mayRetryNow`. */
+  async pause(): Promise<number> {
     const boundMs = Math.min(BACKOFF_MS_MIN * 2 ** (this.failures - 1), BACKOFF_MS_MAX);
-    await this.scope.sleep((boundMs * (1 + Math.random())) / 2);
+    // The jitter comes on top, or all calls that were refused together would return together.
+    const askedMs = Math.max(Math.min(...this.notBeforeMs) - this.scope.elapsedMs(), 0);
+    const ms = askedMs + (boundMs * (1 + Math.random())) / 2;
+    await this.scope.sleep(ms);
+    this.check();
+    return ms;
+  }
+
+  /** Whether a URL and the budget allow the next attempt. */
+  mayRetryNow(): boolean {
+    if (this.node === undefined) return false;
+    if (this.lastRefusal !== "busy") return true;
+    this.hasShareOfBudget = this.shared.budget.take();
+    if (!this.hasShareOfBudget) this.failures += 1;
+    return this.hasShareOfBudget;
   }
 
   /** Throws if the call is canceled or past its deadline. */
   check(): void {
     if (!this.scope.isOver) return;
-    if (this.options.signal?.aborted) throw new RpcError(this.method, "canceled", "the caller gave up", this.executed);
+    const { signal } = this.options;
+    if (signal?.aborted) {
+      const reason: unknown = signal.reason;
+      const isTimeout = isObject(reason) && reason["name"] === "TimeoutError";
+      const message = isTimeout ? "the time of the caller's signal is over" : "the caller gave up";
+      const code = isTimeout ? "deadline_exceeded" : "canceled";
+      throw withCause(new RpcError(this.method, code, message, this.executed), reason);
+    }
     const cause = this.lastFailure === undefined ? "" : `; the last failure: ${this.lastFailure.message}`;
     const message = `no answer within ${Math.floor(this.scope.deadlineMs)} ms${cause}`;
     throw withCause(new RpcError(this.method, "deadline_exceeded", message, this.executed), causeOf(this.lastFailure));
   }
 
+  private get hasUrlInTime(): boolean {
+    return Math.min(...this.notBeforeMs) < this.scope.deadlineMs;
+  }
+
   /** How long the service keeps the key of this call, if it keeps one. */
   private get keyLifetimeMs(): number | undefined {
-    const headers = new Map(Object.entries(this.headers()).map(([name, value]) => [name.toLowerCase(), value]));
-    if (this.facts.keepKeysMs === undefined || !headers.has("idempotency-key")) return undefined;
-    return Math.min(this.facts.keepKeysMs, Number(headers.get("idempotency-lifetime") ?? Infinity) * 1_000);
+    const headers = this.headers();
+    if (this.facts.keepKeysMs === undefined || headerOf(headers, "idempotency-key") === undefined) return undefined;
+    return Math.min(this.facts.keepKeysMs, Number(headerOf(headers, "idempotency-lifetime") ?? Infinity) * 1_000);
   }
+}
+
+// What an answer that is not a node's own says about another attempt, and the budget for such attempts.
+
+/** How many retries a client makes at once after refusals, and how soon it gets another if those were refused too. */
+const BUDGET_RETRIES_MAX = 5;
+const BUDGET_REFILL_MS = 2_000;
+
+/**
+ * - `down`: no node is behind the proxy, which is like a refused connection.
+ * - `busy`: a later attempt may pass, and adds to the load.
+ * - `final`: this URL would answer the same again.
+ */
+type $Refusal = "down" | "busy" | "final";
+
+function refusalOf(status: number): $Refusal {
+  if (status === 502 || status === 504) return "down";
+  return status === 408 || status === 429 || status >= 500 ? "busy" : "final";
+}
+
+/** The wait that a response asks for. The header has seconds, or a date. */
+function retryAfterMs(response: Response | undefined): number {
+  const value = response?.headers?.get("Retry-After")?.trim() ?? "";
+  const ms = /^\d+$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now();
+  return ms > 0 ? ms : 0;
+}
+
+/** All calls of a client share it. A retry that gets through gives its share back, so an outage ends for all soon. */
+class $Budget {
+  private retries = BUDGET_RETRIES_MAX;
+  private sinceRefillMs = stopwatch();
+
+  take(): boolean {
+    this.add(this.sinceRefillMs() / BUDGET_REFILL_MS);
+    this.sinceRefillMs = stopwatch();
+    if (this.retries < 1) return false;
+    this.retries -= 1;
+    return true;
+  }
+
+  giveBack(): void {
+    this.add(1);
+  }
+
+  private add(retries: number): void {
+    this.retries = Math.min(this.retries + retries, BUDGET_RETRIES_MAX);
+  }
+}
+
+// The headers that a caller adds.
+
+/** An object, a `Headers`, or pairs of a name and a value. */
+type $HeaderList = Record<string, string> | Iterable<readonly [string, string]>;
+
+/** Of several headers with one name, the last one counts. */
+function mergeHeaders(...lists: ($HeaderList | undefined)[]): Record<string, string> {
+  const pairsOf = (list: $HeaderList = {}) =>
+    Symbol.iterator in list ? Array.from(list as Iterable<readonly [string, string]>) : Object.entries(list);
+  const pairs = lists.flatMap((list) => pairsOf(list ?? {}));
+  return Object.fromEntries(new Map(pairs.map((pair) => [pair[0].toLowerCase(), pair])).values());
+}
+
+function headerOf(headers: Record<string, string>, wanted: string): string | undefined {
+  return Object.entries(headers).find(([name]) => name.toLowerCase() === wanted)?.[1];
+}
+
+/** `fetch` reports such a header like a broken connection, which would be retried. */
+function invalidHeader(headers: Record<string, string>): string | undefined {
+  const isValid = (name: string, value: unknown) =>
+    /^[\w!#$%&'*+.^`|~-]+$/.test(name) && /^[\t -~\x80-\xff]*$/.test(String(value).trim());
+  return Object.entries(headers).find(([name, value]) => !isValid(name, value))?.[0];
+}
+
+/** A header has one byte for each character. As UTF-8, a key is the same as in other languages. */
+function keyHeader(key: string | undefined): Record<string, string> {
+  if (key === undefined) return {};
+  const bytes = Array.from(new TextEncoder().encode(key), (byte) => String.fromCharCode(byte));
+  return { "Idempotency-Key": bytes.join("") };
 }
 
 /** 128 random bits. Pages without HTTPS lack `crypto.randomUUID`, and Node 18 lacks `crypto`. */
@@ -3087,6 +3441,80 @@ function randomKey(): string {
       ? new Uint32Array(4).map(() => (Math.random() * 2 ** 32) ^ Date.now())
       : crypto.getRandomValues(new Uint32Array(4));
   return Array.from(words, (word) => word.toString(16).padStart(8, "0")).join("");
+}
+
+// Which URLs can work, how errors name them, and how many streams a page may have at each.
+
+/** A browser opens six connections to an origin by HTTP/1.1, and each stream holds one. The last is left to calls. */
+const PAGE_STREAMS_MAX = 5;
+
+/** The open streams of all clients, by their origins. */
+const $openStreams: Record<string, number> = {};
+
+/** The address of the page. A test's imitation of a page in Node has none of a browser's limits. */
+function pageUrl(): string | undefined {
+  const { document, process } = globalThis as { document?: { baseURI?: string }; process?: { versions?: object } };
+  return process?.versions !== undefined && "node" in process.versions ? undefined : document?.baseURI;
+}
+
+function isOffline(): boolean {
+  return (globalThis as { navigator?: { onLine?: boolean } }).navigator?.onLine === false;
+}
+
+function withoutPassword(text: string): string {
+  return text.replace(/(^|\/\/)\S*@/g, "$1");
+}
+
+function parsedUrl(url: string) {
+  try {
+    return new URL(url, (globalThis as { location?: { href: string } }).location?.href);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Why `fetch` cannot send a call to this URL, if that is so. */
+function flawOfUrl(url: string): string | undefined {
+  const parsed = parsedUrl(url);
+  // A page would take these for paths of its own server.
+  const isSlip = /^(undefined|null)$|^[\w.-]+:\d/.test(url);
+  if (parsed === undefined || isSlip || /^(wss?|ftp|unix):$/.test(parsed.protocol)) {
+    return "write one such as http://127.0.0.1:7101";
+  }
+  if (parsed.username !== "" || parsed.password !== "") return "put its credentials into the header `Authorization`";
+  return undefined;
+}
+
+/** What a browser does not say when it has failed to fetch this URL. */
+function hintForPage(url: string): string {
+  const page = pageUrl();
+  if (page === undefined) return "";
+  if (isOffline()) return "; the browser is offline";
+  const origin = parsedUrl(page)?.origin;
+  if (parsedUrl(url)?.origin === origin) return "";
+  return `; if the server is up, start it with \`--allow-origin ${origin}\``;
+}
+
+/** The origin of a URL if this is a page, and is known to reach it by HTTP/1.1. Browsers have no HTTP/2 without TLS. */
+function limitedOrigin(url: string): string | undefined {
+  const parsed = parsedUrl(url);
+  if (pageUrl() === undefined || parsed === undefined) return undefined;
+  const requests = performance.getEntriesByType("resource") as { name: string; nextHopProtocol?: string }[];
+  const hasUsedHttp1 = requests.some(
+    (request) => request.name.startsWith(`${parsed.origin}/`) && request.nextHopProtocol === "http/1.1",
+  );
+  return parsed.protocol === "http:" || hasUsedHttp1 ? parsed.origin : undefined;
+}
+
+/** Takes a place for a stream until the attempt ends. Returns `false` if the page has none left at this URL. */
+function takeStreamPlace(url: string, attempt: $Scope): boolean {
+  const origin = limitedOrigin(url);
+  if (origin === undefined || attempt.signal.aborted) return true;
+  const count = $openStreams[origin] ?? 0;
+  if (count >= PAGE_STREAMS_MAX) return false;
+  $openStreams[origin] = count + 1;
+  attempt.signal.addEventListener("abort", () => ($openStreams[origin] = ($openStreams[origin] ?? 1) - 1));
+  return true;
 }
 
 // Deadlines and cancellation.
@@ -3100,6 +3528,22 @@ function stopwatch(): () => number {
   return () => Math.max(Date.now() - date, performance.now() - ticks);
 }
 
+/** What waits for each signal. They share one listener, since Node warns of more than ten. */
+const $watchers = new WeakMap<AbortSignal, { all: globalThis.Set<() => void>; listener: () => void }>();
+
+/** Calls `watcher` when the signal is aborted. Returns a function that ends this. */
+function watchSignal(signal: AbortSignal, watcher: () => void): () => void {
+  const all = $watchers.get(signal)?.all ?? new Set();
+  const listener = $watchers.get(signal)?.listener ?? (() => all.forEach((each) => each()));
+  $watchers.set(signal, { all, listener });
+  if (all.size === 0) signal.addEventListener("abort", listener);
+  all.add(watcher);
+  return () => {
+    all.delete(watcher);
+    if (all.size === 0) signal.removeEventListener("abort", listener);
+  };
+}
+
 /** A call or an attempt, which is over at its deadline or when its parent is aborted. It must be closed. */
 class $Scope {
   readonly elapsedMs = stopwatch();
@@ -3108,15 +3552,16 @@ class $Scope {
   private readonly controller = new AbortController();
   readonly signal = this.controller.signal;
   private stopTimer = () => {};
+  private leaveParent = () => {};
 
-  constructor(private readonly parent: AbortSignal | undefined) {
-    parent?.addEventListener("abort", this.close);
+  constructor(parent: AbortSignal | undefined) {
     if (parent?.aborted) this.close();
+    else if (parent !== undefined) this.leaveParent = watchSignal(parent, this.close);
   }
 
   readonly close = (): void => {
     this.stopTimer();
-    this.parent?.removeEventListener("abort", this.close);
+    this.leaveParent();
     this.controller.abort();
   };
 
@@ -3164,7 +3609,11 @@ const ITEMS_LENGTH_MAX = 2 ** 28;
 
 /** The items that a caller sends. They leave together, before any reply arrives: browsers cannot do both at once. */
 class JsonLines {
-  constructor(readonly items: Iterable<unknown> | AsyncIterable<unknown>) {}
+  readonly items: Iterable<unknown> | AsyncIterable<unknown>;
+
+  constructor(items: Iterable<unknown> | AsyncIterable<unknown>) {
+    this.items = items;
+  }
 }
 
 interface $Body {
@@ -3172,15 +3621,23 @@ interface $Body {
   readonly text: string;
 }
 
+function encode(message: unknown, call: $Call): string {
+  try {
+    return stringify(message);
+  } catch (cause) {
+    throw withCause(new RpcError(call.method, "invalid_argument", messageOf(cause), "no"), cause);
+  }
+}
+
 /** The body of all attempts of a call. An exception of the caller's iterator passes through. */
 async function bodyOf(args: unknown, call: $Call): Promise<$Body> {
   call.check();
-  if (!(args instanceof JsonLines)) return { type: "application/json", text: stringify(args) };
+  if (!(args instanceof JsonLines)) return { type: "application/json", text: encode(args, call) };
   const collect = async () => {
     let text = "";
     for await (const item of args.items) {
       call.check();
-      text += `${stringify(item)}\n`;
+      text += `${encode(item, call)}\n`;
       if (text.length <= ITEMS_LENGTH_MAX) continue;
       const message = `the items have more than ${ITEMS_LENGTH_MAX} characters: send them in several calls`;
       throw new RpcError(call.method, "resource_exhausted", message, "no");
@@ -3216,49 +3673,61 @@ async function* linesOf(response: Response, attempt: $Scope, silenceMs: number):
 
 // Errors, and what they say about another attempt.
 
+const $CODES = [
+  "canceled",
+  "unknown",
+  "invalid_argument",
+  "deadline_exceeded",
+  "not_found",
+  "already_exists",
+  "permission_denied",
+  "resource_exhausted",
+  "failed_precondition",
+  "aborted",
+  "out_of_range",
+  "unimplemented",
+  "internal",
+  "unavailable",
+  "data_loss",
+  "unauthenticated",
+] as const;
+
 /** What went wrong, for a program. */
-export type Code =
-  | "canceled"
-  | "unknown"
-  | "invalid_argument"
-  | "deadline_exceeded"
-  | "not_found"
-  | "already_exists"
-  | "permission_denied"
-  | "resource_exhausted"
-  | "failed_precondition"
-  | "aborted"
-  | "out_of_range"
-  | "unimplemented"
-  | "internal"
-  | "unavailable"
-  | "data_loss"
-  | "unauthenticated";
+export type Code = (typeof $CODES)[number];
 
 /** Whether a request that failed may have taken effect: `no` is a promise. */
 export type Executed = "no" | "unknown";
 
 /** A call that failed. */
 export class RpcError<E = unknown> extends Error {
+  /** The method that was called, by its name on the wire. */
+  readonly method: string;
+  /** What went wrong, for a program. */
+  readonly code: Code;
+  /** Whether any attempt of the call may have taken effect; a call that only reads never does. */
+  readonly executed: Executed;
+  /** Further values, without the one about execution. */
+  readonly details: readonly unknown[];
+  /** The HTTP status of the answer; 0 where there was none. */
+  readonly status: number;
   /** Set if this is the stored error of an earlier call or attempt with the same idempotency key. */
   replayed?: true;
 
   constructor(
-    /** The method that was called, by its name on the wire. */
-    readonly method: string,
-    /** What went wrong, for a program. */
-    readonly code: Code,
-    /** What went wrong, for a person. */
+    method: string,
+    code: Code,
     message: string,
-    /** Whether any attempt of the call may have taken effect; a call that only reads never does. */
-    readonly executed: Executed,
-    /** Further values, without the one about execution. */
-    readonly details: readonly unknown[] = [],
-    /** The HTTP status of the answer; 0 where there was none. */
-    readonly status: number = 0,
+    executed: Executed,
+    details: readonly unknown[] = [],
+    status: number = 0,
   ) {
     super(message);
     this.name = "RpcError";
+    this.method = method;
+    this.code = code;
+    this.executed = executed;
+    this.details = details;
+    this.status = status;
   }
 
   /** The error of the method's own, where it answered with one. `isErrorOf` knows its type. */
@@ -3266,6 +3735,14 @@ export class RpcError<E = unknown> extends Error {
     return this.details.filter(isObject).find((detail) => "error" in detail)?.["error"] as E | undefined;
   }
 }
+
+/** How much of a proxy's text an error quotes. */
+const QUOTE_LENGTH_MAX = 200;
+
+/** The failures that are no node's own answer. */
+const $refusals = new WeakMap<RpcError, $Refusal>();
+/** The errors that a command has returned under the key of its call. They say what became of all attempts. */
+const $outcomes = new WeakSet<RpcError>();
 
 /** The error that an answer carries, or what its status says where it carries none. */
 function errorOf(method: string, status: number, text: string, nothing: Executed): RpcError {
@@ -3275,26 +3752,39 @@ function errorOf(method: string, status: number, text: string, nothing: Executed
   } catch {
     body = undefined;
   }
-  if (!isObject(body) || typeof body["code"] !== "string") {
-    const codes: Record<number, Code> = {
-      400: "internal",
-      401: "unauthenticated",
-      403: "permission_denied",
-      404: "unimplemented",
-      429: "unavailable",
-      502: "unavailable",
-      503: "unavailable",
-      504: "unavailable",
-    };
-    return new RpcError(method, codes[status] ?? "unknown", `HTTP ${status}`, nothing, [], status);
-  }
+  if (!isObject(body) || !$CODES.includes(body["code"] as Code)) return foreignError(method, status, text, nothing);
   const message = typeof body["message"] === "string" ? body["message"] : "";
   const details: unknown[] = Array.isArray(body["details"]) ? body["details"] : [];
-  const first = details[0];
-  const says = isObject(first) && (first["executed"] === "no" || first["executed"] === "unknown");
+  const first = isObject(details[0]) ? details[0] : {};
+  const says = first["executed"] === "no" || first["executed"] === "unknown";
   const executed = says ? (first["executed"] as Executed) : nothing;
-  const rest = says ? details.slice(1) : details;
-  return new RpcError(method, body["code"] as Code, message, executed, rest, status);
+  const error = new RpcError(method, body["code"] as Code, message, executed, details.slice(says ? 1 : 0), status);
+  if (says && first["settled"] === true) $outcomes.add(error);
+  return error;
+}
+
+/** The error for the answer of a proxy, or of some other server. */
+function foreignError(method: string, status: number, text: string, executed: Executed): RpcError {
+  const codes: Record<number, Code> = {
+    400: "internal",
+    401: "unauthenticated",
+    403: "permission_denied",
+    404: "unimplemented",
+    429: "unavailable",
+    502: "unavailable",
+    503: "unavailable",
+    504: "unavailable",
+  };
+  const code = status < 400 ? "failed_precondition" : (codes[status] ?? "unknown");
+  // The beginning of a web page says nothing.
+  const quote = text.slice(0, QUOTE_LENGTH_MAX).replace(/[^ -~\xa0-\uffff]/g, " ").trim();
+  const message = quote === "" || quote.startsWith("<") ? `HTTP ${status}` : `HTTP ${status}: ${quote}`;
+  return withRefusal(new RpcError(method, code, message, executed, [], status), refusalOf(status));
+}
+
+function withRefusal(error: RpcError, refusal: $Refusal): RpcError {
+  $refusals.set(error, refusal);
+  return error;
 }
 
 /** Whether another node, or a later attempt, may do better. A proxy can send a `code` of its own. */
@@ -3359,34 +3849,50 @@ function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** `value` as JSON; a `bigint` as its digits. */
+/** `value` as JSON; a `bigint` as its digits. Throws a `TypeError` for a value that JSON would change in silence. */
 export function stringify(value: unknown): string {
-  return write(value) ?? "null";
+  return write(value, "the value") ?? "null";
 }
 
-function write(value: unknown): string | undefined {
+function write(given: unknown, name: string): string | undefined {
+  const misfit = misfitOf(given);
+  if (misfit !== undefined) throw new TypeError(`${name} is ${misfit}, which JSON cannot carry`);
+  const value: unknown = isObject(given) && typeof given["toJSON"] === "function" ? given["toJSON"]() : given;
   if (typeof value === "bigint") return value.toString();
-  if (Array.isArray(value)) return `[${value.map((item) => write(item) ?? "null").join(",")}]`;
-  if (!isObject(value) || typeof value["toJSON"] === "function") return JSON.stringify(value);
+  if (Array.isArray(value)) return `[${Array.from(value, (item) => write(item, "an item") ?? "null").join(",")}]`;
+  if (!isObject(value)) return JSON.stringify(value);
   const fields: string[] = [];
   for (const [key, item] of Object.entries(value)) {
-    const text = write(item);
+    const text = write(item, `\`${key}\``);
     if (text !== undefined) fields.push(`${JSON.stringify(key)}:${text}`);
   }
   return `{${fields.join(",")}}`;
 }
 
+/** Names a value that would be sent as `null` or `{}`. For an optional field, that means "none". */
+function misfitOf(value: unknown): string | undefined {
+  if (typeof value === "number") return Number.isFinite(value) ? undefined : String(value);
+  if (!isObject(value)) return undefined;
+  if (value instanceof Date) return Number.isNaN(value.getTime()) ? "an invalid date" : undefined;
+  if (typeof value["toJSON"] === "function") return undefined;
+  const kind = Object.prototype.toString.call(value).slice("[object ".length, -1);
+  return /^(Map|Set|Promise|ArrayBuffer|Blob|File|FormData|URLSearchParams)$/.test(kind) ? `a \`${kind}\`` : undefined;
+}
+
 /** The value of a JSON text; an integer that no `number` holds exactly becomes a `bigint`. */
 export function parse(text: string): unknown {
-  // A number that is not exact has at least 16 digits.
-  return /\d{16}/.test(text) ? new Reader(text).whole() : JSON.parse(text);
+  // An integer that is not exact has at least 16 digits. So do many fractions.
+  return /(?:^|[^.\d])\d{16}/.test(text) ? new Reader(text).whole() : JSON.parse(text);
 }
 
 /** Reads JSON that may hold wide integers. What is no JSON is left to `JSON.parse`, which says what is wrong. */
 class Reader {
+  private readonly text: string;
   private at = 0;
 
-  constructor(private readonly text: string) {}
+  constructor(text: string) {
+    this.text = text;
+  }
 
   whole(): unknown {
     const value = this.value();
@@ -3439,8 +3945,15 @@ class Reader {
     return array;
   }
 
+  /** A pattern for the whole string would overflow the stack on a long one. */
   private string(): string {
-    return JSON.parse(this.token(/"(?:[^"\\]|\\.)*"/y)) as string;
+    const start = this.at;
+    if (!this.take('"')) this.fail();
+    while (!this.take('"')) {
+      if (this.at >= this.text.length) this.fail();
+      this.at += this.text[this.at] === "\\" ? 2 : 1;
+    }
+    return JSON.parse(this.text.slice(start, this.at)) as string;
   }
 
   private space(): void {

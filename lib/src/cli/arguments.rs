@@ -1,14 +1,16 @@
 //! The parsing of command lines, and the parser for the URL of a server.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::builder::TypedValueParser;
+use clap::error::{ContextKind, ContextValue};
+use clap::{Arg, Command, Parser};
 use reqwest::Url;
 
 use super::failure::{Failure, USAGE};
 use super::output::{report, write_failure};
-use crate::log::Excerpt;
+use crate::log::{Excerpt, without_password};
 
 /// Parses the arguments of a program, the first of which is its name. If clap has printed a help text or a usage error
 /// instead, returns the exit code.
@@ -40,10 +42,27 @@ pub fn wants_json(arguments: &[OsString]) -> bool {
 /// Checks the URL of a server.
 pub(super) fn server_url(text: &str) -> Result<String, String> {
     const EXPECTED: &str = "write a URL such as http://127.0.0.1:7101";
+    let shown = without_password(text);
     match text.parse::<Url>() {
         Ok(url) if url.has_host() => Ok(text.to_owned()),
-        Ok(_) => Err(format!("`{}` is not a valid server URL: {EXPECTED}", Excerpt(text))),
-        Err(error) => Err(format!("`{}` is not a valid server URL: {error}; {EXPECTED}", Excerpt(text))),
+        Ok(_) => Err(format!("`{}` is not a valid server URL: {EXPECTED}", Excerpt(&shown))),
+        Err(error) => Err(format!("`{}` is not a valid server URL: {error}; {EXPECTED}", Excerpt(&shown))),
+    }
+}
+
+/// Wraps the parser of a URL. Clap quotes a value that is refused, which must not show a password.
+#[derive(Clone, Debug)]
+pub struct HidingPassword<P>(pub P);
+
+impl<P: TypedValueParser> TypedValueParser for HidingPassword<P> {
+    type Value = P::Value;
+
+    fn parse_ref(&self, command: &Command, argument: Option<&Arg>, value: &OsStr) -> Result<P::Value, clap::Error> {
+        self.0.parse_ref(command, argument, value).map_err(|mut error| {
+            let shown = without_password(&value.to_string_lossy());
+            error.insert(ContextKind::InvalidValue, ContextValue::String(shown));
+            error
+        })
     }
 }
 

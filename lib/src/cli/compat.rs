@@ -16,7 +16,7 @@ use traitwire_schema::{
 };
 
 use super::application::{Application, command_line_of};
-use super::arguments::server_url;
+use super::arguments::{HidingPassword, server_url};
 use super::failure::{Failure, USAGE};
 use super::fetch::fetch_blocking;
 use super::http::HttpClient;
@@ -91,7 +91,7 @@ pub(super) enum Compat {
     /// Exit codes: 0 no promise is broken; 1 a promise is broken; 2 wrong usage, or the server does not answer.
     Probe {
         /// The URL of the running server, such as `http://127.0.0.1:7101`.
-        #[arg(value_parser = server_url)]
+        #[arg(value_parser = HidingPassword(server_url))]
         url: String,
         #[command(flatten)]
         fetch: Fetch,
@@ -287,6 +287,7 @@ fn drop_node_services(contract: &mut Contract, other: &Contract) {
 /// the exit code.
 fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Output) -> Result<u8, Failure> {
     let document = fetch.contract(url)?;
+    let url = &crate::log::without_password(url);
     let own = application.contract();
     let mut theirs = Contract::from_json(&document).map_err(|error| unreadable(format!("{url}: {error}")))?;
     let published_count = theirs.services.len();

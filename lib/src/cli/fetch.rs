@@ -33,6 +33,8 @@ impl fmt::Display for NoDocument {
 /// # Errors
 /// If the server does not answer in time, answers with an error, or sends anything but JSON of up to 16 MiB.
 pub async fn fetch(http: &HttpClient, url: &str, time: Duration) -> Result<Value, NoDocument> {
+    let requested = http.get(url, time).await;
+    let url = crate::log::without_password(url);
     let no_answer = |error: reqwest::Error| {
         // Only the last error in the chain names the cause.
         let mut cause: &dyn std::error::Error = &error;
@@ -41,7 +43,7 @@ pub async fn fetch(http: &HttpClient, url: &str, time: Duration) -> Result<Value
         }
         NoDocument::NoAnswer(with_advice(format!("cannot read {url}: {cause}")))
     };
-    let mut response = http.get(url, time).await.map_err(no_answer)?;
+    let mut response = requested.map_err(no_answer)?;
     if !response.status().is_success() {
         return Err(NoDocument::Other(format!("{url} answers {}", response.status())));
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
+use reqwest::{ClientBuilder, NoProxy, Proxy};
 
 #[cfg(feature = "tls")]
 use crate::tls::{Tls, TlsError, TlsFiles};
@@ -68,6 +69,28 @@ impl TokenFile {
     }
 }
 
+/// The proxy of a command.
+#[derive(Args, Clone, Debug, Default)]
+struct ProxyUrl {
+    /// Reach the servers through this HTTP proxy, except for the hosts in NO_PROXY. HTTP_PROXY and the like are ignored.
+    #[arg(id = "proxy", long = "proxy", value_name = "URL", env = "TRAITWIRE_PROXY", hide_env_values = true)]
+    url: Option<String>,
+}
+
+impl ProxyUrl {
+    /// A client with these settings that uses the proxy; `None` if none is named. An empty URL names none, so that a
+    /// script can pass a variable that may be unset.
+    fn client(&self, settings: impl FnOnce() -> ClientBuilder) -> Result<Option<reqwest::Client>, String> {
+        let Some(url) = self.url.as_deref().filter(|url| !url.is_empty()) else { return Ok(None) };
+        let invalid = || "--proxy needs a URL such as http://proxy.internal:3128".to_owned();
+        if !url.starts_with("http://") && !url.starts_with("https://") {
+            return Err(invalid());
+        }
+        let proxy = Proxy::all(url).map_err(|_| invalid())?.no_proxy(NoProxy::from_env());
+        settings().proxy(proxy).build().map(Some).map_err(|_| invalid())
+    }
+}
+
 /// Reads no more than the bound allows: the file may be a pipe, which has no size to ask for.
 fn read_token_file(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
@@ -97,6 +120,8 @@ fn token(text: &str) -> Option<String> {
 pub struct HttpClient {
     /// `None` if the arguments name no certificates.
     client: Option<reqwest::Client>,
+    /// Takes its place if they name a proxy.
+    proxied: Option<reqwest::Client>,
     authorization: Option<HeaderValue>,
     token_file: TokenFile,
 }
@@ -117,7 +142,11 @@ impl HttpClient {
 
     /// The client, if the arguments name certificates.
     pub fn certified(&self) -> Option<&reqwest::Client> {
-        self.client.as_ref()
+        self.client.as_ref().and(self.chosen())
+    }
+
+    fn chosen(&self) -> Option<&reqwest::Client> {
+        self.proxied.as_ref().or(self.client.as_ref())
     }
 
     /// The settings of a client for the server at a URL.
@@ -127,7 +156,7 @@ impl HttpClient {
 
     /// Gives a client the certificates and the bearer token that the arguments name, if any.
     pub fn apply(&self, client: RpcClientBuilder) -> RpcClientBuilder {
-        let client = match &self.client {
+        let client = match self.chosen() {
             Some(http) => client.http_client(http.clone()),
             None => client,
         };
@@ -139,7 +168,7 @@ impl HttpClient {
 
     /// Sends a GET request, with the certificates and the token if there are any. `time` is its timeout.
     pub(super) async fn get(&self, url: &str, time: Duration) -> reqwest::Result<reqwest::Response> {
-        let client = match &self.client {
+        let client = match self.chosen() {
             Some(http) => http.clone(),
             None => http_client_builder().build()?,
         };
@@ -155,7 +184,7 @@ impl Args for HttpClient {
     fn augment_args(command: Command) -> Command {
         #[cfg(feature = "tls")]
         let command = CertificateFiles::augment_args(command);
-        TokenFile::augment_args(command)
+        ProxyUrl::augment_args(TokenFile::augment_args(command))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -166,14 +195,17 @@ impl Args for HttpClient {
 impl FromArgMatches for HttpClient {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let unusable = |error: String| clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{error}\n"));
+        let proxy = ProxyUrl::from_arg_matches(matches)?;
         #[cfg(feature = "tls")]
         let http = {
             // `false`: only a server can require certificates of its callers.
             let tls = CertificateFiles::from_arg_matches(matches)?.open(false);
-            Self::with(tls.map_err(|error| unusable(error.to_string()))?.as_ref())
+            let tls = tls.map_err(|error| unusable(error.to_string()))?;
+            let settings = || tls.as_ref().map_or_else(http_client_builder, |tls| tls.client_settings(None));
+            Self { proxied: proxy.client(settings).map_err(unusable)?, ..Self::with(tls.as_ref()) }
         };
         #[cfg(not(feature = "tls"))]
-        let http = Self::default();
+        let http = Self { proxied: proxy.client(http_client_builder).map_err(unusable)?, ..Self::default() };
         let token_file = TokenFile::from_arg_matches(matches)?;
         let authorization = token_file.header().map_err(unusable)?;
         Ok(Self { authorization, token_file, ..http })

@@ -4,7 +4,7 @@ use traitwire_schema::doc_comment::summary;
 use traitwire_schema::{Catalogue, Compat, ServiceDescriptor, nearest, nearest_method};
 
 use super::application::{Application, command_line_of};
-use super::arguments::server_url;
+use super::arguments::{HidingPassword, server_url};
 use super::failure::Failure;
 use super::output::{print_line, print_text};
 
@@ -32,7 +32,7 @@ pub(super) enum Command {
         /// `GetReply`.
         name: String,
         /// The URL of the server in the curl command.
-        #[arg(long, default_value = "http://127.0.0.1:7101", value_parser = server_url)]
+        #[arg(long, default_value = "http://127.0.0.1:7101", value_parser = HidingPassword(server_url))]
         url: String,
     },
     Export(super::export::Export),

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use super::{Cause, Executed, RpcError, TYPED_ERROR};
+use super::{Cause, Executed, RpcError, TYPED_ERROR, Uncompared};
 use crate::log::{LogThrottle, brief};
 
 /// How often the reasons of failed calls to other services are logged. While one is down, every call has one.
@@ -103,7 +103,8 @@ impl RpcError {
         if author == Author::ThisProcess {
             HIDDEN_MESSAGE.clone_into(&mut self.inner.message);
         }
-        // A panic, a misfit of the arguments or a stored reply belongs to the other call too.
+        // A panic, a misfit of the arguments, a stored reply or a proxy's answer belongs to the other call too.
+        self.inner.foreign = Uncompared::default();
         self.with_cause(Cause::Other).with_executed(Some(Executed::Unknown)).about(Subject::ThisCall)
     }
 
@@ -164,5 +165,9 @@ mod tests {
         let replayed = refused().replayed_if(true);
         assert!(replayed.clone().for_caller().is_replayed());
         assert!(!replayed.about(Subject::OtherCall).for_caller().is_replayed());
+        let sent = serde_json::to_value(refused().settled_if(true)).expect("it is JSON");
+        let settled: RpcError = serde_json::from_value(sent).expect("it is an error");
+        assert!(settled.is_settled() && !settled.is_replayed() && settled.details().is_empty());
+        assert!(!settled.about(Subject::OtherCall).for_caller().is_settled());
     }
 }

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::origin::{Author, Origin};
-use super::{Code, Executed, Inner, RpcError, TYPED_ERROR, Uncompared, embedded, is_rounded};
+use super::{Cause, Code, Executed, Inner, RpcError, TYPED_ERROR, Uncompared, embedded, is_rounded};
 
 /// The prefix of the types of our own details: the entry about execution, a typed error, or anything else.
 const DETAIL_TYPE_PREFIX: &str = "traitwire.";
@@ -68,7 +68,10 @@ impl Serialize for RpcError {
 impl RpcError {
     fn write<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // The statement about execution is the first detail.
-        let executed = self.inner.executed.map(|executed| json!({ "executed": executed }));
+        let executed = self.inner.executed.map(|executed| match self.inner.cause.0 {
+            Cause::Outcome => json!({ "executed": executed, "settled": true }),
+            _ => json!({ "executed": executed }),
+        });
         // This is the original text of a typed error whose integers a `Value` would round.
         let mut exact = self.inner.exact.as_deref().and_then(|exact| serde_json::from_str::<&RawValue>(exact).ok());
         let mut details = Vec::new();
@@ -99,8 +102,9 @@ impl<'de> Deserialize<'de> for RpcError {
             .first()
             .and_then(|first| first.get("executed"))
             .and_then(|executed| Executed::deserialize(executed).ok());
-        if executed.is_some() {
-            details.remove(0);
+        let mut cause = Cause::Other;
+        if executed.is_some() && details.remove(0)["settled"] == true {
+            cause = Cause::Outcome;
         }
         // Inside a typed error, the error around this one may weaken the statement, and says which call it is about.
         let (executed, subject) = embedded::on_deserialize(executed);
@@ -110,8 +114,9 @@ impl<'de> Deserialize<'de> for RpcError {
             executed,
             details,
             exact,
-            cause: Uncompared::default(),
+            cause: Uncompared(cause),
             origin: Uncompared(Origin { subject, author: Author::Server }),
+            foreign: Uncompared::default(),
         };
         Ok(Self { inner: Box::new(inner) })
     }

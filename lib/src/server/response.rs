@@ -26,6 +26,9 @@ pub(super) static HTTP1_HEADERS: [HeaderName; 6] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
+/// How long a caller should wait after `resource_exhausted`. The header has no shorter time.
+const RETRY_AFTER_SECONDS: &str = "1";
+
 /// Why a request is rejected before any method is called.
 #[derive(Debug)]
 pub(super) struct Rejection {
@@ -95,6 +98,9 @@ pub(super) fn json(status: StatusCode, body: impl Into<Body>) -> Response<Body> 
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_SECONDS));
+    }
     response
 }
 

@@ -31,8 +31,11 @@ impl Tls {
 
     /// An HTTP client with these certificates. `check` may also refuse a server by the URIs in its certificate.
     fn checking_client(&self, check: Option<ServerCheck>) -> reqwest::Client {
-        let client = http_settings().tls_backend_preconfigured(config(Servers { tls: Some(self.clone()), check }));
-        client.build().expect("the settings of the client are constant")
+        self.client_settings(check).build().expect("the settings of the client are constant")
+    }
+
+    pub(crate) fn client_settings(&self, check: Option<ServerCheck>) -> reqwest::ClientBuilder {
+        http_settings().tls_backend_preconfigured(config(Servers { tls: Some(self.clone()), check }))
     }
 
     /// A source of HTTP clients that present the application's certificate and accept servers by their CAs, for

@@ -20,9 +20,10 @@ use super::lines;
 use super::plain_client::PlainClient;
 use super::receive::{connection_error, read_body};
 use crate::call::{Call, FAREWELL, TIMEOUT_MS, TIMEOUT_MS_MAX};
+use crate::error::foreign::Foreign;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::idempotency::IDEMPOTENT_REPLAYED;
-use crate::log::Excerpt;
+use crate::log::{Excerpt, without_password};
 use crate::reply_metadata::ReplyMetadata;
 use crate::sync::Mutex;
 
@@ -153,7 +154,11 @@ impl HttpClient {
         if !response.status().is_success() {
             return Err(error_from_response(response, max_reply_bytes).await);
         }
-        if response.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == lines::EVENT_STREAM) {
+        let content_type = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+        if content_type.starts_with(b"text/html") {
+            return Box::pin(reply_or_page(response, max_reply_bytes)).await;
+        }
+        if content_type == lines::EVENT_STREAM.as_bytes() {
             // The method has run: only its reply is of the wrong kind.
             let message = "the reply is a stream: call the method with `RpcClient::stream`";
             return Err(RpcError::invalid_argument(message).maybe_executed());
@@ -286,15 +291,15 @@ struct Address {
 impl Address {
     /// Whether it needs nothing but HTTP over TCP.
     fn is_plain(&self) -> bool {
-        let has_credentials = !self.base.username().is_empty() || self.base.password().is_some();
-        self.base.scheme() == "http" && self.socket.is_none() && !has_credentials
+        self.base.scheme() == "http" && self.socket.is_none()
     }
 }
 
 /// Reads the URL of a server: `http://..`, `https://..`, `unix:SOCKET` or `http+unix://SOCKET/PATH`.
 fn parse(url: &str) -> RpcResult<Address> {
-    let invalid =
-        |why: &str| RpcError::invalid_argument(format!("`{}` is not a valid server URL: {why}", Excerpt(url)));
+    let invalid = |why: &str| {
+        RpcError::invalid_argument(format!("`{}` is not a valid server URL: {why}", Excerpt(&without_password(url))))
+    };
     if let Some(path) = url.strip_prefix("unix:") {
         if path.is_empty() {
             return Err(invalid("the path of the socket is missing"));
@@ -312,7 +317,10 @@ fn parse(url: &str) -> RpcResult<Address> {
         let base = Url::parse(&format!("http://localhost/{path}")).map_err(|error| invalid(&error.to_string()))?;
         return Ok(Address { base, socket: Some(socket.into_owned().into()) });
     }
-    let base = Url::parse(url).map_err(|error| invalid(&error.to_string()))?;
+    let mut base = Url::parse(url).map_err(|error| invalid(&error.to_string()))?;
+    // They are never sent, and errors name the URL.
+    let _ = base.set_username("");
+    let _ = base.set_password(None);
     if !["http", "https"].contains(&base.scheme()) {
         return Err(invalid("it must begin with http://, https://, unix: or http+unix://"));
     }
@@ -385,15 +393,31 @@ fn redirect_policy() -> Policy {
 pub(super) async fn error_from_response(response: Response, max_bytes: usize) -> RpcError {
     let status = response.status();
     if status.is_redirection() {
-        return redirect_error(&response);
+        return redirect_error(&response).made_of(Foreign::of(status, response.headers()));
     }
-    let answered =
-        |more: &str| RpcError::new(code_from_status(status), format!("the server answered HTTP {status}{more}"));
+    let foreign = Foreign::of(status, response.headers());
+    let answered = |more: &str| {
+        RpcError::new(code_from_status(status), format!("the server answered HTTP {status}{more}")).made_of(foreign)
+    };
     let is_replayed = response.headers().contains_key(&IDEMPOTENT_REPLAYED);
     match read_body(response, max_bytes).await {
         Ok(body) => serde_json::from_slice(&body).unwrap_or_else(|_| answered(&quoted(&body))).replayed_if(is_replayed),
-        Err(error) => answered(&format!(", and its error cannot be read: {}", error.message())),
+        // A node's own answer may have been cut short.
+        Err(error) => {
+            answered(&format!(", and its error cannot be read: {}", error.message())).made_of(Foreign::default())
+        }
     }
+}
+
+/// The body of a successful response that calls itself a web page, unless it is one, such as that of a login.
+#[cold]
+async fn reply_or_page(response: Response, max_bytes: usize) -> RpcResult<Bytes> {
+    let foreign = Foreign::of(response.status(), response.headers());
+    let body = read_body(response, max_bytes).await?;
+    if body.trim_ascii_start().starts_with(b"<") {
+        return Err(RpcError::internal("the server answered with a web page: check the URL").made_of(foreign));
+    }
+    Ok(body)
 }
 
 /// The beginning of what middleware or a proxy has written in place of an error object, after a colon. Empty if there

@@ -28,6 +28,7 @@ use super::http::HttpTransport;
 use super::interface::Transport;
 use super::table::PendingReply;
 use crate::call::Call;
+use crate::error::foreign::Refusal;
 use crate::error::{Code, RpcResult};
 use crate::idempotency::IDEMPOTENCY_KEY;
 use crate::reply_metadata::ReplyMetadata;
@@ -128,8 +129,10 @@ impl Opening {
             Err(error) => {
                 tracing::debug!(%error, "calls go over HTTP, because no WebSocket could be opened");
                 let is_unreachable = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
+                // A proxy that is overloaded should get only the calls.
+                let is_refused = !is_unreachable || error.refusal() == Some(Refusal::Busy);
                 // Dropping `self` marks the link as down for this long.
-                self.retry_after = Some(if is_unreachable { UNREACHABLE_TIME } else { REFUSED_TIME });
+                self.retry_after = Some(if is_refused { REFUSED_TIME } else { UNREACHABLE_TIME });
                 return;
             }
         };

@@ -128,7 +128,8 @@ impl Pause {
         {
             deadline.check(end, error.clone()).map_err(GivenUp::Missed)?;
         }
-        let pause = BACKOFF.delay(self.attempts);
+        // The jitter comes on top, or all calls that were refused together would return together.
+        let pause = error.retry_after() + BACKOFF.delay(self.attempts);
         self.attempts += 1;
         // After a refusal for lack of room, the next attempt needs time to finish. If the deadline cut it short, the
         // clear refusal would become an unknown outcome.
@@ -174,14 +175,14 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
     let mut result = submit().await;
     for _ in 0..KEYED_REPEATS_MAX {
         match result {
-            Err(ref error) if error.is_replayed() => break,
+            Err(ref error) if error.is_settled() => break,
             Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::Unknown => {
                 pause.before_another(error, deadline).await?;
             }
             _ => break,
         }
-        // Whatever the error of this copy says, an earlier one may have taken effect, unless the error is stored.
-        result = submit().await.map_err(|error| if error.is_replayed() { error } else { error.maybe_executed() });
+        // Whatever the error of this copy says, an earlier one may have taken effect, unless this is the outcome.
+        result = submit().await.map_err(|error| if error.is_settled() { error } else { error.maybe_executed() });
     }
     result
 }
@@ -189,7 +190,9 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
 /// Separates a node's temporary failure (the outer error) from the result of the call.
 pub(super) fn split_node_failure(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
     match replied {
-        Err(error) if error.is_replayed() => Ok(Err(error)),
+        Err(error) if error.is_settled() => Ok(Err(error)),
+        // The answer of a proxy concerns only its URL. A 404 may come from a server that lacks the method.
+        Err(error) if error.refusal().is_some() && error.code() != Code::Unimplemented => Err(error.into()),
         Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
             Err(error.into())
         }

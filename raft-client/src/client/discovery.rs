@@ -194,6 +194,20 @@ impl Discovery {
         self.read().current().clone()
     }
 
+    /// The endpoints that calls may go to, from the current one on.
+    pub(super) fn in_turn(&self) -> Vec<Arc<Endpoint>> {
+        let known = self.read();
+        let mut endpoints = known.all().to_vec();
+        let current = endpoints.iter().position(|endpoint| Arc::ptr_eq(endpoint, known.current()));
+        endpoints.rotate_left(current.unwrap_or(0));
+        endpoints.retain(|endpoint| endpoint.is_confirmed());
+        endpoints
+    }
+
+    pub(super) fn note_error(&self, endpoint: &Endpoint, error: &RpcError) {
+        endpoint.note_error(error, self.now_ms());
+    }
+
     /// A random endpoint.
     pub(super) fn any(&self) -> Arc<Endpoint> {
         self.read().any(self.now_ms()).clone()
@@ -203,6 +217,11 @@ impl Discovery {
     /// load balancer, it also gets new connections.
     pub(super) fn move_on(&self, from: &Arc<Endpoint>) {
         from.reconnect(self.now_ms());
+        self.pass_over(from);
+    }
+
+    /// The same, but the connections stay.
+    pub(super) fn pass_over(&self, from: &Arc<Endpoint>) {
         // This is false if another call has switched away from the endpoint already.
         if self.write().move_on(from, self.now_ms()) {
             self.schedule.expire();
@@ -290,9 +309,11 @@ impl Discovery {
         among: impl Fn(&Endpoint) -> bool,
     ) -> RpcResult<bool> {
         let mut asked = tokio::task::JoinSet::new();
-        for endpoint in self.endpoints_to_identify(wanted, among) {
+        let now_ms = self.now_ms();
+        for endpoint in self.endpoints_to_identify(wanted, |endpoint| among(endpoint) && endpoint.takes_probes(now_ms))
+        {
             asked.spawn(async move {
-                let answer = timeout(time, ask_identity(&endpoint)).await.ok().flatten()?;
+                let answer = timeout(time, ask_identity(&endpoint, now_ms)).await.ok().flatten()?;
                 endpoint.note_answer();
                 Some((endpoint, answer))
             });
@@ -342,7 +363,7 @@ impl Discovery {
         }
         // The leader is not known before the list arrives.
         self.probe(None);
-        if self.connect.is_none() {
+        if self.connect.is_none() || !from.takes_probes(now_ms) {
             return;
         }
         let discovery = self.clone();
@@ -373,7 +394,7 @@ impl Discovery {
             let discovery = self.clone();
             let avoided = endpoint.clone();
             tokio::spawn(timeout(ANSWER_TIME, async move {
-                avoided.probe().await;
+                avoided.probe(discovery.now_ms()).await;
                 let is_leader = leader.is_some() && avoided.id() == leader;
                 if is_leader && avoided.is_reachable(discovery.now_ms()) {
                     discovery.current().stop_forwarding();
@@ -414,13 +435,17 @@ enum IdentityAnswer {
     Denied,
 }
 
-/// Asks the server at an endpoint what it is. `None` if all [`ASK_TIMES`] calls fail.
-async fn ask_identity(endpoint: &Endpoint) -> Option<IdentityAnswer> {
+/// Asks the server at an endpoint what it is. `None` if all [`ASK_TIMES`] calls fail, or a proxy answers.
+async fn ask_identity(endpoint: &Endpoint, now_ms: u64) -> Option<IdentityAnswer> {
     for _ in 0..ASK_TIMES {
         match endpoint.rsm().status().await {
             Ok(status) => return Some(IdentityAnswer::Revealed(Server::Node(Box::new(status)))),
             Err(error) => match error.code() {
                 Code::Unimplemented => return Some(IdentityAnswer::Revealed(Server::Alone)),
+                _ if error.refusal().is_some() => {
+                    endpoint.note_error(&error, now_ms);
+                    return None;
+                }
                 Code::Unauthenticated | Code::PermissionDenied => return Some(IdentityAnswer::Denied),
                 _ => {}
             },

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use traitwire::sync::RwLock;
-use traitwire::{Bytes, Call, CallOptions, Code, RpcClient, RpcResult};
+use traitwire::{Bytes, Call, CallOptions, Code, Refusal, RpcClient, RpcError, RpcResult};
 
 use super::batch::Batcher;
 use crate::replicated::cluster_header;
@@ -21,6 +21,9 @@ const LOST_AFTER: Duration = Duration::from_millis(1_500);
 const LOST_FOR: Duration = Duration::from_secs(10);
 /// The shortest time between two probes of a lost endpoint.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long an endpoint gets no probes after a proxy has refused a request. Calls show when it is back.
+const QUIET_TIME: Duration = Duration::from_secs(10);
 
 /// The shortest time between two changes of the connections to a load balancer.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
@@ -64,6 +67,8 @@ pub struct Endpoint {
     probed_ms: AtomicU64,
     /// The number of calls in a row whose connections broke.
     broken: AtomicU64,
+    /// Until then, it gets no requests but calls.
+    quiet_until_ms: AtomicU64,
 }
 
 struct Clients {
@@ -119,6 +124,7 @@ impl Endpoint {
             silent_since_ms: AtomicU64::new(0),
             probed_ms: AtomicU64::new(0),
             broken: AtomicU64::new(0),
+            quiet_until_ms: AtomicU64::new(0),
         }
     }
 
@@ -256,11 +262,26 @@ impl Endpoint {
         if self.broken.load(Ordering::Relaxed) > 0 {
             self.broken.store(0, Ordering::Relaxed);
         }
+        if self.quiet_until_ms.load(Ordering::Relaxed) > 0 {
+            self.quiet_until_ms.store(0, Ordering::Relaxed);
+        }
         // Another node may have taken over the URL.
         if self.is_gone() {
             self.set_id(0);
             self.set_gone(false);
         }
+    }
+
+    /// Notes the error of a request, which may be the answer of a proxy that wants fewer of them.
+    pub(super) fn note_error(&self, error: &RpcError, now_ms: u64) {
+        if error.refusal().is_some_and(|refusal| refusal != Refusal::Down) {
+            self.quiet_until_ms.store(now_ms + millis(QUIET_TIME.max(error.retry_after())), Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the client may ask the node what it is, and who the members are.
+    pub(super) fn takes_probes(&self, now_ms: u64) -> bool {
+        now_ms >= self.quiet_until_ms.load(Ordering::Relaxed)
     }
 
     /// Notes that a connection broke during a call, which also happens at nodes that are reachable. Returns whether the
@@ -299,7 +320,7 @@ impl Endpoint {
 
     /// Whether calls avoid the endpoint, and it is due for a probe. Only one caller gets `true`.
     pub(super) fn begin_probe(&self, now_ms: u64) -> bool {
-        if self.is_reachable(now_ms) || self.is_gone() {
+        if self.is_reachable(now_ms) || self.is_gone() || !self.takes_probes(now_ms) {
             return false;
         }
         begin_if_due(&self.probed_ms, PROBE_INTERVAL, now_ms)
@@ -307,10 +328,14 @@ impl Endpoint {
 
     /// Asks whether the node is back, and if so lets calls go here again. Calls avoid a lost endpoint, so they would
     /// not notice. After a rolling restart, a client would then have only the failed leader to call.
-    pub(super) async fn probe(&self) {
+    pub(super) async fn probe(&self, now_ms: u64) {
         let is_back = match self.rsm().status().await {
             // Another node may have taken over the URL.
             Ok(status) => self.may_be_balancer() || self.id().is_none_or(|id| id == status.id),
+            Err(error) if error.refusal().is_some() => {
+                self.note_error(&error, now_ms);
+                false
+            }
             // The node reveals its identity only to some callers.
             Err(error) => matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied),
         };

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use traitwire::http::{HeaderValue, header};
-use traitwire::{Call, CallOptions, RpcClient, RpcError, RpcResult};
+use traitwire::{Call, CallOptions, Executed, Refusal, RpcClient, RpcError, RpcResult};
 
 use super::attempts::{Deadline, GivenUp, Pause, within};
 use super::discovery::{Discovery, Search};
 use super::endpoint::{Endpoint, Forwarding};
+use super::refusals::{Budget, Refusals};
 use super::session::{Session, Sessions};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{ReplyErr, Rsm as _, RsmStub};
@@ -49,6 +50,7 @@ pub fn on_new_connections() -> CallOptions {
 pub struct Router {
     discovery: Arc<Discovery>,
     pub sessions: Sessions,
+    budget: Arc<Budget>,
 }
 
 /// How a node is called.
@@ -84,6 +86,8 @@ pub struct Tries {
     has_moved_on: bool,
     /// The error of the last attempt that was not cut short by the deadline.
     last: Option<Box<ReplyErr>>,
+    /// `None` until a proxy has answered in the place of a node.
+    refusals: Option<Box<Refusals>>,
 }
 
 impl Tries {
@@ -150,16 +154,34 @@ impl Tries {
     pub async fn pause<D: Deadline>(&mut self, error: RpcError, deadline: D) -> Result<(), GivenUp<D::Missed>> {
         let is_over = deadline.at().is_some_and(|end| Instant::now() >= end);
         let has_hint = std::mem::take(&mut self.has_hint);
+        if self.refusals.is_some() {
+            return Box::pin(self.pause_after_refusals(error, deadline)).await;
+        }
         if has_hint && !is_over {
             return Ok(());
         }
         self.pause.before_another(error, deadline).await
     }
+
+    /// Waits until the next URL and the budget allow another attempt.
+    async fn pause_after_refusals<D: Deadline>(
+        &mut self,
+        error: RpcError,
+        deadline: D,
+    ) -> Result<(), GivenUp<D::Missed>> {
+        let Some(refusals) = &mut self.refusals else { return Ok(()) };
+        let wait = refusals.wait(error.executed()).map_err(GivenUp::Invalid)?;
+        self.pause.before_another(error.clone().with_retry_after(wait), deadline).await?;
+        while !refusals.may_retry_now() {
+            self.pause.before_another(error.clone(), deadline).await?;
+        }
+        Ok(())
+    }
 }
 
 impl Router {
     pub fn new(discovery: Discovery) -> Self {
-        Self { discovery: Arc::new(discovery), sessions: Sessions::default() }
+        Self { discovery: Arc::new(discovery), sessions: Sessions::default(), budget: Arc::new(Budget::new()) }
     }
 
     /// The number of endpoints.
@@ -236,9 +258,9 @@ impl Router {
         }
     }
 
-    /// A random endpoint, for calls that any node answers.
-    pub fn any(&self) -> Arc<Endpoint> {
-        self.discovery.any()
+    /// A random endpoint, for calls that any node answers. After a refusal, it is the one that was chosen for the call.
+    pub fn any(&self, tries: &Tries) -> Arc<Endpoint> {
+        if tries.refusals.is_some() { self.discovery.current() } else { self.discovery.any() }
     }
 
     /// Awaits the answer to a call of `endpoint`. If that was not the right one to call, the next call goes elsewhere.
@@ -258,6 +280,9 @@ impl Router {
         // call: by then the node may be gone, and with it the only way to learn where the others are.
         self.discovery.keep_up(endpoint, began);
         let result = within(Some(until), call).await;
+        if let Some((refusal, error)) = result.as_ref().err().and_then(|error| refusal_in(error, endpoint)) {
+            return Err(self.on_refusal(tries, endpoint, refusal, error));
+        }
         match &result {
             // The call was sent and has failed before its time was up, so its connection broke.
             Err(ReplyErr::NoAnswer { submitted: true, .. }) if Instant::now() < until => {
@@ -291,7 +316,43 @@ impl Router {
                 | ReplyErr::Failed(_),
             ) => {}
         }
+        if let Some(refusals) = &mut tries.refusals {
+            refusals.note_admission();
+            if result.is_err() {
+                self.avoid_refusing(refusals);
+            }
+        }
         result
+    }
+
+    /// Handles the answer of a proxy, which concerns only its URL. Returns the error of the attempt.
+    #[cold]
+    fn on_refusal(&self, tries: &mut Tries, endpoint: &Arc<Endpoint>, refusal: Refusal, error: &RpcError) -> ReplyErr {
+        self.discovery.note_error(endpoint, error);
+        self.discovery.note_silence(endpoint);
+        if refusal == Refusal::Down {
+            self.move_on(tries, endpoint);
+        } else {
+            // New connections would only add to the proxy's load.
+            self.discovery.pass_over(endpoint);
+        }
+        let refusals = tries.refusals.get_or_insert_with(|| Refusals::new(self.budget.clone(), error.clone()).into());
+        refusals.note(endpoint, refusal, error.clone());
+        self.avoid_refusing(refusals);
+        let submitted = error.executed() == Executed::Unknown;
+        ReplyErr::NoAnswer { message: error.message().to_owned(), submitted, cause: None }
+    }
+
+    /// Turns away from the current endpoint, if this call may try another one sooner.
+    fn avoid_refusing(&self, refusals: &mut Refusals) {
+        let Some(chosen) = refusals.choose(self.discovery.in_turn()) else { return };
+        if !Arc::ptr_eq(&chosen, &self.discovery.current()) {
+            // The refusing URL may be that of the leader.
+            if self.discovery.forwarding(&chosen).is_none() {
+                self.discovery.let_forward(&chosen, Forwarding::WithRequestIds, FORWARD_TIME);
+            }
+            self.discovery.prefer(&chosen);
+        }
     }
 
     /// Decides whether a node that has not answered gets another attempt.
@@ -385,5 +446,15 @@ impl Router {
         let session = Session::new(reply.session);
         *current = Some(session.clone());
         Ok(session)
+    }
+}
+
+/// The answer of a proxy in the error of an attempt.
+fn refusal_in<'a>(error: &'a ReplyErr, endpoint: &Endpoint) -> Option<(Refusal, &'a RpcError)> {
+    match error {
+        ReplyErr::NoAnswer { cause: Some(error), .. } | ReplyErr::Failed(error) => Some((error.refusal()?, error)),
+        // Some proxies answer 404 while no node is ready. At first, that may also be a server without a cluster.
+        ReplyErr::Unimplemented(error) if endpoint.is_in_cluster() => error.refusal().map(|_| (Refusal::Busy, error)),
+        _ => None,
     }
 }

@@ -64,6 +64,9 @@ const RETRIES_MAX: usize = 128;
 /// headers or extensions of their own. Each keeps its deadline and gets its own result. Large commands wait while
 /// 8 MiB of them are under way.
 ///
+/// A URL whose proxy refuses a call is not tried before its `Retry-After`, and such retries share a small budget. The
+/// call ends early once every URL has given an answer that cannot improve, such as a login page.
+///
 /// A query with [`Consistency::Stale`] goes to any node, and so does a call with a stream.
 ///
 /// ```no_run
@@ -267,7 +270,7 @@ impl ClusterTransport {
         loop {
             // This waits until the given URLs are known to lead to one cluster.
             self.router.settle(call.deadline).await?;
-            let endpoint = self.router.any();
+            let endpoint = self.router.any(&tries);
             // A temporary failure of the node becomes the outer error, and only that leads to another attempt.
             let asked = pin!(endpoint.forward(call.clone()).map(split_node_failure));
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
@@ -311,7 +314,10 @@ impl ClusterTransport {
             let replied = match route {
                 Route::Wrapped(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
-                    self.submit_with_request_id(&endpoint, attempt, logged, &mut sent, &mut tries, call.deadline).await
+                    let settle = |error: RpcError| error.settled_if(call.headers.contains_key(&IDEMPOTENCY_KEY));
+                    self.submit_with_request_id(&endpoint, attempt, logged, &mut sent, &mut tries, call.deadline)
+                        .await
+                        .map(|outcome| outcome.map_err(settle))
                 }
                 // A node may forward a copy without its request id, so it must be the only one that may take effect.
                 Route::ByName(_) if may_be_executed(&sent) => {

@@ -376,6 +376,7 @@ impl ReplyErr {
         match self {
             Self::WrongLeader { leader, .. } => Self::WrongLeader { leader, submitted: false },
             Self::NoAnswer { message, cause, .. } => Self::NoAnswer { message, submitted: false, cause },
+            Self::Failed(error) => Self::Failed(error.not_executed()),
             other => other,
         }
     }
@@ -397,6 +398,8 @@ impl From<RpcError> for ReplyErr {
     /// other error becomes `NoAnswer`, which says whether the command may still take effect.
     fn from(error: RpcError) -> Self {
         match error.code() {
+            // A proxy's redirect is no node's refusal, and its own error says more.
+            Code::FailedPrecondition if error.refusal().is_some() => Self::Failed(error),
             // `Invalid`, `NotYetKnown` and `Exhausted` promise that the command has not taken effect, hence the guards.
             // Their codes are those that the opposite conversion gives them.
             Code::InvalidArgument if error.executed() == Executed::No => Self::Invalid(error.message().to_owned()),

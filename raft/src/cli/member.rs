@@ -6,6 +6,7 @@ mod wait;
 use std::time::Duration;
 
 use serde_json::json;
+use traitwire::cli::arguments::HidingPassword;
 use traitwire::log::Excerpt;
 
 use self::calls::{Calls, REFUSED, failure};
@@ -53,7 +54,7 @@ pub(super) enum Member {
     /// refused, and nothing has changed; 5 the change may or may not take effect.
     Add {
         /// The URL at which the other nodes reach the new node.
-        #[arg(value_parser = server_url)]
+        #[arg(value_parser = HidingPassword(server_url))]
         url: String,
         /// Keep the node a learner, which copies the log but does not vote. `member promote` makes it a voter later.
         #[arg(long)]
@@ -100,7 +101,7 @@ pub(super) enum Member {
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         id: NodeId,
         /// The URL at which the other nodes reach the new node.
-        #[arg(value_parser = server_url)]
+        #[arg(value_parser = HidingPassword(server_url))]
         url: String,
         #[command(flatten)]
         options: Options,

@@ -232,7 +232,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
                 cx.add_reply(name, error.code().as_str());
                 self.counts.add_error(name);
             }
-            Ok(write_outcome(name, result))
+            Ok(write_outcome(name, cx.for_caller(result)))
         })
     }
 

@@ -159,6 +159,7 @@ impl ReplicaService {
         // A gRPC client does not retry once it has the response headers. So if a retry would be unsafe, those leave
         // before the command can take effect.
         let announce = if may_be_retried { None } else { Some(&context) };
+        let has_key = key.is_some();
         let request = |key| Request { command: &command, method: Some(method.name), ticket, key, announce };
         let outcome = submit_with(key, |key| self.leader.submit(request(key))).await.map_err(|error| {
             // This lets a gRPC client retry after the error, but only if the call has an idempotency key.
@@ -172,7 +173,7 @@ impl ReplicaService {
             self.rsm.raft().metrics().replays.inc();
             key_header::mark_replay(&context);
         }
-        read_outcome(outcome).map_err(|error| error.replayed_if(is_replay))
+        read_outcome(outcome).map_err(|error| error.replayed_if(is_replay).settled_if(has_key))
     }
 
     /// Refuses the retry of a command without a key or a request id, if an earlier attempt may have taken effect.

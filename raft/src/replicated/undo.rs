@@ -34,7 +34,7 @@ impl<R: Replicated> DynState for TypedState<R> {
     }
 
     fn run(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<String>> {
-        R::run(&mut self.0, cx, method, arguments)
+        R::run(&mut self.0, cx, method, arguments).map(|result| cx.for_caller(result))
     }
 
     fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {

@@ -229,7 +229,8 @@ impl Catalogue {
         let mut links = vec![
             ("client.py".to_owned(), "Python client".to_owned()),
             ("client.ts".to_owned(), "TypeScript client".to_owned()),
-            ("openapi.json".to_owned(), "OpenAPI".to_owned()),
+            // The usual generators do not read version 3.2.
+            ("openapi-3.1.json".to_owned(), "OpenAPI".to_owned()),
             ("openrpc.json".to_owned(), "OpenRPC".to_owned()),
             ("schema.md".to_owned(), "Markdown".to_owned()),
         ];

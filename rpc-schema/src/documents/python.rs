@@ -16,8 +16,9 @@ use crate::{Catalogue, ServiceDescriptor};
 const IMPORTS: &str = include_str!("python/runtime/imports.py");
 
 /// The part that is the same for all services. The files share one scope. `call.py` decides what may be retried.
-const RUNTIME: [&str; 9] = [
+const RUNTIME: [&str; 10] = [
     include_str!("python/runtime/errors.py"),
+    include_str!("python/runtime/budget.py"),
     include_str!("python/runtime/settings.py"),
     include_str!("python/runtime/hiding.py"),
     include_str!("python/runtime/certificates.py"),

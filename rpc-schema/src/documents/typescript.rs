@@ -16,9 +16,12 @@ use crate::documents::text::badge_list;
 use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
 
 /// The part that is the same for all services. The files share one scope. `call.ts` decides what may be retried.
-const RUNTIME: [&str; 6] = [
+const RUNTIME: [&str; 9] = [
     include_str!("typescript/runtime/transport.ts"),
     include_str!("typescript/runtime/call.ts"),
+    include_str!("typescript/runtime/budget.ts"),
+    include_str!("typescript/runtime/headers.ts"),
+    include_str!("typescript/runtime/urls.ts"),
     include_str!("typescript/runtime/scope.ts"),
     include_str!("typescript/runtime/bodies.ts"),
     include_str!("typescript/runtime/errors.ts"),
@@ -108,11 +111,15 @@ impl Catalogue {
             docs.push("Internal: only other parts of the same system call this service.".to_owned());
         }
         let mut methods = String::new();
+        // Bound methods can be passed on as functions.
+        let mut bindings = String::new();
         for (method, name) in service.methods.iter().zip(method_names(service)) {
             methods.push_str(&self.typescript_method(service, method, &name, types));
+            bindings.push_str(&format!("    this.{name} = this.{name}.bind(this);\n"));
         }
         format!(
-            "{}export class {class} {{\n  constructor(private readonly transport: Transport) {{}}\n{methods}}}\n",
+            "{}export class {class} {{\n  private readonly transport: Transport;\n\n  \
+             constructor(transport: Transport) {{\n    this.transport = transport;\n{bindings}  }}\n{methods}}}\n",
             comment_lines(&docs, "")
         )
     }

@@ -174,6 +174,7 @@ pub enum Operation {
 
 /// What a transaction has done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = TxnReply::example())]
 pub struct TxnReply {
     /// The revision of the transaction, which is that of all its writes.
     pub revision: u64,
@@ -283,6 +284,13 @@ impl Txn {
         let free = Condition::absent("colour");
         let put = Operation::Put { key: "colour".to_owned(), value: "blue".to_owned(), lease: None };
         Self { conditions: vec![free], then: vec![put], ..Self::default() }
+    }
+}
+
+impl TxnReply {
+    /// The reply to the example of a transaction.
+    fn example() -> Self {
+        Self { revision: 7, succeeded: true, results: vec![OperationResult::Put { version: 1 }] }
     }
 }
 

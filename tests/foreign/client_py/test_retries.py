@@ -78,11 +78,13 @@ class Nodes:
             case {"replyAfterMs": ms}:
                 self.read_for(ms, timeouts["read"])
             case {"proxy": status, **rest}:
-                return httpx.Response(status, text=rest.get("body", "<html>"))
+                headers = {"Retry-After": rest.get("retryAfter", "")}
+                return httpx.Response(status, text=rest.get("body", "<html>"), headers=headers)
             case {"lines": lines}:
                 return httpx.Response(200, stream=Body(self.chunks(lines, timeouts)))
             case {"error": code, "executed": executed, **rest}:
-                body = {"code": code, "message": rest.get("message", ""), "details": [{"executed": executed}]}
+                statement = {"executed": executed, "settled": rest.get("settled", False)}
+                body = {"code": code, "message": rest.get("message", ""), "details": [statement]}
                 headers = {"Idempotent-Replayed": "true"} if rest.get("replayed") else {}
                 return httpx.Response(503 if code == "unavailable" else 400, json=body, headers=headers)
         return httpx.Response(200, text="7")

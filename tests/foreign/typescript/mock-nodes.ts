@@ -17,13 +17,13 @@ export const reply: Answer = () => new Response("7");
 export const silent: Answer = () => new Promise(() => {});
 export const cut: Answer = () => Promise.reject(new TypeError("Failed to fetch"));
 
-export function proxy(status: number, body = "<html>"): Answer {
-  return () => new Response(body, { status });
+export function proxy(status: number, body = "<html>", headers: Record<string, string> = {}): Answer {
+  return () => new Response(body, { status, headers });
 }
 
-export function error(code: string, executed: string, message = "", headers: Record<string, string> = {}): Answer {
+export function error(code: string, executed: string, message = "", headers = {}, settled = false): Answer {
   const status = code === "unavailable" ? 503 : 400;
-  return () => Response.json({ code, message, details: [{ executed }] }, { status, headers });
+  return () => Response.json({ code, message, details: [{ executed, settled }] }, { status, headers });
 }
 
 /** A stream of these lines, after which the connection closes. A number is a pause in milliseconds. */
@@ -61,7 +61,7 @@ export function mock(answers: Answer[], options: ClientOptions = {}, urls: strin
 }
 
 /** More timers than any story needs. */
-const TIMERS_MAX = 10_000;
+const TIMERS_MAX = 100_000;
 const timers = new Set<{ at: number; run: () => void }>();
 let now = 0;
 
@@ -75,6 +75,11 @@ Object.assign(globalThis, {
   clearTimeout: timers.delete.bind(timers),
 });
 
+/** The machine sleeps: the clock goes on, and no timer runs. */
+export function suspend(ms: number): void {
+  now += ms;
+}
+
 /** Runs `test` on the clock. It fails if it hangs, or leaves a timer that would keep a process alive. */
 export async function story(name: string, test: () => Promise<void>): Promise<void> {
   console.log(name);
@@ -86,7 +91,7 @@ export async function story(name: string, test: () => Promise<void>): Promise<vo
     const [next] = [...timers].sort((one, other) => one.at - other.at);
     assert.ok(next !== undefined && count < TIMERS_MAX, "it hangs");
     timers.delete(next);
-    now = next.at;
+    now = Math.max(now, next.at);
     next.run();
   }
 }

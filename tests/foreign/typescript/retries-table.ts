@@ -18,10 +18,11 @@ function answer(script: any): Answer {
       return response;
     };
   }
-  if (script.proxy) return proxy(script.proxy, script.body);
+  if (script.proxy) return proxy(script.proxy, script.body, { "Retry-After": script.retryAfter ?? "" });
   if (script.lines) return lines(...script.lines);
   if (script.replyAfterMs) return () => sleep(script.replyAfterMs).then(reply);
-  return error(script.error, script.executed, script.message, script.replayed ? { "Idempotent-Replayed": "true" } : {});
+  const headers = script.replayed ? { "Idempotent-Replayed": "true" } : {};
+  return error(script.error, script.executed, script.message, headers, script.settled);
 }
 
 async function outcome(client: any, call: string, options: CallOptions): Promise<object> {

@@ -11,6 +11,7 @@ pub(crate) mod jobs;
 mod keys;
 mod links;
 mod member;
+mod refusals;
 pub(crate) mod secure;
 mod shop;
 mod slow_connections;

@@ -272,7 +272,8 @@ async fn call(
 ) -> Result<Response<Body>, Rejection> {
     let deadline = content::deadline(&head.headers)?;
     let reply_headers = ReplyHeaders::default();
-    let is_event_source = head.method == Method::GET && streams::accepts_events(&head.headers);
+    let is_get = head.method == Method::GET;
+    let is_event_source = is_get && streams::accepts_events(&head.headers);
     let (arguments, input) = match payload {
         Payload::Arguments(arguments) => (arguments, None),
         Payload::Stream(input) => (Bytes::new(), Some(input)),
@@ -293,6 +294,10 @@ async fn call(
         Some(stream) => Box::pin(streams::answer(state, is_event_source, stream, call, connect)).await,
         None => single_reply(state, call, connect).await,
     };
+    // A cache in between may keep a reply that says nothing. A handler's own header replaces this one.
+    if is_get {
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
     // The handler of a stream has not ended yet, so only a single reply can carry its trailers as headers.
     if descriptor.is_some_and(MethodDescriptor::is_stream) {
         add_headers(&mut response, &reply_headers);

@@ -52,8 +52,12 @@ pub(super) type Responding = BoxFuture<'static, RpcResult<Response<Incoming>>>;
 impl Connector {
     /// Checks the URL. No connection is opened yet.
     pub(super) fn new(url: &str) -> RpcResult<Self> {
-        let invalid =
-            |why: &str| RpcError::invalid_argument(format!("`{}` is not a valid server URL: {why}", Excerpt(url)));
+        let invalid = |why: &str| {
+            RpcError::invalid_argument(format!(
+                "`{}` is not a valid server URL: {why}",
+                Excerpt(&crate::log::without_password(url))
+            ))
+        };
         let base: Uri = url.parse().map_err(|error: http::uri::InvalidUri| invalid(&error.to_string()))?;
         match base.scheme_str() {
             Some("http") => {}

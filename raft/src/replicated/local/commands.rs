@@ -70,7 +70,7 @@ impl LocalNode {
         if let Some(key) = key {
             locked.keys.keep(key, caller.as_deref(), now_ms, &write_outcome(method, result.clone()));
         }
-        result.map(Bytes::from)
+        result.map(Bytes::from).map_err(|error| error.settled_if(key.is_some()))
     }
 
     /// The idempotency key of a call, tied to its caller, its method and its arguments.

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use traitwire::codegen::encode_message;
-use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
+use traitwire::{Code, MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use super::digest::{Digest, mix};
 use super::task_id::TakenIds;
@@ -95,6 +95,8 @@ struct Recorded {
     digest: Cell<Option<Box<Digest>>>,
     /// Whether the reply or the error of the command has been added to the digest.
     has_reply: Cell<bool>,
+    /// Whether the command has returned to its savepoint.
+    is_undone: Cell<bool>,
     effects: Cell<Vec<Effect>>,
     /// The ids of the tasks among them.
     started: Cell<Option<BTreeSet<String>>>,
@@ -106,6 +108,7 @@ impl Recorded {
         self.digest.swap(&other.digest);
         self.effects.swap(&other.effects);
         self.started.swap(&other.started);
+        self.is_undone.swap(&other.is_undone);
     }
 }
 
@@ -479,7 +482,19 @@ impl ApplyContext {
             self.recorded.effects.set(effects);
         }
         self.recorded.started.take();
+        self.recorded.is_undone.set(true);
         self.change_digest(Digest::return_to_savepoint);
+    }
+
+    /// The result of the command as its caller gets it. An error that was undone says "not executed", except with the
+    /// codes after which clients would run the command again.
+    pub(crate) fn for_caller(&self, result: RpcResult<String>) -> RpcResult<String> {
+        // Replies are stored, so this rule has the version of the other one about undone commands.
+        let is_undone = self.recorded.is_undone.take() && self.undoes_err_replies;
+        result.map_err(|error| {
+            let is_retried = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
+            if is_undone && !is_retried { error.not_executed() } else { error }
+        })
     }
 
     fn change_digest(&self, change: impl FnOnce(&mut Digest)) {

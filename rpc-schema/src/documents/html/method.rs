@@ -119,14 +119,25 @@ impl Catalogue {
 fn error_details(body: &Value) -> String {
     let name = body["code"].as_str().unwrap_or_default();
     let code = Code::ALL.iter().find(|code| code.as_str() == name).unwrap_or(&Code::Unknown);
+    let variant = variant_name(body).map(|variant| format!(" <code>{}</code>", escape(variant))).unwrap_or_default();
     format!(
-        "<details class=\"failure\"><summary><span class=\"status\">{}</span> <code>{}</code> \
+        "<details class=\"failure\"><summary><span class=\"status\">{}</span> <code>{}</code>{variant} \
          <span class=\"cause\">{}</span></summary>{}</details>",
         code.http_status(),
         escape(name),
         escape(body["message"].as_str().unwrap_or_default()),
         json_block(body)
     )
+}
+
+/// The name by which callers know a method's own error: a text, or the only key of an object.
+fn variant_name(body: &Value) -> Option<&str> {
+    let error = body["details"].as_array()?.iter().find_map(|detail| detail.get("error"))?;
+    match error {
+        Value::String(name) => Some(name),
+        Value::Object(members) if members.len() == 1 => members.keys().next().map(String::as_str),
+        _ => None,
+    }
 }
 
 /// The paragraph with the full name of a method in gRPC.

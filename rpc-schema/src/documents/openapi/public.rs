@@ -1,19 +1,38 @@
-//! The public form of an OpenAPI document: without unused components, and without dots in the names of schemas.
+//! The public form of an OpenAPI document: without unused components, without dots in the names of schemas, and with
+//! the formats of integers that generators know.
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
+use crate::documents::keywords::for_each_schema;
 use crate::documents::names::{Names, document_names};
 use crate::documents::variants::SCHEMAS;
 
 /// The kinds of components that a document uses by references.
 const REFERRED_KINDS: [&str; 2] = ["schemas", "responses"];
 
+const BOUNDS: [&str; 4] = ["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum"];
+
 pub(super) fn in_public_form(mut document: Value) -> Value {
     drop_unused_components(&mut document);
     rename_schemas(&mut document);
+    for schema in document["components"]["schemas"].as_object_mut().into_iter().flat_map(Map::values_mut) {
+        for_each_schema(schema, widen_integer);
+    }
     document
+}
+
+/// OpenAPI has only `int32` and `int64`, and generators hold an integer of any other format in 32 bits.
+fn widen_integer(keywords: &mut Map<String, Value>) {
+    let format = keywords.get("format").and_then(Value::as_str);
+    if !matches!(format, Some("uint32" | "uint64" | "uint" | "int" | "uint128" | "int128")) {
+        return;
+    }
+    keywords.insert("format".to_owned(), "int64".into());
+    // Generators write a bound as a literal of that type, which would not compile.
+    let is_too_wide = |bound: &Value| bound.as_i64().is_none();
+    keywords.retain(|keyword, bound| !(BOUNDS.contains(&keyword.as_str()) && is_too_wide(bound)));
 }
 
 /// Linters warn of them, and generators make types that nobody needs.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use traitwire::{Code, RpcClient, RpcError, RpcResult};
+use traitwire::{CallOptions, Code, Executed, RpcClient, RpcError, RpcResult};
+use traitwire_raft::client::ClusterTransport;
 use traitwire_raft::rsm::NodeConfig;
 use traitwire_raft::table::Table;
 use traitwire_testkit::wait::soon;
@@ -97,6 +98,49 @@ async fn a_failed_command_changes_no_field_row_timer_or_event() {
         node.stop().await;
     }
     assert_eq!(has_changed, [true; 4], "the same commands change each part when they succeed");
+}
+
+#[traitwire::service(prefix = "stall", replicated, version = 2, atomic_since = 2)]
+trait Stall {
+    fn buy(&mut self, code: Code) -> RpcResult<()>;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter {
+    attempts: u64,
+}
+
+impl Stall for Counter {
+    fn buy(&mut self, code: Code) -> RpcResult<()> {
+        self.attempts += 1;
+        Err(RpcError::new(code, "sold out"))
+    }
+}
+
+#[tokio::test]
+async fn an_error_that_was_undone_is_not_executed_and_settles_the_call_with_its_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let (node, of_node) = open::<StallCalls<Counter>>(&NodeConfig::new("stall", 1, directory.path()));
+    let local = StallServer::local(Counter::default());
+    let of_cluster = ClusterTransport::with_clients([of_node.clone()]).into_client();
+    for (place, client) in [of_node, of_cluster, local.client()].into_iter().enumerate() {
+        let stall = StallStub::new(client);
+        for (code, executed) in [
+            (Code::Aborted, Executed::No),
+            (Code::Internal, Executed::No),
+            (Code::Unavailable, Executed::Unknown),
+            (Code::DeadlineExceeded, Executed::Unknown),
+        ] {
+            let with_key = stall.with(CallOptions::new().idempotency_key(format!("{place}-{code}")));
+            let first = soon(with_key.buy(code)).await.unwrap_err();
+            assert_eq!((first.executed(), first.is_settled(), first.is_replayed()), (executed, true, false), "{code}");
+            let again = soon(with_key.buy(code)).await.unwrap_err();
+            assert_eq!((again.executed(), again.is_replayed()), (executed, true), "{code}");
+        }
+        let without_key = soon(stall.buy(Code::Aborted)).await.unwrap_err();
+        assert_eq!((without_key.executed(), without_key.is_settled()), (Executed::No, false));
+    }
+    node.stop().await;
 }
 
 #[traitwire::service(prefix = "plain", replicated, atomic)]

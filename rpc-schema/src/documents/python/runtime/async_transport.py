@@ -85,8 +85,9 @@ class _AsyncTransport:
                     await self.exchange(call, receive)
                     return call.reply()
                 except _FAILURES as cause:
-                    pause = call.pause_after(cause)
-                await asyncio.sleep(pause)
+                    pauses = call.pauses_after(cause)
+                for pause in pauses:
+                    await asyncio.sleep(pause)
 
     async def stream(
         self, method: _Method[_Reply], messages: _Messages, options: _Options
@@ -109,8 +110,9 @@ class _AsyncTransport:
                         task.result()
                     raise call.early_end()
                 except _FAILURES as cause:
-                    pause = call.pause_after(cause)
-                await asyncio.sleep(pause)
+                    pauses = call.pauses_after(cause)
+                for pause in pauses:
+                    await asyncio.sleep(pause)
 
     async def current_token(self, call: _Call[Any]) -> _Secret[object]:
         token = self.cluster.current_token()

@@ -82,12 +82,14 @@ class _Call(Generic[_Reply]):
         self.refusing_nodes: set[int] = set()
         # Says where another cluster has answered, until the client's own does. Dead nodes must not hide that cause.
         self.other_cluster = ""
+        self.refusals = _Refusals(cluster.budget, len(cluster.urls))
         # The current attempt.
         self.node = cluster.node
         self.attempt = _Deadline(0)
         self.request: _Secret[dict[str, Any]] = _Secret({})
         self.status = 0
         self.is_replayed = False
+        self.retry_after = 0.0
         self.received = _Buffer(method, method.unanswered)
 
     def add_headers(self, headers: Mapping[str, str] | None) -> None:
@@ -111,7 +113,8 @@ class _Call(Generic[_Reply]):
     def make_request(self, token: _Secret[object], seconds: float, server_seconds: float) -> None:
         """Sets `request` to the arguments for httpx. The client waits `seconds` for the response."""
         self.check()
-        self.node = self.cluster.node
+        self.node = self.refusals.node(self.cluster.node)
+        self.retry_after = 0
         self.attempt = _Deadline(min(seconds, self.deadline.left()))
         self.received.data.clear()
         with _HiddenFrames():
@@ -133,7 +136,7 @@ class _Call(Generic[_Reply]):
             headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
         if server_seconds < _WAIT_MAX:
             headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))
-        if self.last_failure:
+        if self.last_failure and self.refusals.last != "busy":
             # A TCP load balancer picks another node only for a new connection.
             headers["connection"] = "close"
         for name, value in headers.items():
@@ -151,6 +154,9 @@ class _Call(Generic[_Reply]):
     def begin_response(self, response: httpx.Response) -> None:
         self.status = response.status_code
         self.is_replayed = response.headers.get("idempotent-replayed") == "true"
+        self.retry_after = _retry_after(response.headers.get("retry-after", "").strip())
+        if self.is_success():
+            self.refusals.note_admission()
         self.check_cluster(response.headers.get(_CLUSTER_HEADER, ""))
 
     def check_cluster(self, cluster_id: str) -> None:
@@ -185,7 +191,8 @@ class _Call(Generic[_Reply]):
             body = _decode(self.received.data)
         except httpx.DecodingError:
             body = None
-        error = _error_in(self.method, body, self.status)
+        text = self.received.data[:_QUOTE_BYTES_MAX].decode(errors="replace")
+        error = _error_in(self.method, body, self.status, text)
         error.replayed = self.is_replayed
         return error
 
@@ -222,8 +229,9 @@ class _Call(Generic[_Reply]):
         else:
             self.refusing_nodes.add(self.node)
         # Also if the call's own timeout was short: a client whose calls all are would never leave a silent node.
-        if _is_transient(error):
+        if _is_transient(error) or error._refusal is not None:
             self.cluster.leave(self.node)
+        self.refusals.note(self.node, error._refusal, self.retry_after)
         if error.executed == "unknown":
             self.executed = "unknown"
         # An attempt that the deadline has cut short says less than the one before it.
@@ -238,15 +246,19 @@ class _Call(Generic[_Reply]):
         """Whether to try again. If that relies on the key, the call now ends before the key can expire."""
         if len(self.refusing_nodes) == len(self.cluster.urls):
             return False
+        may_do_better = _is_transient(error) or error._refusal is not None
         if error.executed == "no":
-            return _is_transient(error)
+            return may_do_better and self.has_url_in_time()
         left = self.repeatable_time() - self.attempt.elapsed()
         # A busy node must not leave an earlier attempt in doubt.
-        if left <= 0 or not (_is_transient(error) or error.code == "resource_exhausted"):
+        if left <= 0 or not (may_do_better or error.code == "resource_exhausted"):
             return False
         if left < self.deadline.left():
             self.deadline.expire_in(left)
-        return True
+        return self.has_url_in_time()
+
+    def has_url_in_time(self) -> bool:
+        return self.refusals.wait_time() < self.deadline.left()
 
     def log_retry(self) -> None:
         self.next_warning = self.next_warning or _Deadline(_FIRST_WARNING_TIME)
@@ -256,11 +268,17 @@ class _Call(Generic[_Reply]):
             self.next_warning = _Deadline(_WARNING_INTERVAL)
         _LOG.log(level, "%s is tried again after %r", self.method.name, self.last_failure)
 
-    def next_pause(self) -> float:
+    def pauses(self) -> Iterator[float]:
+        """The waits until a URL and the budget allow the next attempt."""
         self.log_retry()
-        pause = random.uniform(self.backoff / 2, self.backoff)
-        self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
-        return max(min(pause, self.deadline.left()), _WAIT_MIN)
+        while True:
+            # The jitter comes on top, or all calls that were refused together would return together.
+            pause = self.refusals.wait_time() + random.uniform(self.backoff / 2, self.backoff)
+            self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
+            yield max(min(pause, self.deadline.wait_time()), _WAIT_MIN)
+            self.check()
+            if self.refusals.may_retry_now():
+                return
 
 
 class _SingleCall(_Call[_Reply]):
@@ -288,15 +306,17 @@ class _SingleCall(_Call[_Reply]):
         return RpcError(self.method.name, "deadline_exceeded", message, "no")
 
     def reply(self) -> _Reply:
-        if not self.is_success():
+        # A login page may come as a success.
+        if not self.is_success() or re.match(rb"\s*<", self.received.data):
             raise self.error()
         reply: _Reply = _decode(self.received.data)
         return reply
 
-    def pause_after(self, cause: _Failure) -> float:
-        """Returns the pause before the next attempt, or raises the error of the call."""
+    def pauses_after(self, cause: _Failure) -> Iterator[float]:
+        """Returns the pauses before the next attempt, or raises the error of the call."""
         # This is the reply of the command itself, which settles all attempts.
-        if isinstance(cause, RpcError) and cause.replayed:
+        if isinstance(cause, RpcError) and (cause.replayed or cause._is_settled):
+            self.refusals.note_admission()
             raise cause
         error = self.record(cause, "deadline_exceeded")
         if self.has_automatic_key and error.executed == "no" and _lacks_keys(error):
@@ -304,7 +324,7 @@ class _SingleCall(_Call[_Reply]):
             del self.headers["idempotency-key"], self.headers["idempotency-lifetime"]
         elif not self.allow_retry(error):
             raise error from self.last_cause
-        return self.next_pause()
+        return self.pauses()
 
 
 class _StreamCall(_Call[_Reply]):
@@ -316,8 +336,8 @@ class _StreamCall(_Call[_Reply]):
         self.silence = _MISSED_HEARTBEATS_MAX * method.heartbeat
         self.has_items = False
         self.is_complete = False
-        # Begins at the first failure since the stream last worked.
-        self.outage: _Deadline | None = None
+        # Set at the first failure since the stream last worked. This clock stops while the machine sleeps.
+        self.outage_end: float | None = None
 
     @contextmanager
     def counted_in(self, streams: threading.Semaphore) -> Generator[None, None, None]:
@@ -356,7 +376,7 @@ class _StreamCall(_Call[_Reply]):
                 self.headers["last-event-id"] = line["id"]
             # A quiet stream has recovered too, once its connection lasts.
             if "item" in line or self.attempt.elapsed() >= self.method.heartbeat:
-                self.outage = None
+                self.outage_end = None
                 self.next_warning = None
                 self.backoff = _BACKOFF_MIN
                 self.patience = self.first_patience()
@@ -369,13 +389,19 @@ class _StreamCall(_Call[_Reply]):
             return httpx.ReadError("the connection has ended before the stream")
         return self.error()
 
-    def pause_after(self, cause: _Failure) -> float:
-        """Returns the pause before the next attempt, or raises the error of the stream."""
-        if self.outage is None:
-            self.outage = _Deadline(max(self.cluster.timeout, _RESUME_TIME if self.method.resumes else 0))
+    def pauses_after(self, cause: _Failure) -> Iterator[float]:
+        """Returns the pauses before the next attempt, or raises the error of the stream."""
+        if self.outage_end is None:
+            self.outage_end = time.monotonic() + max(self.cluster.timeout, _RESUME_TIME if self.method.resumes else 0)
         error = self.record(cause, "unavailable")
         # The server has the deadline of the whole stream, so no other attempt could meet it.
         is_final = error.code == "deadline_exceeded" or (self.has_items and not self.method.resumes)
-        if is_final or self.outage.left() <= 0 or not self.allow_retry(error):
+        if is_final or not self.allow_retry(error):
             raise error from self.last_cause
-        return self.next_pause()
+        return self.pauses_until(self.outage_end, error)
+
+    def pauses_until(self, end: float, error: RpcError) -> Iterator[float]:
+        for pause in self.pauses():
+            if time.monotonic() + self.refusals.wait_time() >= end:
+                raise error from self.last_cause
+            yield pause

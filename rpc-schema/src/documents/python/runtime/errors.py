@@ -23,6 +23,9 @@ Code: TypeAlias = Literal[
 Executed: TypeAlias = Literal["no", "unknown"]
 """Whether a call that failed may have taken effect: `no` is a promise."""
 
+# How much of a proxy's text an error quotes.
+_QUOTE_BYTES_MAX = 200
+
 # For responses without an error of Traitwire, such as the pages of a proxy.
 _CODES_BY_STATUS: dict[int, Code] = {
     400: "internal",
@@ -55,6 +58,10 @@ class RpcError(Exception):
         """The HTTP status of the response, or 0 if there was none."""
         self.replayed = False
         """Whether this is the stored error of an earlier call or attempt with the same idempotency key."""
+        # Whether the command has returned it under the key of its call. It then says what became of all attempts.
+        self._is_settled = False
+        # `None` for a node's own answer, and where there was none.
+        self._refusal: _Refusal | None = None
 
     def __str__(self) -> str:
         text = f"{self.method}: {self.code}: {self.message}"
@@ -65,20 +72,33 @@ class RpcError(Exception):
         return text
 
 
-def _error_in(method: _Method[Any], body: object, status: int) -> RpcError:
-    """The error in the JSON of a response, or else the one that its status stands for."""
-    error = RpcError(method.name, _CODES_BY_STATUS.get(status, "unknown"), f"HTTP {status}", method.unanswered)
-    if isinstance(body, dict) and isinstance(body.get("code"), str):
-        details = list(body["details"]) if isinstance(body.get("details"), list) else []
-        executed = method.unanswered
-        if details and isinstance(details[0], dict) and details[0].get("executed") in ("no", "unknown"):
-            executed = details.pop(0)["executed"]
-        own = [detail["error"] for detail in details if isinstance(detail, dict) and "error" in detail]
-        kind = method.error if own else RpcError
-        error = kind(method.name, body["code"], str(body.get("message", "")), executed)
-        error.error = own[0] if own else None
-        error.details = details
+def _error_in(method: _Method[Any], body: object, status: int, text: str = "") -> RpcError:
+    """The error in the JSON of a response, or else the one that its status and its text stand for."""
+    if not isinstance(body, dict) or body.get("code") not in typing.get_args(Code):
+        return _foreign_error(method, status, text)
+    details = list(body["details"]) if isinstance(body.get("details"), list) else []
+    statement = {"executed": method.unanswered}
+    if details and isinstance(details[0], dict) and details[0].get("executed") in ("no", "unknown"):
+        statement = details.pop(0)
+    own = [detail["error"] for detail in details if isinstance(detail, dict) and "error" in detail]
+    kind = method.error if own else RpcError
+    error = kind(method.name, body["code"], str(body.get("message", "")), statement["executed"])
+    error.error = own[0] if own else None
+    error.details = details
     error.status = status
+    error._is_settled = bool(statement.get("settled"))
+    return error
+
+
+def _foreign_error(method: _Method[Any], status: int, text: str) -> RpcError:
+    """The error for the answer of a proxy, or of some other server."""
+    code = _CODES_BY_STATUS.get(status, "unknown" if status >= httpx.codes.BAD_REQUEST else "failed_precondition")
+    quote = "".join(letter if letter.isprintable() else " " for letter in text).strip()
+    # The beginning of a web page says nothing.
+    message = f"HTTP {status}: {quote}" if quote and not quote.startswith("<") else f"HTTP {status}"
+    error = RpcError(method.name, code, message, method.unanswered)
+    error.status = status
+    error._refusal = _refusal_of(status)
     return error
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import builtins
+import email.utils
 import importlib.util
 import inspect
 import json

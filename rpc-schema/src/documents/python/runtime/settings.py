@@ -60,6 +60,7 @@ class _Cluster:
         self.attempt_timeout = attempt_timeout
         # All calls stay with this node until it fails.
         self.node = 0
+        self.budget = _Budget()
         # The header with the id of the cluster, once a node has sent it. Another cluster lacks what this one has done.
         self.own_header: dict[str, str] = {}
 
@@ -85,7 +86,8 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
         raise ValueError("the list of URLs is empty: name at least one node")
     for url in checked:
         if not url.lower().startswith(("http://", "https://")) or not httpx.URL(url).host:
-            raise ValueError(f"{url!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
+            shown = re.sub(r"^(\w+://)?.*@", r"\1", url)
+            raise ValueError(f"{shown!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked
 
 

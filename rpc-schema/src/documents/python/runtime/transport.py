@@ -29,8 +29,9 @@ class _Transport:
                         call.receive(chunk)
                 return call.reply()
             except _FAILURES as cause:
-                pause = call.pause_after(cause)
-            time.sleep(pause)
+                pauses = call.pauses_after(cause)
+            for pause in pauses:
+                time.sleep(pause)
 
     def stream(
         self, method: _Method[_Reply], messages: Iterable[object], options: _Options
@@ -49,8 +50,9 @@ class _Transport:
                                 return
                     raise call.early_end()
                 except _FAILURES as cause:
-                    pause = call.pause_after(cause)
-                time.sleep(pause)
+                    pauses = call.pauses_after(cause)
+                for pause in pauses:
+                    time.sleep(pause)
 
     def exchange(self, call: _Call[Any]) -> Generator[bytes, None, None]:
         """Sends the request of an attempt, and yields the body of its response."""

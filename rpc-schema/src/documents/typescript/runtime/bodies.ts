@@ -5,7 +5,11 @@ const ITEMS_LENGTH_MAX = 2 ** 28;
 
 /** The items that a caller sends. They leave together, before any reply arrives: browsers cannot do both at once. */
 class JsonLines {
-  constructor(readonly items: Iterable<unknown> | AsyncIterable<unknown>) {}
+  readonly items: Iterable<unknown> | AsyncIterable<unknown>;
+
+  constructor(items: Iterable<unknown> | AsyncIterable<unknown>) {
+    this.items = items;
+  }
 }
 
 interface $Body {
@@ -13,15 +17,23 @@ interface $Body {
   readonly text: string;
 }
 
+function encode(message: unknown, call: $Call): string {
+  try {
+    return stringify(message);
+  } catch (cause) {
+    throw withCause(new RpcError(call.method, "invalid_argument", messageOf(cause), "no"), cause);
+  }
+}
+
 /** The body of all attempts of a call. An exception of the caller's iterator passes through. */
 async function bodyOf(args: unknown, call: $Call): Promise<$Body> {
   call.check();
-  if (!(args instanceof JsonLines)) return { type: "application/json", text: stringify(args) };
+  if (!(args instanceof JsonLines)) return { type: "application/json", text: encode(args, call) };
   const collect = async () => {
     let text = "";
     for await (const item of args.items) {
       call.check();
-      text += `${stringify(item)}\n`;
+      text += `${encode(item, call)}\n`;
       if (text.length <= ITEMS_LENGTH_MAX) continue;
       const message = `the items have more than ${ITEMS_LENGTH_MAX} characters: send them in several calls`;
       throw new RpcError(call.method, "resource_exhausted", message, "no");

@@ -1,10 +1,12 @@
-// One call across its attempts: its key, its deadline, and whether it may be sent again.
+// One call across its attempts: its key, its deadline, and whether, where and when it may be sent again.
 
 /** The pause before a retry is random, from half its bound to the bound, which doubles from one value to the other. */
 const BACKOFF_MS_MIN = 25;
 const BACKOFF_MS_MAX = 1_000;
 /** Part of the lifetime of an automatic key, for copies that a proxy or a stalled node delivers late. */
 const KEY_MARGIN_MS = 240_000;
+/** How long the caller's function may take to return the headers. */
+const HEADERS_MS_MAX = 30_000;
 
 /** What the description of a method says. */
 interface $Facts {
@@ -15,7 +17,17 @@ interface $Facts {
   keepKeysMs?: number;
 }
 
+/** What the calls of a client have in common. */
+interface $Shared {
+  readonly urls: readonly string[];
+  readonly options: ClientOptions;
+  readonly budget: $Budget;
+  /** The place of the URL that they stay with until it fails. */
+  node: number;
+}
+
 class $Call {
+  readonly method: string;
   readonly scope: $Scope;
   /** The outcome of a request that has no answer. */
   readonly unanswered: Executed;
@@ -25,49 +37,77 @@ class $Call {
   timeouts = 0;
   /** Says where another cluster has answered, until the client's own does. Dead nodes must not hide that cause. */
   otherCluster: string | undefined;
+  private readonly facts: $Facts;
+  private readonly options: CallOptions;
+  private readonly shared: $Shared;
   private executed: Executed = "no";
   private lastFailure: RpcError | undefined;
+  private lastRefusal: $Refusal | undefined;
+  private hasShareOfBudget = false;
+  /** For each URL, the time of this call from which it may be tried. It is `Infinity` after a final answer. */
+  private readonly notBeforeMs: number[];
   /** The nodes whose last handshake was refused. */
   private readonly refusingNodes = new Set<number>();
-  private automaticKey: Record<string, string> | undefined;
+  /** What the caller's options said when they were last asked. */
+  private givenHeaders: Record<string, string> = {};
+  /** The headers of the key. They are the same in all attempts, whatever a function returns. */
+  private key: Record<string, string> | undefined;
+  private hasAutomaticKey = false;
 
-  constructor(
-    readonly method: string,
-    private readonly facts: $Facts,
-    private readonly options: CallOptions,
-    private readonly client: ClientOptions,
-  ) {
+  constructor(method: string, facts: $Facts, options: CallOptions, shared: $Shared) {
+    this.method = method;
+    this.facts = facts;
+    this.options = options;
+    this.shared = shared;
     this.unanswered = facts.readOnly ? "no" : "unknown";
-    for (const [name, value] of Object.entries(this.headers())) {
-      // `fetch` reports such a header like a broken connection, which would be retried.
-      if (/^[\w!#$%&'*+.^`|~-]+$/.test(name) && /^[\t -~\x80-\xff]*$/.test(String(value).trim())) continue;
-      throw new RpcError(method, "invalid_argument", `the header \`${name}\` has an invalid character`, "no");
-    }
+    this.notBeforeMs = shared.urls.map(() => 0);
     this.scope = new $Scope(options.signal);
     this.scope.expireIn(options.timeoutMs ?? Infinity);
   }
 
-  /** The caller's headers, with those of the key. */
-  headers(): Record<string, string> {
-    const { headers, idempotencyKey } = this.options;
-    // A header has one byte for each character. As UTF-8, the key is the same as in other languages.
-    const bytes = (text: string) => Array.from(new TextEncoder().encode(text), (it) => String.fromCharCode(it));
-    const key = idempotencyKey === undefined ? {} : { "Idempotency-Key": bytes(idempotencyKey).join("") };
-    const all = [this.automaticKey, this.client.headers, headers, key].flatMap((it) => Object.entries(it ?? {}));
-    return Object.fromEntries(new Map(all.map((header) => [header[0].toLowerCase(), header])).values());
+  /** Asks the caller's options for the headers of the next attempt. */
+  async loadHeaders(attempt: $Scope): Promise<void> {
+    const { headers } = this.shared.options;
+    let ofClient;
+    try {
+      if (typeof headers === "function") attempt.expireIn(HEADERS_MS_MAX);
+      ofClient = typeof headers === "function" ? await attempt.race(headers()) : headers;
+    } catch (cause) {
+      this.check();
+      const reason = attempt.isOver ? `it has not returned in ${HEADERS_MS_MAX} ms` : messageOf(cause);
+      const message = `the function of the option \`headers\` has failed: ${reason}`;
+      throw withCause(new RpcError(this.method, "unauthenticated", message, "no"), cause);
+    }
+    this.givenHeaders = mergeHeaders(ofClient, this.options.headers, keyHeader(this.options.idempotencyKey));
+    const invalid = invalidHeader(this.givenHeaders);
+    if (invalid !== undefined) {
+      throw new RpcError(this.method, "invalid_argument", `the header \`${invalid}\` has an invalid character`, "no");
+    }
   }
 
-  /** Gives a command a key that outlives its deadline, unless it has one. */
+  headers(): Record<string, string> {
+    return mergeHeaders(this.givenHeaders, this.key);
+  }
+
+  /** Keeps the caller's key for all attempts, or gives a command one that outlives its deadline. */
   ensureKey(): void {
-    if (this.facts.keepKeysMs === undefined || this.keyLifetimeMs !== undefined) return;
+    if (this.facts.keepKeysMs === undefined || this.key !== undefined) return;
+    const given = headerOf(this.givenHeaders, "idempotency-key");
+    if (given !== undefined) {
+      this.key = { "Idempotency-Key": given };
+      return;
+    }
     const seconds = Math.ceil(Math.min(2 * this.scope.leftMs + KEY_MARGIN_MS, this.facts.keepKeysMs) / 1_000);
-    this.automaticKey = { "Idempotency-Key": randomKey(), "Idempotency-Lifetime": String(seconds) };
+    const lifetime = headerOf(this.givenHeaders, "idempotency-lifetime") ?? String(seconds);
+    this.key = { "Idempotency-Key": randomKey(), "Idempotency-Lifetime": lifetime };
+    this.hasAutomaticKey = true;
   }
 
   /** Drops an automatic key that `failure` refuses, if no attempt can have run with it. Says whether it has. */
   dropKey(failure: RpcError): boolean {
-    if (this.automaticKey === undefined || this.executed !== "no" || !lacksKeys(failure)) return false;
-    this.automaticKey = undefined;
+    if (!this.hasAutomaticKey || this.executed !== "no" || !lacksKeys(failure)) return false;
+    this.hasAutomaticKey = false;
+    this.key = {};
     return true;
   }
 
@@ -77,8 +117,20 @@ class $Call {
     return this.facts.readOnly || this.facts.idempotent ? Infinity : (this.keyLifetimeMs ?? 0) / 2;
   }
 
-  /** Notes the failure of an attempt, and returns it as the error of the whole call. */
-  record(failure: RpcError): RpcError {
+  /** The first URL that this call may try now, from the client's own on. */
+  get node(): number | undefined {
+    const { urls, node } = this.shared;
+    const places = urls.map((_, step) => (node + step) % urls.length);
+    return places.find((place) => (this.notBeforeMs[place] ?? 0) <= this.scope.elapsedMs());
+  }
+
+  /** Notes the failure of an attempt at `node`, and returns it as the error of the whole call. */
+  record(failure: RpcError, node: number, response: Response | undefined): RpcError {
+    this.lastRefusal = $refusals.get(failure);
+    if (this.lastRefusal !== "busy") this.noteAdmission();
+    this.hasShareOfBudget = false;
+    const waitMs = this.lastRefusal === "final" ? Infinity : retryAfterMs(response);
+    this.notBeforeMs[node] = this.scope.elapsedMs() + waitMs;
     if (failure.executed === "unknown") this.executed = "unknown";
     this.check();
     if (this.otherCluster !== undefined && !failure.message.includes("the client has used the cluster")) {
@@ -90,6 +142,12 @@ class $Call {
     return withCause(new RpcError(this.method, code, message, this.executed, details, status), causeOf(failure));
   }
 
+  /** Notes that an attempt was not refused as too many. */
+  noteAdmission(): void {
+    if (this.hasShareOfBudget) this.shared.budget.giveBack();
+    this.hasShareOfBudget = false;
+  }
+
   /** Notes what an attempt at `node` has thrown. Returns how many nodes have refused their last handshake. */
   noteHandshake(node: number, cause: unknown): number {
     if (isRefusedHandshake(cause)) this.refusingNodes.add(node);
@@ -99,41 +157,59 @@ class $Call {
 
   /** Whether to try again after `error`. If that relies on the key, the call now ends before the key can expire. */
   allowRetry(error: RpcError, attempt: $Scope): boolean {
-    if (error.executed === "no") return isTransient(error);
+    const mayDoBetter = isTransient(error) || this.lastRefusal !== undefined;
+    if (error.executed === "no") return mayDoBetter && this.hasUrlInTime;
     const leftMs = this.repeatableMs - attempt.elapsedMs();
     // A busy node must not leave an earlier attempt in doubt.
-    if (!(leftMs > 0 && (isTransient(error) || error.code === "resource_exhausted"))) return false;
+    if (!(leftMs > 0 && (mayDoBetter || error.code === "resource_exhausted"))) return false;
     if (leftMs < this.scope.leftMs) this.scope.expireIn(leftMs);
-    return true;
+    return this.hasUrlInTime;
   }
 
-  async backOff(): Promise<void> {
+  /** Waits once before a retry, and returns the planned time. It may take several waits: see `mayRetryNow`. */
+  async pause(): Promise<number> {
     const boundMs = Math.min(BACKOFF_MS_MIN * 2 ** (this.failures - 1), BACKOFF_MS_MAX);
-    await this.scope.sleep((boundMs * (1 + Math.random())) / 2);
+    // The jitter comes on top, or all calls that were refused together would return together.
+    const askedMs = Math.max(Math.min(...this.notBeforeMs) - this.scope.elapsedMs(), 0);
+    const ms = askedMs + (boundMs * (1 + Math.random())) / 2;
+    await this.scope.sleep(ms);
+    this.check();
+    return ms;
+  }
+
+  /** Whether a URL and the budget allow the next attempt. */
+  mayRetryNow(): boolean {
+    if (this.node === undefined) return false;
+    if (this.lastRefusal !== "busy") return true;
+    this.hasShareOfBudget = this.shared.budget.take();
+    if (!this.hasShareOfBudget) this.failures += 1;
+    return this.hasShareOfBudget;
   }
 
   /** Throws if the call is canceled or past its deadline. */
   check(): void {
     if (!this.scope.isOver) return;
-    if (this.options.signal?.aborted) throw new RpcError(this.method, "canceled", "the caller gave up", this.executed);
+    const { signal } = this.options;
+    if (signal?.aborted) {
+      const reason: unknown = signal.reason;
+      const isTimeout = isObject(reason) && reason["name"] === "TimeoutError";
+      const message = isTimeout ? "the time of the caller's signal is over" : "the caller gave up";
+      const code = isTimeout ? "deadline_exceeded" : "canceled";
+      throw withCause(new RpcError(this.method, code, message, this.executed), reason);
+    }
     const cause = this.lastFailure === undefined ? "" : `; the last failure: ${this.lastFailure.message}`;
     const message = `no answer within ${Math.floor(this.scope.deadlineMs)} ms${cause}`;
     throw withCause(new RpcError(this.method, "deadline_exceeded", message, this.executed), causeOf(this.lastFailure));
   }
 
+  private get hasUrlInTime(): boolean {
+    return Math.min(...this.notBeforeMs) < this.scope.deadlineMs;
+  }
+
   /** How long the service keeps the key of this call, if it keeps one. */
   private get keyLifetimeMs(): number | undefined {
-    const headers = new Map(Object.entries(this.headers()).map(([name, value]) => [name.toLowerCase(), value]));
-    if (this.facts.keepKeysMs === undefined || !headers.has("idempotency-key")) return undefined;
-    return Math.min(this.facts.keepKeysMs, Number(headers.get("idempotency-lifetime") ?? Infinity) * 1_000);
+    const headers = this.headers();
+    if (this.facts.keepKeysMs === undefined || headerOf(headers, "idempotency-key") === undefined) return undefined;
+    return Math.min(this.facts.keepKeysMs, Number(headerOf(headers, "idempotency-lifetime") ?? Infinity) * 1_000);
   }
-}
-
-/** 128 random bits. Pages without HTTPS lack `crypto.randomUUID`, and Node 18 lacks `crypto`. */
-function randomKey(): string {
-  const words =
-    typeof crypto === "undefined"
-      ? new Uint32Array(4).map(() => (Math.random() * 2 ** 32) ^ Date.now())
-      : crypto.getRandomValues(new Uint32Array(4));
-  return Array.from(words, (word) => word.toString(16).padStart(8, "0")).join("");
 }

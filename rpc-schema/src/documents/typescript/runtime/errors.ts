@@ -1,48 +1,60 @@
 // Errors, and what they say about another attempt.
 
+const $CODES = [
+  "canceled",
+  "unknown",
+  "invalid_argument",
+  "deadline_exceeded",
+  "not_found",
+  "already_exists",
+  "permission_denied",
+  "resource_exhausted",
+  "failed_precondition",
+  "aborted",
+  "out_of_range",
+  "unimplemented",
+  "internal",
+  "unavailable",
+  "data_loss",
+  "unauthenticated",
+] as const;
+
 /** What went wrong, for a program. */
-export type Code =
-  | "canceled"
-  | "unknown"
-  | "invalid_argument"
-  | "deadline_exceeded"
-  | "not_found"
-  | "already_exists"
-  | "permission_denied"
-  | "resource_exhausted"
-  | "failed_precondition"
-  | "aborted"
-  | "out_of_range"
-  | "unimplemented"
-  | "internal"
-  | "unavailable"
-  | "data_loss"
-  | "unauthenticated";
+export type Code = (typeof $CODES)[number];
 
 /** Whether a request that failed may have taken effect: `no` is a promise. */
 export type Executed = "no" | "unknown";
 
 /** A call that failed. */
 export class RpcError<E = unknown> extends Error {
+  /** The method that was called, by its name on the wire. */
+  readonly method: string;
+  /** What went wrong, for a program. */
+  readonly code: Code;
+  /** Whether any attempt of the call may have taken effect; a call that only reads never does. */
+  readonly executed: Executed;
+  /** Further values, without the one about execution. */
+  readonly details: readonly unknown[];
+  /** The HTTP status of the answer; 0 where there was none. */
+  readonly status: number;
   /** Set if this is the stored error of an earlier call or attempt with the same idempotency key. */
   replayed?: true;
 
   constructor(
-    /** The method that was called, by its name on the wire. */
-    readonly method: string,
-    /** What went wrong, for a program. */
-    readonly code: Code,
-    /** What went wrong, for a person. */
+    method: string,
+    code: Code,
     message: string,
-    /** Whether any attempt of the call may have taken effect; a call that only reads never does. */
-    readonly executed: Executed,
-    /** Further values, without the one about execution. */
-    readonly details: readonly unknown[] = [],
-    /** The HTTP status of the answer; 0 where there was none. */
-    readonly status: number = 0,
+    executed: Executed,
+    details: readonly unknown[] = [],
+    status: number = 0,
   ) {
     super(message);
     this.name = "RpcError";
+    this.method = method;
+    this.code = code;
+    this.executed = executed;
+    this.details = details;
+    this.status = status;
   }
 
   /** The error of the method's own, where it answered with one. `isErrorOf` knows its type. */
@@ -50,6 +62,14 @@ export class RpcError<E = unknown> extends Error {
     return this.details.filter(isObject).find((detail) => "error" in detail)?.["error"] as E | undefined;
   }
 }
+
+/** How much of a proxy's text an error quotes. */
+const QUOTE_LENGTH_MAX = 200;
+
+/** The failures that are no node's own answer. */
+const $refusals = new WeakMap<RpcError, $Refusal>();
+/** The errors that a command has returned under the key of its call. They say what became of all attempts. */
+const $outcomes = new WeakSet<RpcError>();
 
 /** The error that an answer carries, or what its status says where it carries none. */
 function errorOf(method: string, status: number, text: string, nothing: Executed): RpcError {
@@ -59,26 +79,39 @@ function errorOf(method: string, status: number, text: string, nothing: Executed
   } catch {
     body = undefined;
   }
-  if (!isObject(body) || typeof body["code"] !== "string") {
-    const codes: Record<number, Code> = {
-      400: "internal",
-      401: "unauthenticated",
-      403: "permission_denied",
-      404: "unimplemented",
-      429: "unavailable",
-      502: "unavailable",
-      503: "unavailable",
-      504: "unavailable",
-    };
-    return new RpcError(method, codes[status] ?? "unknown", `HTTP ${status}`, nothing, [], status);
-  }
+  if (!isObject(body) || !$CODES.includes(body["code"] as Code)) return foreignError(method, status, text, nothing);
   const message = typeof body["message"] === "string" ? body["message"] : "";
   const details: unknown[] = Array.isArray(body["details"]) ? body["details"] : [];
-  const first = details[0];
-  const says = isObject(first) && (first["executed"] === "no" || first["executed"] === "unknown");
+  const first = isObject(details[0]) ? details[0] : {};
+  const says = first["executed"] === "no" || first["executed"] === "unknown";
   const executed = says ? (first["executed"] as Executed) : nothing;
-  const rest = says ? details.slice(1) : details;
-  return new RpcError(method, body["code"] as Code, message, executed, rest, status);
+  const error = new RpcError(method, body["code"] as Code, message, executed, details.slice(says ? 1 : 0), status);
+  if (says && first["settled"] === true) $outcomes.add(error);
+  return error;
+}
+
+/** The error for the answer of a proxy, or of some other server. */
+function foreignError(method: string, status: number, text: string, executed: Executed): RpcError {
+  const codes: Record<number, Code> = {
+    400: "internal",
+    401: "unauthenticated",
+    403: "permission_denied",
+    404: "unimplemented",
+    429: "unavailable",
+    502: "unavailable",
+    503: "unavailable",
+    504: "unavailable",
+  };
+  const code = status < 400 ? "failed_precondition" : (codes[status] ?? "unknown");
+  // The beginning of a web page says nothing.
+  const quote = text.slice(0, QUOTE_LENGTH_MAX).replace(/[^ -~\xa0-\uffff]/g, " ").trim();
+  const message = quote === "" || quote.startsWith("<") ? `HTTP ${status}` : `HTTP ${status}: ${quote}`;
+  return withRefusal(new RpcError(method, code, message, executed, [], status), refusalOf(status));
+}
+
+function withRefusal(error: RpcError, refusal: $Refusal): RpcError {
+  $refusals.set(error, refusal);
+  return error;
 }
 
 /** Whether another node, or a later attempt, may do better. A proxy can send a `code` of its own. */

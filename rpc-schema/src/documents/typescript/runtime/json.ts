@@ -15,34 +15,50 @@ function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** `value` as JSON; a `bigint` as its digits. */
+/** `value` as JSON; a `bigint` as its digits. Throws a `TypeError` for a value that JSON would change in silence. */
 export function stringify(value: unknown): string {
-  return write(value) ?? "null";
+  return write(value, "the value") ?? "null";
 }
 
-function write(value: unknown): string | undefined {
+function write(given: unknown, name: string): string | undefined {
+  const misfit = misfitOf(given);
+  if (misfit !== undefined) throw new TypeError(`${name} is ${misfit}, which JSON cannot carry`);
+  const value: unknown = isObject(given) && typeof given["toJSON"] === "function" ? given["toJSON"]() : given;
   if (typeof value === "bigint") return value.toString();
-  if (Array.isArray(value)) return `[${value.map((item) => write(item) ?? "null").join(",")}]`;
-  if (!isObject(value) || typeof value["toJSON"] === "function") return JSON.stringify(value);
+  if (Array.isArray(value)) return `[${Array.from(value, (item) => write(item, "an item") ?? "null").join(",")}]`;
+  if (!isObject(value)) return JSON.stringify(value);
   const fields: string[] = [];
   for (const [key, item] of Object.entries(value)) {
-    const text = write(item);
+    const text = write(item, `\`${key}\``);
     if (text !== undefined) fields.push(`${JSON.stringify(key)}:${text}`);
   }
   return `{${fields.join(",")}}`;
 }
 
+/** Names a value that would be sent as `null` or `{}`. For an optional field, that means "none". */
+function misfitOf(value: unknown): string | undefined {
+  if (typeof value === "number") return Number.isFinite(value) ? undefined : String(value);
+  if (!isObject(value)) return undefined;
+  if (value instanceof Date) return Number.isNaN(value.getTime()) ? "an invalid date" : undefined;
+  if (typeof value["toJSON"] === "function") return undefined;
+  const kind = Object.prototype.toString.call(value).slice("[object ".length, -1);
+  return /^(Map|Set|Promise|ArrayBuffer|Blob|File|FormData|URLSearchParams)$/.test(kind) ? `a \`${kind}\`` : undefined;
+}
+
 /** The value of a JSON text; an integer that no `number` holds exactly becomes a `bigint`. */
 export function parse(text: string): unknown {
-  // A number that is not exact has at least 16 digits.
-  return /\d{16}/.test(text) ? new Reader(text).whole() : JSON.parse(text);
+  // An integer that is not exact has at least 16 digits. So do many fractions.
+  return /(?:^|[^.\d])\d{16}/.test(text) ? new Reader(text).whole() : JSON.parse(text);
 }
 
 /** Reads JSON that may hold wide integers. What is no JSON is left to `JSON.parse`, which says what is wrong. */
 class Reader {
+  private readonly text: string;
   private at = 0;
 
-  constructor(private readonly text: string) {}
+  constructor(text: string) {
+    this.text = text;
+  }
 
   whole(): unknown {
     const value = this.value();
@@ -95,8 +111,15 @@ class Reader {
     return array;
   }
 
+  /** A pattern for the whole string would overflow the stack on a long one. */
   private string(): string {
-    return JSON.parse(this.token(/"(?:[^"\\]|\\.)*"/y)) as string;
+    const start = this.at;
+    if (!this.take('"')) this.fail();
+    while (!this.take('"')) {
+      if (this.at >= this.text.length) this.fail();
+      this.at += this.text[this.at] === "\\" ? 2 : 1;
+    }
+    return JSON.parse(this.text.slice(start, this.at)) as string;
   }
 
   private space(): void {

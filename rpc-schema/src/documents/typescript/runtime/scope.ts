@@ -9,6 +9,22 @@ function stopwatch(): () => number {
   return () => Math.max(Date.now() - date, performance.now() - ticks);
 }
 
+/** What waits for each signal. They share one listener, since Node warns of more than ten. */
+const $watchers = new WeakMap<AbortSignal, { all: globalThis.Set<() => void>; listener: () => void }>();
+
+/** Calls `watcher` when the signal is aborted. Returns a function that ends this. */
+function watchSignal(signal: AbortSignal, watcher: () => void): () => void {
+  const all = $watchers.get(signal)?.all ?? new Set();
+  const listener = $watchers.get(signal)?.listener ?? (() => all.forEach((each) => each()));
+  $watchers.set(signal, { all, listener });
+  if (all.size === 0) signal.addEventListener("abort", listener);
+  all.add(watcher);
+  return () => {
+    all.delete(watcher);
+    if (all.size === 0) signal.removeEventListener("abort", listener);
+  };
+}
+
 /** A call or an attempt, which is over at its deadline or when its parent is aborted. It must be closed. */
 class $Scope {
   readonly elapsedMs = stopwatch();
@@ -17,15 +33,16 @@ class $Scope {
   private readonly controller = new AbortController();
   readonly signal = this.controller.signal;
   private stopTimer = () => {};
+  private leaveParent = () => {};
 
-  constructor(private readonly parent: AbortSignal | undefined) {
-    parent?.addEventListener("abort", this.close);
+  constructor(parent: AbortSignal | undefined) {
     if (parent?.aborted) this.close();
+    else if (parent !== undefined) this.leaveParent = watchSignal(parent, this.close);
   }
 
   readonly close = (): void => {
     this.stopTimer();
-    this.parent?.removeEventListener("abort", this.close);
+    this.leaveParent();
     this.controller.abort();
   };
 

@@ -4,7 +4,7 @@
 const RETRY_MS = 30_000;
 /** The default of `attemptTimeoutMs` for a method without a timeout. */
 const ATTEMPT_MS = 5_000;
-/** How long a stream tries to resume after its connection has broken. */
+/** The default of `resumeMs`. */
 const RESUME_MS = 60_000;
 /** A connection counts as broken when this many heartbeats are missing. */
 const MISSED_HEARTBEATS_MAX = 3;
@@ -15,8 +15,10 @@ const $CLUSTER_HEADER = "x-traitwire-cluster";
 
 /** How calls are made. */
 export interface ClientOptions {
-  /** Headers of every call. */
-  headers?: Record<string, string>;
+  /** Headers of every call. A function is called before each attempt, so it can renew a token. */
+  headers?: $HeaderList | (() => $HeaderList | Promise<$HeaderList>);
+  /** As for `fetch`: with `"include"`, a page sends its cookies to another origin. */
+  credentials?: "omit" | "same-origin" | "include";
   /** What makes the requests, in place of the global `fetch`. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
   /**
@@ -29,6 +31,11 @@ export interface ClientOptions {
    * doubles each time it runs out, so that a slow call can finish.
    */
   attemptTimeoutMs?: number;
+  /**
+   * How long a broken stream tries to resume, in milliseconds: 60,000, or `Infinity`. The time in which the machine
+   * sleeps or the browser is offline does not count.
+   */
+  resumeMs?: number;
 }
 
 /** How one call is made. */
@@ -38,7 +45,13 @@ export interface CallOptions {
   /** Ends the wait. A call that has begun may still take effect. */
   signal?: AbortSignal;
   /** Headers of this call. */
-  headers?: Record<string, string>;
+  headers?: $HeaderList;
+  /** Gets the headers of the reply, or of the response that fails the call. A stream calls it for each connection. */
+  onHeaders?: (headers: Response["headers"]) => void;
+  /** Says that a stream has lost its connection, or has failed to get one, and will try again. */
+  onReconnect?: (error: RpcError) => void;
+  /** Ignored. With it, a method fits where TanStack Query passes a context of its own as the second argument. */
+  meta?: unknown;
   /**
    * For a command of a replicated service, 1 to 255 bytes. Calls with the same key run the command once and get the
    * same reply, also from another process. Other methods ignore it.
@@ -55,57 +68,73 @@ interface $StreamFacts extends $Facts {
 
 /** Calls methods by their names on the wire. It stays with one node until that fails. */
 export class Transport {
-  private readonly urls: readonly string[];
   private readonly retryMs: number;
-  private node = 0;
   /** The first cluster that has answered. Another one lacks what this one has done. */
   private clusterId: string | undefined;
-  /** Its headers may have a token, and `console.log` does not show a field with `#`. */
-  readonly #options: ClientOptions;
+  /** The places of the URLs that have redirected a request. */
+  private readonly redirecting = new Set<number>();
+  /** The headers may have a token, and `console.log` does not show a field with `#`. */
+  readonly #shared: $Shared;
 
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
-    this.#options = options;
-    this.urls = (typeof urls === "string" ? [urls] : urls).map((url) => url.replace(/\/+$/, ""));
-    if (this.urls.length === 0) throw new TypeError("the list of URLs is empty: name at least one node");
-    this.retryMs = options.retryMs ?? (typeof urls === "string" ? 0 : RETRY_MS);
+    // A variable that is not set gives `undefined`, which then fails like any other bad URL.
+    const isList = typeof urls === "object" && urls !== null;
+    const list = (isList ? urls : [urls]).map((url) => String(url).replace(/\/+$/, ""));
+    if (list.length === 0) throw new TypeError("the list of URLs is empty: name at least one node");
+    this.#shared = { urls: list, options, budget: new $Budget(), node: 0 };
+    this.retryMs = options.retryMs ?? (isList ? RETRY_MS : 0);
   }
 
   /** Calls `method`; `facts` are what its description says. */
   async call(method: string, args: unknown, facts: $Facts, options: CallOptions = {}): Promise<unknown> {
-    const call = new $Call(method, facts, options, this.#options);
+    const call = new $Call(method, facts, options, this.#shared);
     try {
       const body = await bodyOf(args, call);
       const defaultMs = this.retries ? Math.max(this.retryMs, facts.timeoutMs ?? 0) : (facts.timeoutMs ?? Infinity);
       if (options.timeoutMs === undefined) call.scope.expireIn(defaultMs);
-      if (this.retries) call.ensureKey();
-      for (; ; await call.backOff()) {
+      for (;;) {
         call.check();
-        const [node, attempt] = [this.node, new $Scope(call.scope.signal)];
-        // A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
-        const wholeMs = this.retries && options.timeoutMs === undefined ? facts.timeoutMs : undefined;
-        const attemptMs = this.patienceMs(call, facts) ?? wholeMs ?? Infinity;
-        attempt.expireIn(attemptMs);
+        const node = call.node ?? this.#shared.node;
+        const attempt = new $Scope(call.scope.signal);
         let response: Response | undefined;
+        let reply: unknown;
         try {
-          response = await this.post(call, attempt, body, timeoutHeader(Math.min(attemptMs, call.scope.leftMs)));
-          const text = await attempt.race(response.text());
-          if (response.ok) return parse(text);
-          throw errorOf(method, response.status, text, call.unanswered);
+          await call.loadHeaders(attempt);
+          if (this.retries) call.ensureKey();
+          // A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
+          const wholeMs = this.retries && options.timeoutMs === undefined ? facts.timeoutMs : undefined;
+          const attemptMs = this.patienceMs(call, facts) ?? wholeMs ?? Infinity;
+          attempt.expireIn(attemptMs);
+          response = await this.post(call, node, attempt, body, timeoutHeader(Math.min(attemptMs, call.scope.leftMs)));
+          reply = replyOf(call, response, await attempt.race(response.text()));
         } catch (cause) {
+          const isReplayed = response?.headers?.get("Idempotent-Replayed") === "true";
           // This is the reply of the command itself, which settles all attempts.
-          if (cause instanceof RpcError && response?.headers?.get("Idempotent-Replayed") === "true") {
-            cause.replayed = true;
+          if (cause instanceof RpcError && response !== undefined && (isReplayed || $outcomes.has(cause))) {
+            if (isReplayed) cause.replayed = true;
+            call.noteAdmission();
+            options.onHeaders?.(response.headers);
             throw cause;
           }
-          const failure = this.failureOf(call, cause, attempt.isOver ? "deadline_exceeded" : "unavailable");
+          const failure = this.failureOf(call, node, cause, attempt.isOver ? "deadline_exceeded" : "unavailable");
           if (failure.code === "deadline_exceeded") call.timeouts += 1;
-          if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
-          const error = call.record(failure);
-          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
-          if (!this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) throw error;
+          if (!options.signal?.aborted) this.leaveAfter(failure, node);
+          const error = call.record(failure, node, response);
+          const isRefusedByAll = call.noteHandshake(node, cause) === this.#shared.urls.length;
+          if (isRefusedByAll || !this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) {
+            if (response !== undefined) options.onHeaders?.(response.headers);
+            throw error;
+          }
+          attempt.close();
+          do await call.pause();
+          while (!call.mayRetryNow());
+          continue;
         } finally {
           attempt.close();
         }
+        call.noteAdmission();
+        options.onHeaders?.(response.headers);
+        return reply;
       }
     } finally {
       call.scope.close();
@@ -122,23 +151,35 @@ export class Transport {
     facts: $StreamFacts,
     options: CallOptions = {},
   ): AsyncGenerator<unknown, void, undefined> {
-    const call = new $Call(method, facts, options, this.#options);
+    const call = new $Call(method, facts, options, this.#shared);
     const resumes = facts.resumes || (facts.live === true && this.retries);
+    const outageMsMax = resumes ? (this.#shared.options.resumeMs ?? RESUME_MS) : this.retryMs;
     const silenceMs = MISSED_HEARTBEATS_MAX * facts.heartbeatMs;
     const headers: Record<string, string> = { Accept: "application/jsonl" };
     let hasItems = false;
-    let brokenMs = stopwatch();
+    let hasConnected = false;
+    // The planned waits since the stream last worked. A clock would also count the sleep of the machine.
+    let outageMs = 0;
     try {
       const body = await bodyOf(args, call);
-      for (; ; await call.backOff()) {
+      for (;;) {
         call.check();
-        const [node, attempt] = [this.node, new $Scope(call.scope.signal)];
-        attempt.expireIn(Math.min(this.patienceMs(call, facts) ?? Infinity, silenceMs));
+        const node = call.node ?? this.#shared.node;
+        const attempt = new $Scope(call.scope.signal);
+        let attemptMs = silenceMs;
+        let response: Response | undefined;
         try {
-          const response = await this.post(call, attempt, body, { ...headers, ...timeoutHeader(call.scope.leftMs) });
-          if (!response.ok) {
+          await call.loadHeaders(attempt);
+          attemptMs = Math.min(this.patienceMs(call, facts) ?? Infinity, silenceMs);
+          attempt.expireIn(attemptMs);
+          if (!takeStreamPlace(this.#shared.urls[node] ?? "", attempt)) throw noStreamPlace(method);
+          response = await this.post(call, node, attempt, body, { ...headers, ...timeoutHeader(call.scope.leftMs) });
+          if (!response.ok || isPage(response)) {
             throw errorOf(method, response.status, await attempt.race(response.text()), call.unanswered);
           }
+          hasConnected = true;
+          call.noteAdmission();
+          options.onHeaders?.(response.headers);
           for await (const line of linesOf(response, attempt, silenceMs)) {
             if (line.end?.error !== undefined) throw errorOf(method, 200, stringify(line.end.error), call.unanswered);
             if (line.end !== undefined) return;
@@ -151,16 +192,26 @@ export class Transport {
           }
           throw new Error("the connection has ended before the stream");
         } catch (cause) {
-          const failure = this.failureOf(call, cause, "unavailable");
+          const failure = this.failureOf(call, node, cause, "unavailable");
           if (attempt.isOver) call.timeouts += 1;
-          if (isTransient(failure) && !options.signal?.aborted) this.leave(node);
-          if (call.failures === 0) brokenMs = stopwatch();
-          const error = call.record(failure);
-          if (call.noteHandshake(node, cause) === this.urls.length) throw error;
+          if (!options.signal?.aborted) this.leaveAfter(failure, node);
+          if (call.failures === 0) outageMs = 0;
+          else if (!isOffline()) outageMs += Math.min(attempt.elapsedMs(), attemptMs);
+          const error = call.record(failure, node, response);
+          if (call.noteHandshake(node, cause) === this.#shared.urls.length) throw error;
           // The server has the deadline of the whole stream, so no other attempt could meet it.
           const isFinal = error.code === "deadline_exceeded" || (hasItems && !resumes);
-          const hasTime = brokenMs() < (resumes ? RESUME_MS : this.retryMs);
-          if (isFinal || !hasTime || !call.allowRetry(error, attempt)) throw error;
+          // Its token has expired, or the function could not fetch a new one. Only a server's refusal of that is final.
+          const hasFunction = typeof this.#shared.options.headers === "function";
+          const awaitsToken = hasFunction && hasConnected && error.code === "unauthenticated" && response?.ok !== false;
+          if (isFinal || !(awaitsToken || call.allowRetry(error, attempt))) throw error;
+          attempt.close();
+          if (outageMs < outageMsMax) options.onReconnect?.(error);
+          do {
+            if (outageMs >= outageMsMax) throw error;
+            const pauseMs = await call.pause();
+            if (!isOffline()) outageMs += pauseMs;
+          } while (!call.mayRetryNow());
         } finally {
           attempt.close();
         }
@@ -176,22 +227,52 @@ export class Transport {
 
   /** How long to wait for a silent node, if the call can go to another one afterwards. */
   private patienceMs(call: $Call, facts: $Facts): number | undefined {
-    const ms = (this.#options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
+    const ms = (this.#shared.options.attemptTimeoutMs ?? facts.timeoutMs ?? ATTEMPT_MS) * 2 ** call.timeouts;
     return this.retries && ms < call.repeatableMs ? ms : undefined;
   }
 
-  private async post(call: $Call, attempt: $Scope, body: $Body, more: Record<string, string>): Promise<Response> {
-    const send = this.#options.fetch ?? ((url, init) => fetch(url, init));
+  private async post(
+    call: $Call,
+    node: number,
+    attempt: $Scope,
+    body: $Body,
+    more: Record<string, string>,
+  ): Promise<Response> {
+    const { urls, options } = this.#shared;
+    const url = urls[node] ?? "";
+    // The caller's own `fetch` may know other kinds of URLs.
+    const flaw = options.fetch === undefined ? flawOfUrl(url) : undefined;
+    if (flaw !== undefined) {
+      const message = `${JSON.stringify(withoutPassword(url))} is not a valid server URL: ${flaw}`;
+      throw withRefusal(new RpcError(call.method, "invalid_argument", message, "no"), "final");
+    }
     const headers: Record<string, string> = { ...call.headers(), "Content-Type": body.type, ...more };
     // A caller that names a cluster itself has chosen.
-    const hasChosen = Object.keys(headers).some((name) => name.toLowerCase() === $CLUSTER_HEADER);
+    const hasChosen = headerOf(headers, $CLUSTER_HEADER) !== undefined;
     // Only a server that has shown the header gets it, so that the CORS rules of others need not allow it.
     if (!hasChosen && this.clusterId !== undefined) headers[$CLUSTER_HEADER] = this.clusterId;
-    const node = this.urls[this.node];
-    const init = { method: "POST", headers, body: body.text, signal: attempt.signal };
-    const response = await attempt.race(send(`${node}/${call.method}`, init));
-    if (!hasChosen) this.checkCluster(call, `${node}`, response);
+    const init: RequestInit = { method: "POST", headers, body: body.text, signal: attempt.signal };
+    if (options.credentials !== undefined) init.credentials = options.credentials;
+    const response = await attempt.race(this.send(call, node, init));
+    if (!hasChosen) this.checkCluster(call, url, response);
     return response;
+  }
+
+  /** Follows 307 and 308. After any other redirect, `fetch` would take the answer to a `GET` for the reply. */
+  private async send(call: $Call, node: number, init: RequestInit): Promise<Response> {
+    const send = this.#shared.options.fetch ?? ((url, init) => fetch(url, init));
+    const url = `${this.#shared.urls[node]}/${call.method}`;
+    if (!this.redirecting.has(node)) {
+      const response = await send(url, { ...init, redirect: "manual" });
+      // A browser hides the status of a redirect. Only its target shows whether it leads to the method.
+      const mayKeepMethod = response.type === "opaqueredirect" || response.status === 307 || response.status === 308;
+      if (!mayKeepMethod) return response;
+      this.redirecting.add(node);
+    }
+    const response = await send(url, init);
+    if (!response.redirected || parsedUrl(response.url)?.pathname.endsWith(`/${call.method}`)) return response;
+    const message = `the call was redirected to ${response.url.replace(/\?.*/, "")}, which is not its method`;
+    throw withRefusal(new RpcError(call.method, "failed_precondition", message, call.unanswered), "final");
   }
 
   /** Learns the cluster from the first response that names one. Throws if another has taken the call. */
@@ -204,8 +285,7 @@ export class Transport {
       call.otherCluster = undefined;
       return;
     }
-    // A URL may have a password.
-    const host = url.replace(/^.*@|^\w+:\/\//, "");
+    const host = withoutPassword(url).replace(/^\w+:\/\//, "");
     call.otherCluster =
       `${host} belongs to the cluster ${clusterId}, and the client has used the cluster ${this.clusterId}. ` +
       "If its data was replaced on purpose, restart the client";
@@ -216,17 +296,42 @@ export class Transport {
     }
   }
 
-  /** What an attempt has thrown, with `code` unless it has one. */
-  private failureOf(call: $Call, cause: unknown, code: Code): RpcError {
+  /** What an attempt at `node` has thrown, with `code` unless it has one. */
+  private failureOf(call: $Call, node: number, cause: unknown, code: Code): RpcError {
     if (cause instanceof RpcError) return cause;
     const executed = isUnconnected(cause) || isRefusedHandshake(cause) ? "no" : call.unanswered;
-    return withCause(new RpcError(call.method, code, messageOf(cause), executed), cause);
+    const hint = cause instanceof TypeError ? hintForPage(this.#shared.urls[node] ?? "") : "";
+    return withCause(new RpcError(call.method, code, withoutPassword(messageOf(cause)) + hint, executed), cause);
   }
 
-  /** Moves on from `node`, unless a concurrent call has done so. */
-  private leave(node: number): void {
-    if (this.node === node) this.node = (node + 1) % this.urls.length;
+  /** Moves on from `node` if another may do better, unless a concurrent call has done so. */
+  private leaveAfter(failure: RpcError, node: number): void {
+    const isOfNode = isTransient(failure) || $refusals.has(failure);
+    if (isOfNode && this.#shared.node === node) this.#shared.node = (node + 1) % this.#shared.urls.length;
   }
+}
+
+function replyOf(call: $Call, response: Response, text: string): unknown {
+  if (!response.ok) throw errorOf(call.method, response.status, text, call.unanswered);
+  try {
+    return parse(text);
+  } catch (cause) {
+    // Other text may be a reply that was cut short.
+    if (!text.trim().startsWith("<")) throw cause;
+    throw foreignError(call.method, response.status, text, call.unanswered);
+  }
+}
+
+/** Whether a response is a web page, such as that of a login. */
+function isPage(response: Response): boolean {
+  return response.headers?.get("Content-Type")?.startsWith("text/html") === true;
+}
+
+function noStreamPlace(method: string): RpcError {
+  const message =
+    `this page has ${PAGE_STREAMS_MAX} streams at each URL, and by HTTP/1.1 one more would block all its calls: ` +
+    "close one, or serve the page's calls by HTTPS with HTTP/2";
+  return withRefusal(new RpcError(method, "resource_exhausted", message, "no"), "final");
 }
 
 function timeoutHeader(ms: number): Record<string, string> {
