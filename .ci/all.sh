@@ -2,7 +2,7 @@
 # The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
 
 FULL=(licences workflows simulator seeds slow errors upgrade soak attack user light ruff documentation crates
-    semver targets foreign descriptions python callers mcp names balancers package kubernetes bench)
+    semver targets foreign descriptions python callers browser mcp names balancers package kubernetes bench)
 
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
