@@ -537,6 +537,11 @@ class _Refusals:
             self._budget.give_back()
         self._has_share = False
 
+    def note_success(self) -> None:
+        """A stream may last for days, so earlier answers no longer count."""
+        self.note_admission()
+        self._not_before = [-math.inf] * len(self._not_before)
+
     def wait_time(self) -> float:
         """The time until some URL may be tried. It is infinite once each has given a final answer."""
         return max(min(self._not_before) - time.monotonic(), 0)
@@ -642,7 +647,7 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
     if not checked:
         raise ValueError("the list of URLs is empty: name at least one node")
     for url in checked:
-        if not url.lower().startswith(("http://", "https://")) or not httpx.URL(url).host:
+        if not url.lower().startswith(("http://", "https://")) or re.search("[?#]", url) or not httpx.URL(url).host:
             shown = re.sub(r"^(\w+://)?.*@", r"\1", url)
             raise ValueError(f"{shown!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked
@@ -1399,6 +1404,8 @@ class _StreamCall(_Call[_Reply]):
     def begin_response(self, response: httpx.Response) -> None:
         """Sets the time for each further read. The time that the caller takes between them is not silence."""
         super().begin_response(response)
+        if self.is_success():
+            self.refusals.note_success()
         self.attempt.expire_in(min(self.silence, self.deadline.left()))
 
     def items(self, chunk: bytes) -> Iterator[_Reply]:

@@ -2874,6 +2874,8 @@ export class Transport {
   private clusterId: string | undefined;
   /** The places of the URLs that have redirected a request. */
   private readonly redirecting = new Set<number>();
+  /** The places of those that have answered one. */
+  private readonly answering = new Set<number>();
   /** The headers may have a token, and `console.log` does not show a field with `#`. */
   readonly #shared: $Shared;
 
@@ -2979,7 +2981,7 @@ export class Transport {
             throw errorOf(method, response.status, await attempt.race(response.text()), call.unanswered);
           }
           hasConnected = true;
-          call.noteAdmission();
+          call.noteConnection();
           options.onHeaders?.(response.headers);
           for await (const line of linesOf(response, attempt, silenceMs)) {
             if (line.end?.error !== undefined) throw errorOf(method, 200, stringify(line.end.error), call.unanswered);
@@ -2997,7 +2999,8 @@ export class Transport {
           if (attempt.isOver) call.timeouts += 1;
           if (!options.signal?.aborted) this.leaveAfter(failure, node);
           if (call.failures === 0) outageMs = 0;
-          else if (!isOffline()) outageMs += Math.min(attempt.elapsedMs(), attemptMs);
+          // The machine may have slept during this attempt, so one alone does not end the stream.
+          else if (!isOffline()) outageMs += Math.min(attempt.elapsedMs(), attemptMs, outageMsMax / 2);
           const error = call.record(failure, node, response);
           if (call.noteHandshake(node, cause) === this.#shared.urls.length) throw error;
           // The server has the deadline of the whole stream, so no other attempt could meet it.
@@ -3055,6 +3058,7 @@ export class Transport {
     const init: RequestInit = { method: "POST", headers, body: body.text, signal: attempt.signal };
     if (options.credentials !== undefined) init.credentials = options.credentials;
     const response = await attempt.race(this.send(call, node, init));
+    this.answering.add(node);
     if (!hasChosen) this.checkCluster(call, url, response);
     return response;
   }
@@ -3063,9 +3067,9 @@ export class Transport {
   private async send(call: $Call, node: number, init: RequestInit): Promise<Response> {
     const send = this.#shared.options.fetch ?? ((url, init) => fetch(url, init));
     const url = `${this.#shared.urls[node]}/${call.method}`;
-    if (!this.redirecting.has(node)) {
+    // A browser hides the status of a redirect. There, only its target shows whether it leads to the method.
+    if (pageUrl() === undefined && !this.redirecting.has(node)) {
       const response = await send(url, { ...init, redirect: "manual" });
-      // A browser hides the status of a redirect. Only its target shows whether it leads to the method.
       const mayKeepMethod = response.type === "opaqueredirect" || response.status === 307 || response.status === 308;
       if (!mayKeepMethod) return response;
       this.redirecting.add(node);
@@ -3101,7 +3105,7 @@ export class Transport {
   private failureOf(call: $Call, node: number, cause: unknown, code: Code): RpcError {
     if (cause instanceof RpcError) return cause;
     const executed = isUnconnected(cause) || isRefusedHandshake(cause) ? "no" : call.unanswered;
-    const hint = cause instanceof TypeError ? hintForPage(this.#shared.urls[node] ?? "") : "";
+    const hint = cause instanceof TypeError ? hintForPage(this.#shared.urls[node] ?? "", this.answering.has(node)) : "";
     return withCause(new RpcError(call.method, code, withoutPassword(messageOf(cause)) + hint, executed), cause);
   }
 
@@ -3290,6 +3294,12 @@ class $Call {
     this.hasShareOfBudget = false;
   }
 
+  /** Notes that a stream has a connection. It may last for days, so earlier answers no longer count. */
+  noteConnection(): void {
+    this.noteAdmission();
+    this.notBeforeMs.fill(0);
+  }
+
   /** Notes what an attempt at `node` has thrown. Returns how many nodes have refused their last handshake. */
   noteHandshake(node: number, cause: unknown): number {
     if (isRefusedHandshake(cause)) this.refusingNodes.add(node);
@@ -3406,7 +3416,7 @@ class $Budget {
 // The headers that a caller adds.
 
 /** An object, a `Headers`, or pairs of a name and a value. */
-type $HeaderList = Record<string, string> | Iterable<readonly [string, string]>;
+type $HeaderList = Record<string, string> | Response["headers"] | Iterable<readonly [string, string]>;
 
 /** Of several headers with one name, the last one counts. */
 function mergeHeaders(...lists: ($HeaderList | undefined)[]): Record<string, string> {
@@ -3462,7 +3472,7 @@ function isOffline(): boolean {
 }
 
 function withoutPassword(text: string): string {
-  return text.replace(/(^|\/\/)\S*@/g, "$1");
+  return text.replace(/(^|\/\/)(\S*|[^/]*)@/g, "$1");
 }
 
 function parsedUrl(url: string) {
@@ -3478,21 +3488,24 @@ function flawOfUrl(url: string): string | undefined {
   const parsed = parsedUrl(url);
   // A page would take these for paths of its own server.
   const isSlip = /^(undefined|null)$|^[\w.-]+:\d/.test(url);
-  if (parsed === undefined || isSlip || /^(wss?|ftp|unix):$/.test(parsed.protocol)) {
+  // An application that wraps a page may have a scheme of its own.
+  const protocols = ["http:", "https:", parsedUrl("/")?.protocol];
+  if (parsed === undefined || isSlip || !protocols.includes(parsed.protocol)) {
     return "write one such as http://127.0.0.1:7101";
   }
   if (parsed.username !== "" || parsed.password !== "") return "put its credentials into the header `Authorization`";
+  if (/[?#]/.test(url)) return "remove its `?` or `#`, which would hide the name of the method";
   return undefined;
 }
 
 /** What a browser does not say when it has failed to fetch this URL. */
-function hintForPage(url: string): string {
+function hintForPage(url: string, hasAnswered: boolean): string {
   const page = pageUrl();
   if (page === undefined) return "";
   if (isOffline()) return "; the browser is offline";
   const origin = parsedUrl(page)?.origin;
-  if (parsedUrl(url)?.origin === origin) return "";
-  return `; if the server is up, start it with \`--allow-origin ${origin}\``;
+  if (hasAnswered || parsedUrl(url)?.origin === origin) return "";
+  return `; if the server is up, it needs \`--allow-origin ${origin}\`, and must not redirect to another origin`;
 }
 
 /** The origin of a URL if this is a page, and is known to reach it by HTTP/1.1. Browsers have no HTTP/2 without TLS. */

@@ -72,8 +72,9 @@ impl TokenFile {
 /// The proxy of a command.
 #[derive(Args, Clone, Debug, Default)]
 struct ProxyUrl {
-    /// Reach the servers through this HTTP proxy, except for the hosts in NO_PROXY. HTTP_PROXY and the like are ignored.
-    #[arg(id = "proxy", long = "proxy", value_name = "URL", env = "TRAITWIRE_PROXY", hide_env_values = true)]
+    /// Reach the servers through this HTTP proxy. NO_PROXY applies, but HTTP_PROXY and the like are ignored.
+    #[arg(id = "forward_proxy", long = "forward-proxy", value_name = "URL")]
+    #[arg(env = "TRAITWIRE_FORWARD_PROXY", hide_env_values = true)]
     url: Option<String>,
 }
 
@@ -82,7 +83,7 @@ impl ProxyUrl {
     /// script can pass a variable that may be unset.
     fn client(&self, settings: impl FnOnce() -> ClientBuilder) -> Result<Option<reqwest::Client>, String> {
         let Some(url) = self.url.as_deref().filter(|url| !url.is_empty()) else { return Ok(None) };
-        let invalid = || "--proxy needs a URL such as http://proxy.internal:3128".to_owned();
+        let invalid = || "--forward-proxy needs a URL such as http://proxy.internal:3128".to_owned();
         if !url.starts_with("http://") && !url.starts_with("https://") {
             return Err(invalid());
         }

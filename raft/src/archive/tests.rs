@@ -61,8 +61,8 @@ impl Files {
         self.archive().history(FIRST).unwrap()
     }
 
-    /// Writes backups such as `a7@3!`: revision 7 of cluster `a`, taken on day 3, and with `!` damaged. Its log time is
-    /// as many days as its revision. `A` is the first fork of `a`.
+    /// Writes backups such as `a7@3!`: revision 7 of cluster `a`, taken on day 3, and with `!` damaged. Its term is its
+    /// revision, and its log time as many days. `A` is the first fork of `a`.
     fn add_backups(&self, series: &str) -> Vec<PathBuf> {
         let write = |word: &str| {
             let (revision, day) = word[1..].trim_end_matches('!').split_once('@').unwrap();
@@ -72,7 +72,7 @@ impl Files {
             let membership = Membership { cluster_id, ..Membership::default() };
             let revision = revision.parse().unwrap();
             let time_ms = time.as_millis() as u64;
-            let header = BackupHeader { cluster: "c".into(), revision, term: 1, membership, node: 1, time_ms };
+            let header = BackupHeader { cluster: "c".into(), revision, term: revision, membership, node: 1, time_ms };
             let clocks = format!(r#"{{"time_ms":{}}}"#, revision * DAY.as_millis() as u64);
             let mut writer = Writer::new(Vec::new(), &header).unwrap();
             writer.write(&[&(clocks.len() as u64).to_le_bytes(), clocks.as_bytes(), &[7; 70_000]].concat()).unwrap();
@@ -126,14 +126,14 @@ fn entries_are_admitted_only_where_no_file_contradicts_them() {
     let files = Files::new();
     files.add_backups("a30@1");
     files.add_log(11, 20);
-    // The entry with the index `odd` has another term than in the log file, and the same as in the backup.
+    // The entry with the index `odd` has another term than in the log file or the backup.
     for (first, last, odd, expected) in [
         (11, 25, 0, true),
         (5, 12, 12, false),
         (15, 25, 20, false),
         (15, 25, 21, true),
-        (21, 31, 0, false),
-        (21, 31, 30, true),
+        (21, 31, 0, true),
+        (21, 31, 30, false),
     ] {
         let mut records = Vec::new();
         for index in first..=last {

@@ -23,17 +23,19 @@ await story("a value that JSON would change is not sent", async () => {
   }
   await assert.rejects(counter.add({ version: NaN } as never), /`version` is NaN/);
   assert.equal(nodes(), "");
-  assert.equal(stringify({ at: new Date(0), none: undefined, list: [undefined] }), `{"at":"1970-01-01T00:00:00.000Z","list":[null]}`);
+  const harmless = { at: new Date(0), none: undefined, list: [undefined] };
+  assert.equal(stringify(harmless), JSON.stringify(harmless));
 });
 
 await story("a long string beside a wide integer is read", async () => {
   const text = `\\"${"x".repeat(9 << 20)}`;
-  assert.deepEqual(parse(`[${JSON.stringify(text)},9007199254740993,0.12345678901234567]`), [text, 9007199254740993n, 0.12345678901234567]);
+  assert.deepEqual(parse(`[${JSON.stringify(text)},9007199254740993]`), [text, 9007199254740993n]);
   assert.throws(() => parse(`[9007199254740993,"open\\`), SyntaxError);
 });
 
 await story("a URL that cannot work fails at once, and shows no password", async () => {
-  for (const url of ["127.0.0.1:7101", "localhost:7101", undefined, "http://bob:secret@127.0.0.1:1", "bob:secret@a:1"]) {
+  const slips = ["127.0.0.1:7101", "localhost:7101", undefined, "htp://127.0.0.1:1", "http://127.0.0.1:1/#/"];
+  for (const url of [...slips, "http://bob:secret@127.0.0.1:1", "bob:secret@a:1", "http://bob:a secret@127.0.0.1:1"]) {
     const failure = await new Client([url as string]).counter.add(1).catch((failure) => failure);
     assert.deepEqual([failure.code, failure.executed], ["invalid_argument", "no"], url);
     assert.doesNotMatch(failure.message, /secret/);

@@ -533,7 +533,7 @@ fn documents_say_that_a_reply_is_a_stream() {
     "#]]
     .assert_eq(&catalogue.show("feed.follow", "http://127.0.0.1:7101").unwrap());
     let typescript = catalogue.typescript();
-    let (_, method) = typescript.split_once("constructor(private readonly transport: Transport) {}\n").unwrap();
+    let (_, method) = typescript.split_once("this.feedFollow.bind(this);\n  }\n").unwrap();
     expect![[r#"
 
           /**

@@ -123,13 +123,13 @@ async fn a_refusal_concerns_only_its_url() {
 async fn a_command_goes_through_a_forward_proxy_only_if_it_is_told_to() {
     let server = Proxy::start("403 Forbidden", "the server").await;
     let forward = Proxy::start("403 Forbidden", "the proxy").await;
-    let (_, error) = put(&["--endpoints", &server.url, "--proxy", &forward.url]).await;
+    let (_, error) = put(&["--endpoints", &server.url, "--forward-proxy", &forward.url]).await;
     assert!(error.contains("the proxy") && server.count() == 0, "{error}");
     assert!(forward.requests.lock().iter().all(|line| line.contains(&server.url)));
 
-    let (_, error) = put(&["--endpoints", &server.url, "--proxy", ""]).await;
+    let (_, error) = put(&["--endpoints", &server.url, "--forward-proxy", ""]).await;
     assert!(error.contains("the server"), "{error}");
-    let (code, error) = put(&["--endpoints", &server.url, "--proxy", "bob:secret@proxy"]).await;
+    let (code, error) = put(&["--endpoints", &server.url, "--forward-proxy", "bob:secret@proxy"]).await;
     assert!(code == exit::USAGE && !error.contains("secret"), "{error}");
 }
 

@@ -4,9 +4,9 @@ use crate::cli::manual::{GET_STARTED, Group, Heading, Manual, OTHER_COMMANDS, US
 
 pub(super) const ABOUT_VARIABLES: &str = "Every option has an environment variable, which `--help` of its command \
     names: TRAITWIRE_STATUS_TIMEOUT is --timeout of `status`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, \
-    TRAITWIRE_CERT, TRAITWIRE_KEY, TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on the command line overrides \
-    its variable, and an empty variable is an error. Flags take true or false.\n\n--endpoints, --ca, --cert, --key and \
-    --token-file may also stand before the command.";
+    TRAITWIRE_CERT, TRAITWIRE_KEY, TRAITWIRE_FORWARD_PROXY, TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on \
+    the command line overrides its variable, and an empty variable is an error. Flags take true or false.\n\n\
+    --endpoints, --ca, --cert, --key and --token-file may also stand before the command.";
 
 pub(super) static BUILT_IN: Manual =
     Manual { groups: GROUPS, headings: HEADINGS, summaries: SUMMARIES, examples: include_str!("examples.txt") };

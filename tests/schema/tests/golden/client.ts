@@ -18,7 +18,14 @@ export class Client {
 
 /** A key-value store. */
 export class KvService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.put = this.put.bind(this);
+    this.count = this.count.bind(this);
+    this.sync = this.sync.bind(this);
+  }
 
   /**
    * Writes a key if its version is the one given.

@@ -18,7 +18,22 @@ export class Client {
 
 /** Types that are hard to tell, such as `Vec<u8>`. */
 export class HardService {
-  constructor(private readonly transport: Transport) {}
+  private readonly transport: Transport;
+
+  constructor(transport: Transport) {
+    this.transport = transport;
+    this.tree = this.tree.bind(this);
+    this.pages = this.pages.bind(this);
+    this.wide = this.wide.bind(this);
+    this.flat = this.flat.bind(this);
+    this.open = this.open.bind(this);
+    this.external = this.external.bind(this);
+    this.internal = this.internal.bind(this);
+    this.adjacent = this.adjacent.bind(this);
+    this.untagged = this.untagged.bind(this);
+    this.list = this.list.bind(this);
+    this.assortedThings = this.assortedThings.bind(this);
+  }
 
   /**
    * A recursive type.

@@ -69,6 +69,11 @@ class _Refusals:
             self._budget.give_back()
         self._has_share = False
 
+    def note_success(self) -> None:
+        """A stream may last for days, so earlier answers no longer count."""
+        self.note_admission()
+        self._not_before = [-math.inf] * len(self._not_before)
+
     def wait_time(self) -> float:
         """The time until some URL may be tried. It is infinite once each has given a final answer."""
         return max(min(self._not_before) - time.monotonic(), 0)

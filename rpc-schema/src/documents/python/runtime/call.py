@@ -357,6 +357,8 @@ class _StreamCall(_Call[_Reply]):
     def begin_response(self, response: httpx.Response) -> None:
         """Sets the time for each further read. The time that the caller takes between them is not silence."""
         super().begin_response(response)
+        if self.is_success():
+            self.refusals.note_success()
         self.attempt.expire_in(min(self.silence, self.deadline.left()))
 
     def items(self, chunk: bytes) -> Iterator[_Reply]:

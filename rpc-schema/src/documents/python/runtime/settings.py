@@ -85,7 +85,7 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
     if not checked:
         raise ValueError("the list of URLs is empty: name at least one node")
     for url in checked:
-        if not url.lower().startswith(("http://", "https://")) or not httpx.URL(url).host:
+        if not url.lower().startswith(("http://", "https://")) or re.search("[?#]", url) or not httpx.URL(url).host:
             shown = re.sub(r"^(\w+://)?.*@", r"\1", url)
             raise ValueError(f"{shown!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked

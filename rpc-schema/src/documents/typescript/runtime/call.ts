@@ -148,6 +148,12 @@ class $Call {
     this.hasShareOfBudget = false;
   }
 
+  /** Notes that a stream has a connection. It may last for days, so earlier answers no longer count. */
+  noteConnection(): void {
+    this.noteAdmission();
+    this.notBeforeMs.fill(0);
+  }
+
   /** Notes what an attempt at `node` has thrown. Returns how many nodes have refused their last handshake. */
   noteHandshake(node: number, cause: unknown): number {
     if (isRefusedHandshake(cause)) this.refusingNodes.add(node);

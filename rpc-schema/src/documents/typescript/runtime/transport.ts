@@ -73,6 +73,8 @@ export class Transport {
   private clusterId: string | undefined;
   /** The places of the URLs that have redirected a request. */
   private readonly redirecting = new Set<number>();
+  /** The places of those that have answered one. */
+  private readonly answering = new Set<number>();
   /** The headers may have a token, and `console.log` does not show a field with `#`. */
   readonly #shared: $Shared;
 
@@ -178,7 +180,7 @@ export class Transport {
             throw errorOf(method, response.status, await attempt.race(response.text()), call.unanswered);
           }
           hasConnected = true;
-          call.noteAdmission();
+          call.noteConnection();
           options.onHeaders?.(response.headers);
           for await (const line of linesOf(response, attempt, silenceMs)) {
             if (line.end?.error !== undefined) throw errorOf(method, 200, stringify(line.end.error), call.unanswered);
@@ -196,7 +198,8 @@ export class Transport {
           if (attempt.isOver) call.timeouts += 1;
           if (!options.signal?.aborted) this.leaveAfter(failure, node);
           if (call.failures === 0) outageMs = 0;
-          else if (!isOffline()) outageMs += Math.min(attempt.elapsedMs(), attemptMs);
+          // The machine may have slept during this attempt, so one alone does not end the stream.
+          else if (!isOffline()) outageMs += Math.min(attempt.elapsedMs(), attemptMs, outageMsMax / 2);
           const error = call.record(failure, node, response);
           if (call.noteHandshake(node, cause) === this.#shared.urls.length) throw error;
           // The server has the deadline of the whole stream, so no other attempt could meet it.
@@ -254,6 +257,7 @@ export class Transport {
     const init: RequestInit = { method: "POST", headers, body: body.text, signal: attempt.signal };
     if (options.credentials !== undefined) init.credentials = options.credentials;
     const response = await attempt.race(this.send(call, node, init));
+    this.answering.add(node);
     if (!hasChosen) this.checkCluster(call, url, response);
     return response;
   }
@@ -262,9 +266,9 @@ export class Transport {
   private async send(call: $Call, node: number, init: RequestInit): Promise<Response> {
     const send = this.#shared.options.fetch ?? ((url, init) => fetch(url, init));
     const url = `${this.#shared.urls[node]}/${call.method}`;
-    if (!this.redirecting.has(node)) {
+    // A browser hides the status of a redirect. There, only its target shows whether it leads to the method.
+    if (pageUrl() === undefined && !this.redirecting.has(node)) {
       const response = await send(url, { ...init, redirect: "manual" });
-      // A browser hides the status of a redirect. Only its target shows whether it leads to the method.
       const mayKeepMethod = response.type === "opaqueredirect" || response.status === 307 || response.status === 308;
       if (!mayKeepMethod) return response;
       this.redirecting.add(node);
@@ -300,7 +304,7 @@ export class Transport {
   private failureOf(call: $Call, node: number, cause: unknown, code: Code): RpcError {
     if (cause instanceof RpcError) return cause;
     const executed = isUnconnected(cause) || isRefusedHandshake(cause) ? "no" : call.unanswered;
-    const hint = cause instanceof TypeError ? hintForPage(this.#shared.urls[node] ?? "") : "";
+    const hint = cause instanceof TypeError ? hintForPage(this.#shared.urls[node] ?? "", this.answering.has(node)) : "";
     return withCause(new RpcError(call.method, code, withoutPassword(messageOf(cause)) + hint, executed), cause);
   }
 

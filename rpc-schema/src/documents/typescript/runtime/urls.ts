@@ -17,7 +17,7 @@ function isOffline(): boolean {
 }
 
 function withoutPassword(text: string): string {
-  return text.replace(/(^|\/\/)\S*@/g, "$1");
+  return text.replace(/(^|\/\/)(\S*|[^/]*)@/g, "$1");
 }
 
 function parsedUrl(url: string) {
@@ -39,17 +39,18 @@ function flawOfUrl(url: string): string | undefined {
     return "write one such as http://127.0.0.1:7101";
   }
   if (parsed.username !== "" || parsed.password !== "") return "put its credentials into the header `Authorization`";
+  if (/[?#]/.test(url)) return "remove its `?` or `#`, which would hide the name of the method";
   return undefined;
 }
 
 /** What a browser does not say when it has failed to fetch this URL. */
-function hintForPage(url: string): string {
+function hintForPage(url: string, hasAnswered: boolean): string {
   const page = pageUrl();
   if (page === undefined) return "";
   if (isOffline()) return "; the browser is offline";
   const origin = parsedUrl(page)?.origin;
-  if (parsedUrl(url)?.origin === origin) return "";
-  return `; if the server is up, start it with \`--allow-origin ${origin}\``;
+  if (hasAnswered || parsedUrl(url)?.origin === origin) return "";
+  return `; if the server is up, it needs \`--allow-origin ${origin}\`, and must not redirect to another origin`;
 }
 
 /** The origin of a URL if this is a page, and is known to reach it by HTTP/1.1. Browsers have no HTTP/2 without TLS. */
