@@ -69,6 +69,7 @@ step_slow() {
     # These compute, and do not wait as the other tests do, so each gets a core.
     TRAITWIRE_TEST_LONG=1 with_random_seed cargo deep --no-fail-fast --features gate --lib --bins --test '*' \
         -- --ignored --test-threads "$(nproc)" --skip rolling::
+    TRAITWIRE_TEST_ROUNDS=50 timeout "$TESTS_MAX" cargo deep --test system cluster::shop::
 }
 
 step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }

@@ -36,7 +36,7 @@ trait Notes {
     /// Unless the field has a text, has a timer run this many times, 5 ms apart.
     fn repeat(&mut self, cx: &NotesContext, times: u32);
 
-    /// One of those runs.
+    /// One of those runs. It panics if 1,000 are left.
     #[rpc(timer)]
     fn tick(&mut self, cx: &NotesContext, left: u32);
 
@@ -88,6 +88,7 @@ impl Notes for State {
     }
 
     fn tick(&mut self, cx: &NotesContext, left: u32) {
+        assert_ne!(left, 1_000, "as told");
         self.repeat(cx, left);
     }
 

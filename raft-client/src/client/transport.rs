@@ -314,10 +314,7 @@ impl ClusterTransport {
             let replied = match route {
                 Route::Wrapped(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
-                    let settle = |error: RpcError| error.settled_if(call.headers.contains_key(&IDEMPOTENCY_KEY));
-                    self.submit_with_request_id(&endpoint, attempt, logged, &mut sent, &mut tries, call.deadline)
-                        .await
-                        .map(|outcome| outcome.map_err(settle))
+                    self.submit_with_request_id(&endpoint, attempt, logged, &mut sent, &mut tries, call).await
                 }
                 // A node may forward a copy without its request id, so it must be the only one that may take effect.
                 Route::ByName(_) if may_be_executed(&sent) => {
@@ -407,8 +404,9 @@ impl ClusterTransport {
         logged: &RawValue,
         sent: &mut Option<SentCommand>,
         tries: &mut Tries,
-        deadline: Option<Instant>,
+        call: &Call,
     ) -> Result<RpcResult<Bytes>, ReplyErr> {
+        let deadline = call.deadline;
         let command = match sent {
             Some(command) => command,
             None => {
@@ -441,7 +439,7 @@ impl ClusterTransport {
         if let Err(error) = &replied {
             command.maybe_executed |= error.may_be_submitted();
         }
-        replied
+        Ok(replied?.map_err(|own| own.settled_if(call.headers.contains_key(&IDEMPOTENCY_KEY))))
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) struct BackupEnd {
     revision: Index,
     term: Term,
     /// The log time, which is the latest of all entries up to there. `None` if the backup does not say.
-    time_ms: Option<u64>,
+    pub(super) time_ms: Option<u64>,
 }
 
 /// What a backup has to do with the log of a node. The worst comes last.

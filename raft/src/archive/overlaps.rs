@@ -8,7 +8,7 @@ use super::history::History;
 use super::moment::Revisions;
 use crate::backup::records::read_record;
 use crate::rsm::inspect::facts::Facts;
-use crate::services::raft::Index;
+use crate::services::raft::{Index, Term};
 
 impl History {
     /// Whether a file with these records would contradict none of the others.
@@ -40,7 +40,7 @@ impl History {
     /// nothing then says of which history the later files are.
     pub(super) fn contradiction(&self, last: Index) -> Option<Unreadable> {
         let mut backups = self.backups.iter().filter(|backup| backup.revision() <= last);
-        if let Some(backup) = backups.find(|backup| self.fit(backup) == Fit::Differs) {
+        if let Some(backup) = backups.find(|backup| self.is_foreign(backup)) {
             let revision = backup.revision();
             let reason = format!("its revision {revision} differs from that in the log: they are of two histories");
             return Some(Unreadable::damaged(&backup.path, reason));
@@ -48,19 +48,37 @@ impl History {
         self.contradicting_log_file(Revisions { first: 1, last })
     }
 
-    /// Holds a backup against the last entries before it.
-    fn fit(&self, backup: &BackupFile) -> Fit {
+    /// Whether a backup has another term or log time than the entries before it give.
+    fn is_foreign(&self, backup: &BackupFile) -> bool {
         let revision = backup.revision();
-        let Some(file) = self.log_files.iter().find(|file| file.contains(revision)) else { return Fit::Unknown };
-        let after = revision.saturating_sub(TAIL_ENTRIES).max(file.first - 1);
+        let Some(file) = self.log_files.iter().find(|file| file.contains(revision)) else { return false };
+        let near = revision.saturating_sub(TAIL_ENTRIES).max(file.first - 1);
+        let Some((term, time_ms)) = self.end_of(near, revision) else { return false };
+        let end = BackupEnd::of(backup);
+        if end.fit(Some(term), time_ms) != Fit::Differs {
+            return false;
+        }
+        if term != backup.header.term || end.time_ms < time_ms {
+            return true;
+        }
+        // The first entries of a leader may have earlier times than the last of the one before. So a later time is
+        // wrong only if nothing since the previous backup has it.
+        let Some(previous) = self.backups.iter().rfind(|other| other.revision() < revision) else { return false };
+        let Some(previous_ms) = BackupEnd::of(previous).time_ms else { return false };
+        let Some((_, time_ms)) = self.end_of(previous.revision(), revision) else { return false };
+        end.time_ms > time_ms.max(Some(previous_ms))
+    }
+
+    /// The term of the entry `last`, and the latest log time from `after` up to there. `None` if entries are missing.
+    fn end_of(&self, after: Index, last: Index) -> Option<(Term, Option<u64>)> {
         let mut time_ms = None;
         for (index, entry) in self.entries_after(after) {
             time_ms = time_ms.max(Facts::of(&entry).at_ms);
-            if index == revision {
-                return BackupEnd::of(backup).fit(Some(entry.term), time_ms);
+            if index == last {
+                return Some((entry.term, time_ms));
             }
         }
-        Fit::Unknown
+        None
     }
 
     /// The first log file that has another entry than an earlier file, at a revision in this range.

@@ -22,7 +22,7 @@ pub(super) fn print(history: &History, playback: Playback, printer: &mut Printer
         match listed {
             Listed::Call(line) => printer.print(&line)?,
             Listed::BeginsAfter(revision) => {
-                say(format!("warning: the log of the archive begins after revision {revision}"))
+                say(format!("warning: the log of the archive begins after revision {revision}"));
             }
             Listed::EndsAt(revision) => {
                 say(format!("warning: the archive ends before {last_option}, at revision {revision}"));

@@ -95,6 +95,22 @@ async fn a_timer_that_only_the_rerun_has_recurs_between_the_entries_of_a_quiet_l
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_timer_that_only_the_rerun_has_stays_as_failed_if_it_panics() {
+    let site = Site::start_example("notes", 1, &[]).await;
+    let archiver = site.follow().await;
+    site.out(r#"call notes.field {"text":"bad"}"#).await;
+    site.out(r#"call notes.repeat {"times":1001}"#).await;
+    // The timer is due after 5 ms.
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    site.out(r#"call notes.keep {"text":"later"}"#).await;
+    stop(archiver).await;
+    fs::write(site.path("skip"), site.out("log archive --method notes.field").await).unwrap();
+    let failed = site.lines("state timers --failed --backup archive --rerun --skip skip").await;
+    assert!(failed.len() == 1 && failed[0]["method"] == "notes.tick", "{failed:?}");
+    assert_eq!(site.data("--backup archive --rerun --skip skip --table rows").await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_call_is_listed_if_and_only_if_it_ends_or_writes_differently() {
     let site = Site::start_example("ledger", 1, &[]).await;
     let archiver = site.follow().await;
