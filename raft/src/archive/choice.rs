@@ -51,6 +51,7 @@ impl Archive {
         if let [only] = named[..]
             && !histories[only].backups.is_empty()
         {
+            warnings.extend(histories[only].unreadable.iter().cloned().map(Warning::Unreadable));
             return Ok((histories.swap_remove(only), warnings));
         }
         let (mut outlines, mut summaries): (Vec<_>, Vec<_>) =
@@ -66,6 +67,7 @@ impl Archive {
         summaries.retain(|summary| summary.id != id && is_named(summary.id));
         warnings.extend(summaries.into_iter().map(Warning::OtherHistory));
         let chosen = histories.into_iter().find(|history| history.id == id).expect("it is one of them");
+        warnings.extend(chosen.unreadable.iter().cloned().map(Warning::Unreadable));
         Ok((chosen, warnings))
     }
 

@@ -5,7 +5,7 @@
 
 use std::iter::once;
 
-use super::backup_file::BackupFile;
+use super::backup_file::{self, BackupFile};
 use super::error::ArchiveError;
 use super::history::History;
 use super::moment::{Moment, Point, SKEW_MS_MAX};
@@ -87,6 +87,11 @@ impl History {
     }
 
     pub(super) fn place_of(&self, until_ms: u64) -> Result<Place, ArchiveError> {
+        // A backup is named a moment after its last entry, and its name means that backup.
+        let name = backup_file::name_at(until_ms);
+        if let Some(named) = self.backups.iter().find(|backup| backup.path.ends_with(&name)) {
+            return Ok(Place::At(named.revision()));
+        }
         let mut search = Search::new(until_ms);
         self.moments().for_each(|moment| search.add(moment));
         let place = search.finish()?;

@@ -16,7 +16,7 @@ pub(crate) enum Listed {
     Call(CallLine),
     /// The log begins after this revision, which is later than the range does.
     BeginsAfter(Index),
-    /// By this revision, the date has gone back across the beginning of the range.
+    /// By this revision, the date has gone back across an end of the range.
     ClockSetBack(Index),
     /// Calls are missing.
     Hole(Obstacle),
@@ -71,7 +71,8 @@ impl History {
         if ends_before_log {
             return visit(Listed::Hole(Obstacle::BeginsLater));
         }
-        if since.is_some() && start < log_start {
+        let has_earlier_backup = self.backups.first().is_some_and(|backup| backup.revision() < log_start);
+        if start < log_start && (since.is_some() || has_earlier_backup) {
             visit(Listed::BeginsAfter(log_start))?;
         }
         if first > self.end() || ends_later {
@@ -81,10 +82,12 @@ impl History {
             visit(Listed::Hole(Obstacle::Unreadable(file)))?;
         }
         // The date may also go back within a gap, where no call shows it.
-        if let Some(Point::Date(since_ms)) = since
-            && let Err(ArchiveError::TwoReadings { second, .. }) = self.place_of(since_ms)
-        {
-            visit(Listed::ClockSetBack(second.revision))?;
+        for point in [since, until] {
+            if let Some(Point::Date(date_ms)) = point
+                && let Err(ArchiveError::TwoReadings { second, .. }) = self.place_of(date_ms)
+            {
+                visit(Listed::ClockSetBack(second.revision))?;
+            }
         }
         let repeats = Repeats::default();
         let mut lister =

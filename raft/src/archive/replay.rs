@@ -1,10 +1,11 @@
 //! Tries a binary on all that a history has, and holds each backup against the log before it.
 
 use super::backup_file::BackupFile;
+use super::coverage::{Inventory, Reading, Scope};
 use super::error::ArchiveError;
 use super::history::History;
 use super::moment::Point;
-use super::progress::Progress;
+use super::progress::{Progress, Unwatched};
 use super::restore::{blame_binary, load_file};
 use super::route::Route;
 use crate::rsm::playback::{Mode, Playback};
@@ -71,6 +72,11 @@ impl History {
             played_up_to = Some(playback.revision());
         }
         replayed.missing += played_up_to.map_or(0, |played| self.end().saturating_sub(played));
+        // A gap may also come before the first entry that has run.
+        let first_played = segments.iter().find(|segment| segment.last > segment.after).map_or(0, |first| first.after);
+        let gaps = Inventory::default().coverage(self, Scope::All, Reading::Changed, &Unwatched)?.gaps;
+        let early_gaps = gaps.iter().filter(|gap| gap.first > start && gap.last < first_played);
+        replayed.missing += early_gaps.map(|gap| gap.last - gap.first + 1).sum::<u64>();
         Ok(replayed)
     }
 

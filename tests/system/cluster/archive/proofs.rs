@@ -223,6 +223,33 @@ async fn a_backup_beyond_the_log_of_its_own_history_is_joined_to_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_gap_after_the_first_backup_and_a_backup_without_a_header_are_named() {
+    let site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.add_archived("first").await;
+    stop(archiver).await;
+    let first_files = Vec::from_iter(fs::read_dir(site.path("archive/log")).unwrap().map(|file| file.unwrap().path()));
+    let archiver = site.start_archiver();
+    site.add_archived("second").await;
+    site.out("backup --out archive --keep 7d").await;
+    let name = last_file(&site.path("archive"), "backup").file_name().unwrap().to_str().unwrap().to_owned();
+    // The first check after a backup compares no replies.
+    until(2 * PATIENCE, "a replay that compares", async || {
+        site.add_archived("later").await;
+        (site.run(&format!("replay archive --since {}", u32::MAX)).await.code == exit::SUCCESS).then_some(())
+    })
+    .await;
+    stop(archiver).await;
+    assert_eq!(site.archived_jobs(&format!(" --until {name}")).await, 2);
+
+    first_files.iter().for_each(|file| fs::remove_file(file).unwrap());
+    assert!(site.run("replay archive").await.error.contains("revisions have not run"));
+    assert!(site.run("log archive").await.error.contains("warning: the log of the archive begins after"));
+    fs::write(site.path("archive/2001-01-01T000000.000Z.backup"), "").unwrap();
+    assert!(site.run("restore archive --data restored").await.error.contains("2001-01-01T000000.000Z.backup"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_archiver_fails_if_another_cluster_has_come_between_its_last_call_and_the_signal() {
     let mut site = Site::start(1, &[]).await;
     let mut archiver = site.follow().await;

@@ -77,7 +77,7 @@ def _error_in(method: _Method[Any], body: object, status: int, text: str = "") -
     if not isinstance(body, dict) or body.get("code") not in typing.get_args(Code):
         return _foreign_error(method, status, text)
     details = list(body["details"]) if isinstance(body.get("details"), list) else []
-    statement = {"executed": method.unanswered}
+    statement: dict[str, Any] = {"executed": method.unanswered}
     if details and isinstance(details[0], dict) and details[0].get("executed") in ("no", "unknown"):
         statement = details.pop(0)
     own = [detail["error"] for detail in details if isinstance(detail, dict) and "error" in detail]
