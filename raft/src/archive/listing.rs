@@ -62,7 +62,11 @@ impl History {
         let ends_later = until.is_some() && end > self.end();
         let end = end.min(self.end());
         // The backups of a plain series may come before the log.
-        let log_start = first_file.first - 1;
+        let files_start = first_file.first - 1;
+        // The calls before the first backup may have no dates, so a range of times begins no earlier.
+        let is_by_time = [since, until].iter().any(|point| matches!(point, Some(Point::Date(_))));
+        let first_backup = self.backups.first().map_or(0, |backup| backup.revision());
+        let log_start = if is_by_time { files_start.max(first_backup) } else { files_start };
         let ends_before_log = match until {
             Some(Point::Revision(revision)) => revision <= log_start,
             Some(Point::Date(until_ms)) => self.begins_after(until_ms),
@@ -71,8 +75,8 @@ impl History {
         if ends_before_log {
             return visit(Listed::Hole(Obstacle::BeginsLater));
         }
-        let has_earlier_backup = self.backups.first().is_some_and(|backup| backup.revision() < log_start);
-        if start < log_start && (since.is_some() || has_earlier_backup) {
+        let has_earlier_backup = !self.backups.is_empty() && first_backup < log_start;
+        if start < log_start && (since.is_some() || has_earlier_backup || files_start < log_start) {
             visit(Listed::BeginsAfter(log_start))?;
         }
         if first > self.end() || ends_later {

@@ -38,6 +38,18 @@ fn a_public_schema_has_only_standard_words_and_a_title_for_each_type() {
 }
 
 #[test]
+fn a_public_openapi_document_has_no_integer_that_generators_would_hold_in_too_few_bits() {
+    let public = hard().public();
+    for document in [public.openapi(), public.openapi_3_1(), public.openapi_3_0()] {
+        let text = document.to_string();
+        for word in [r#""uint32""#, r#""uint64""#, r#""uint""#, r#""maximum":18446744073709551615"#] {
+            assert!(!text.contains(word), "{word}");
+        }
+    }
+    assert!(hard().openapi().to_string().contains(r#""uint64""#), "the complete document stays as it was released");
+}
+
+#[test]
 fn a_public_openapi_document_uses_each_component_and_has_no_dot_in_their_names() {
     let public = hard().public();
     for document in [public.openapi(), public.openapi_3_1(), public.openapi_3_0()] {

@@ -53,7 +53,8 @@ pub(in crate::cli) fn rerun(
     if let Some(doubt) = &new.doubt {
         note(format_args!(
             "warning: {doubt}. So it cannot tell what the callers were told, and its list lacks the calls that it \
-             answers differently. To find those, compare its `log` with that of the release that has answered them"
+             answers differently. To find those, compare its `log` with that of the release that has answered them. If \
+             that is this binary, the archive may have files of two histories"
         ));
     }
     Ok(new)

@@ -250,6 +250,22 @@ async fn a_gap_after_the_first_backup_and_a_backup_without_a_header_are_named() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn calls_before_the_first_backup_do_not_spoil_a_list_by_time() {
+    let site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.add_jobs(3).await;
+    let first_backup = last_file(&site.path("archive"), "backup");
+    site.out("backup --out archive --keep 7d").await;
+    site.add_jobs(2).await;
+    stop(archiver).await;
+    // Pruning leaves the log file that reaches past the oldest backup.
+    fs::remove_file(first_backup).unwrap();
+    let listed = site.run("log archive --since 2001-01-01T00:00Z").await;
+    assert_eq!((listed.code, listed.out.lines().count()), (exit::SUCCESS, 2), "{listed:?}");
+    assert!(listed.error.contains("begins after revision"), "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_archiver_fails_if_another_cluster_has_come_between_its_last_call_and_the_signal() {
     let mut site = Site::start(1, &[]).await;
     let mut archiver = site.follow().await;
