@@ -3420,7 +3420,7 @@ type $HeaderList = Record<string, string> | Response["headers"] | Iterable<reado
 
 /** Of several headers with one name, the last one counts. */
 function mergeHeaders(...lists: ($HeaderList | undefined)[]): Record<string, string> {
-  const pairsOf = (list: $HeaderList = {}) =>
+  const pairsOf = (list: object): (readonly [string, string])[] =>
     Symbol.iterator in list ? Array.from(list as Iterable<readonly [string, string]>) : Object.entries(list);
   const pairs = lists.flatMap((list) => pairsOf(list ?? {}));
   return Object.fromEntries(new Map(pairs.map((pair) => [pair[0].toLowerCase(), pair])).values());
