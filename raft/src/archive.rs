@@ -14,7 +14,7 @@
 //! | `lines`, `changes` | calls as JSON, and how a rerun changes them |
 //! | `pauses` | what a restore keeps paused |
 //! | `prune`, `merge` | which files go |
-//! | `batches`, `chain`, `overlaps` | the log of a node, and whether it continues a history |
+//! | `batches`, `chain`, `seam`, `overlaps` | the log of a node, and whether it continues a history |
 //! | `archiver`, `series` | who adds files |
 #![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the simulator uses a part of this"))]
 #![allow(missing_debug_implementations)]
@@ -52,6 +52,7 @@ pub mod replay;
 pub(crate) mod rerun;
 pub mod restore;
 pub mod route;
+mod seam;
 pub(crate) mod series;
 #[cfg(feature = "bugs")]
 pub mod simulated;

@@ -15,6 +15,7 @@ use super::backup_file::BackupFile;
 use super::batches::{Batch, Batches};
 use super::history::History;
 use super::moment::joined;
+use super::seam::Seam;
 use crate::backup::records::write_record;
 use crate::bugs::archive::ArchiveBug;
 use crate::rsm::inspect::facts::Facts;
@@ -28,6 +29,9 @@ pub(super) const TAIL_ENTRIES: u64 = 16;
 
 /// How far back a tail reaches for its witness.
 const WITNESS_DISTANCE_MAX: u64 = 1_024;
+
+/// How many entries before a backup are searched for its log time, if the last ones have earlier times.
+const TIME_DISTANCE_MAX: u64 = 100_000;
 
 /// How many of the last files are tried. The entries of a damaged one are fetched again.
 const TAIL_FILES_MAX: usize = 8;
@@ -88,6 +92,8 @@ pub(super) struct Chain {
     pub(super) after: Index,
     /// How far the node had come when it was asked.
     pub(super) applied: Index,
+    /// The entries up to `after`, if they were compared.
+    pub(super) seam: Seam,
     batches: Batches,
     /// The rest of the batch that ended the comparison.
     begun: Option<Batch>,
@@ -169,11 +175,26 @@ impl BackupEnd {
     }
 
     async fn compare(self, client: &RpcClient) -> RpcResult<Fit> {
-        let args = ReadLogArgs { after: self.revision.saturating_sub(TAIL_ENTRIES), follow: false };
-        let (mut batches, first) = Batches::open(client, args).await?;
+        let (term, time_ms) = self.end_in_log(client, TAIL_ENTRIES).await?;
         if ArchiveBug::TailIsNotCompared.is_seeded() {
             return Ok(Fit::Safe);
         }
+        if !self.may_have_time_of_earlier_entry(term, time_ms) {
+            return Ok(self.fit(term, time_ms));
+        }
+        let (term, time_ms) = self.end_in_log(client, TIME_DISTANCE_MAX).await?;
+        Ok(self.fit(term, time_ms))
+    }
+
+    /// The first entries of a leader may have earlier times than the last of the one before.
+    pub(super) fn may_have_time_of_earlier_entry(self, term: Option<Term>, time_ms: Option<u64>) -> bool {
+        term == Some(self.term) && time_ms.is_some() && time_ms < self.time_ms
+    }
+
+    /// The term of the node's entry with this revision, and the latest log time of this many entries up to there.
+    async fn end_in_log(self, client: &RpcClient, entry_count: u64) -> RpcResult<(Option<Term>, Option<u64>)> {
+        let args = ReadLogArgs { after: self.revision.saturating_sub(entry_count), follow: false };
+        let (mut batches, first) = Batches::open(client, args).await?;
         let mut last = first.after;
         let mut term = None;
         let mut time_ms = None;
@@ -185,7 +206,7 @@ impl BackupEnd {
             }
             last = batch.last;
         }
-        Ok(self.fit(term, time_ms))
+        Ok((term, time_ms))
     }
 }
 
@@ -229,11 +250,15 @@ impl Tail {
         }
         let mut compared = first.after;
         let mut begun = None;
+        let mut seam = Seam::default();
         while compared < last {
             let batch = batches.next().await?.filter(|batch| batch.after == compared);
             let mut batch = batch.ok_or_else(dropped)?;
-            if !batch.entries()?.iter().all(|(index, entry)| self.agrees_with(*index, entry)) {
-                return confirmed_index(client, cluster_id).await.map(|_| Opened::Fork);
+            for (index, entry) in batch.entries()?.iter().take_while(|(index, _)| *index <= last) {
+                if !self.agrees_with(*index, entry) {
+                    return confirmed_index(client, cluster_id).await.map(|_| Opened::Fork);
+                }
+                seam.push(entry, &Facts::of(entry));
             }
             compared = batch.last.min(last);
             batch.drop_up_to(compared);
@@ -250,7 +275,8 @@ impl Tail {
             Fit::Unknown => return Ok(Opened::Incomparable),
             Fit::Differs => return confirmed_index(client, cluster_id).await.map(|_| Opened::Fork),
         }
-        let chain = Chain { link: self.link(first.after), after: compared, applied: first.applied, batches, begun };
+        let link = self.link(first.after);
+        let chain = Chain { link, after: compared, applied: first.applied, seam, batches, begun };
         Ok(Opened::Chain(Box::new(chain)))
     }
 }

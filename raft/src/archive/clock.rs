@@ -1,7 +1,7 @@
 //! Which revision a time means: the last entry before the first one with a later date.
 //!
 //! Dates come from the clocks of leaders, which can jump. A time is refused unless the entries on its two sides are in
-//! order with all others.
+//! order with all others. Log time does not jump, so it shows a clock that has gone back where entries are missing.
 
 use std::iter::once;
 
@@ -25,6 +25,7 @@ pub(super) enum Place {
 /// Takes the moments of a history in the order of their revisions.
 struct Search {
     until_ms: u64,
+    last: Option<Reading>,
     /// The one with the latest date so far, up to the first that is later than the time.
     latest: Option<Moment>,
     before: Option<Moment>,
@@ -33,9 +34,38 @@ struct Search {
     reversal: Option<(Moment, Moment)>,
 }
 
+/// A moment, and how the clock was set then.
+#[derive(Clone, Copy)]
+struct Reading {
+    moment: Moment,
+    /// The date at which log time was 0 by that clock.
+    offset_ms: Option<u64>,
+}
+
+impl Reading {
+    /// The first missing moment before the next reading, if the clock has gone back since this one. It may have done so
+    /// at once.
+    fn hidden_reversal(self, next: Self) -> Option<Moment> {
+        let revision = self.moment.revision + 1;
+        let back_ms = self.offset_ms?.checked_sub(next.offset_ms?)?;
+        let date_ms = self.moment.date_ms?.saturating_sub(back_ms);
+        if revision < next.moment.revision { Some(Moment { revision, date_ms: Some(date_ms) }) } else { None }
+    }
+}
+
 impl Search {
     fn new(until_ms: u64) -> Self {
-        Self { until_ms, latest: None, before: None, after: None, reversal: None }
+        Self { until_ms, last: None, latest: None, before: None, after: None, reversal: None }
+    }
+
+    fn add_reading(&mut self, reading: Reading) {
+        let hidden = self.last.replace(reading).and_then(|last| last.hidden_reversal(reading));
+        if let Some((after, hidden)) = self.after.zip(hidden)
+            && goes_back(after, hidden)
+        {
+            self.reversal.get_or_insert((after, hidden));
+        }
+        self.add(reading.moment);
     }
 
     fn add(&mut self, moment: Moment) {
@@ -74,16 +104,23 @@ fn goes_back(first: Moment, second: Moment) -> bool {
 impl History {
     /// Its moments in the order of their revisions. The backups alone say nothing about the dates between them, since a
     /// clock can jump ahead and back there. So each question about a time reads the log from its start.
-    fn moments(&self) -> impl Iterator<Item = Moment> {
+    fn readings(&self) -> impl Iterator<Item = Reading> {
         self.backups.iter().enumerate().flat_map(|(place, backup)| {
             let next_backup = self.backups.get(place + 1).map_or(Index::MAX, BackupFile::revision);
             let mut dates = backup.dates();
-            let first = Moment { revision: backup.revision(), date_ms: dates.last_ms };
-            let entries = self.entries_after(first.revision).take_while(move |(revision, _)| *revision <= next_backup);
-            let later =
-                entries.map(move |(revision, entry)| Moment { revision, date_ms: dates.next(&Facts::of(&entry)) });
+            let moment = Moment { revision: backup.revision(), date_ms: dates.last_ms };
+            let first = Reading { moment, offset_ms: dates.offset_ms };
+            let entries = self.entries_after(moment.revision).take_while(move |(revision, _)| *revision <= next_backup);
+            let later = entries.map(move |(revision, entry)| {
+                let date_ms = dates.next(&Facts::of(&entry));
+                Reading { moment: Moment { revision, date_ms }, offset_ms: dates.offset_ms }
+            });
             once(first).chain(later)
         })
+    }
+
+    fn moments(&self) -> impl Iterator<Item = Moment> {
+        self.readings().map(|reading| reading.moment)
     }
 
     pub(super) fn place_of(&self, until_ms: u64) -> Result<Place, ArchiveError> {
@@ -93,7 +130,7 @@ impl History {
             return Ok(Place::At(named.revision()));
         }
         let mut search = Search::new(until_ms);
-        self.moments().for_each(|moment| search.add(moment));
+        self.readings().for_each(|reading| search.add_reading(reading));
         let place = search.finish()?;
         // A restored cluster begins with the date of the moment that it came from, when it did not exist yet.
         let is_before_first_backup = self.begins_after(until_ms) && self.backups[0].dates().last_ms != Some(until_ms);
@@ -138,6 +175,23 @@ mod tests {
             search.add(Moment { revision, date_ms: Some(date_s * 1_000) });
         }
         search.finish().ok()
+    }
+
+    #[test]
+    fn log_time_shows_a_clock_that_has_come_back_within_a_gap() {
+        // The date jumps from 10 to 900 at revision 11, and is 905 after the gap.
+        for (case, log_time_s, until_s, expected) in [
+            ("the cluster was down", 6, 25, Some(Place::At(10))),
+            ("the clock was ahead", 896, 25, None),
+            ("before that", 896, 5, Some(Place::At(9))),
+        ] {
+            let mut search = Search::new(until_s * 1_000);
+            for (revision, date_s, log_time_s) in [(9, 1, 0), (10, 10, 1), (11, 900, 1), (50, 905, log_time_s)] {
+                let moment = Moment { revision, date_ms: Some(date_s * 1_000) };
+                search.add_reading(Reading { moment, offset_ms: Some((date_s - log_time_s) * 1_000) });
+            }
+            assert_eq!(search.finish().ok(), expected, "{case}");
+        }
     }
 
     #[test]

@@ -96,7 +96,7 @@ pub enum Doubt {
     NoSuchHistory,
     #[error("it has several clusters, and none was restored from the others")]
     Unrelated,
-    #[error("its newest history lacks the latest calls, so it may have been given up")]
+    #[error("nothing shows that its newest history has the latest calls, so it may have been given up")]
     LacksLatestCall,
     #[error("this moment is in several of its histories")]
     FitsSeveral,

@@ -82,7 +82,7 @@ impl History {
         if first > self.end() || ends_later {
             visit(Listed::EndsAt(self.end()))?;
         }
-        if let Some(file) = self.contradiction(end) {
+        if let Some(file) = self.contradiction(start, end) {
             visit(Listed::Hole(Obstacle::Unreadable(file)))?;
         }
         // The date may also go back within a gap, where no call shows it.

@@ -136,6 +136,7 @@ impl Log {
         Ok(writer)
     }
 
+    #[cfg(any(test, feature = "bugs"))]
     pub(super) fn write(&self, file: Revisions, records: &[u8]) -> io::Result<()> {
         let mut writer = self.begin(file)?;
         writer.add(records)?;

@@ -6,6 +6,7 @@ use super::chain::{BackupEnd, Fit, TAIL_ENTRIES, checksum};
 use super::error::Unreadable;
 use super::history::History;
 use super::moment::Revisions;
+use super::seam::Seam;
 use crate::backup::records::read_record;
 use crate::rsm::inspect::facts::Facts;
 use crate::services::raft::{Index, Term};
@@ -29,23 +30,25 @@ impl History {
             }
             time_ms = time_ms.max(Facts::of(&entry).at_ms);
             let mut ending_here = backups.iter().filter(|backup| backup.revision() == index);
-            if ending_here.any(|backup| BackupEnd::of(backup).fit(Some(entry.term), time_ms) == Fit::Differs) {
+            if ending_here.any(|backup| self.differs(backup, entry.term, time_ms, new.first - 1)) {
                 return false;
             }
         }
         true
     }
 
-    /// A file of another history among those up to a revision. Even one before the backup that is used counts, since
-    /// nothing then says of which history the later files are.
-    pub(super) fn contradiction(&self, last: Index) -> Option<Unreadable> {
+    /// A file of another history among those up to `last`, for work that begins with the revision `base`.
+    ///
+    /// Even an earlier file counts, since nothing then says of which history the later ones are. Only the seams before
+    /// `base` are left out: they would take the whole log to read, and only one history goes on after each.
+    pub(super) fn contradiction(&self, base: Index, last: Index) -> Option<Unreadable> {
         let mut backups = self.backups.iter().filter(|backup| backup.revision() <= last);
         if let Some(backup) = backups.find(|backup| self.is_foreign(backup)) {
             let revision = backup.revision();
             let reason = format!("its revision {revision} differs from that in the log: they are of two histories");
             return Some(Unreadable::damaged(&backup.path, reason));
         }
-        self.contradicting_log_file(Revisions { first: 1, last })
+        self.contradicting_log_file(base, last)
     }
 
     /// Whether a backup has another term or log time than the entries before it give.
@@ -54,19 +57,27 @@ impl History {
         let Some(file) = self.log_files.iter().find(|file| file.contains(revision)) else { return false };
         let near = revision.saturating_sub(TAIL_ENTRIES).max(file.first - 1);
         let Some((term, time_ms)) = self.end_of(near, revision) else { return false };
+        self.differs(backup, term, time_ms, near)
+    }
+
+    /// `term` and `time_ms` are what the entries from `after` up to the backup give.
+    fn differs(&self, backup: &BackupFile, term: Term, time_ms: Option<u64>, after: Index) -> bool {
         let end = BackupEnd::of(backup);
-        if end.fit(Some(term), time_ms) != Fit::Differs {
-            return false;
+        if !end.may_have_time_of_earlier_entry(Some(term), time_ms) {
+            return end.fit(Some(term), time_ms) == Fit::Differs;
         }
-        if term != backup.header.term || end.time_ms < time_ms {
-            return true;
+        self.log_time_at(after, backup).is_some_and(|earlier_ms| end.time_ms > Some(earlier_ms))
+    }
+
+    /// A log time that no entry up to this revision has passed, by the files before a backup. `None` if they do not say.
+    fn log_time_at(&self, revision: Index, backup: &BackupFile) -> Option<u64> {
+        let previous = self.backups.iter().rfind(|other| other.revision() < backup.revision())?;
+        let previous_ms = BackupEnd::of(previous).time_ms?;
+        if previous.revision() >= revision {
+            return Some(previous_ms);
         }
-        // The first entries of a leader may have earlier times than the last of the one before. So a later time is
-        // wrong only if nothing since the previous backup has it.
-        let Some(previous) = self.backups.iter().rfind(|other| other.revision() < revision) else { return false };
-        let Some(previous_ms) = BackupEnd::of(previous).time_ms else { return false };
-        let Some((_, time_ms)) = self.end_of(previous.revision(), revision) else { return false };
-        end.time_ms > time_ms.max(Some(previous_ms))
+        let (_, logged_ms) = self.end_of(previous.revision(), revision)?;
+        logged_ms.max(Some(previous_ms))
     }
 
     /// The term of the entry `last`, and the latest log time from `after` up to there. `None` if entries are missing.
@@ -81,23 +92,23 @@ impl History {
         None
     }
 
-    /// The first log file that has another entry than an earlier file, at a revision in this range.
-    fn contradicting_log_file(&self, range: Revisions) -> Option<Unreadable> {
+    /// The first log file that has another entry than an earlier file, at a revision up to `last`.
+    fn contradicting_log_file(&self, base: Index, last: Index) -> Option<Unreadable> {
         let log = self.log();
         let checksums = |file| {
             let mut checksums = Vec::new();
             log.check(file, |_, entry| checksums.push(checksum(entry))).ok().map(|()| checksums)
         };
-        let mut files =
-            self.log_files.iter().copied().filter(|file| file.first <= range.last && file.last >= range.first);
+        let mut files = self.log_files.iter().copied().filter(|file| file.first <= last);
         // The file that reaches furthest has all that a later one shares with any earlier one.
         let mut furthest = files.next()?;
         let mut known = None;
         for file in files {
-            let own = if file.first <= furthest.last { checksums(file) } else { None };
+            let is_earlier_seam = furthest.last < base && is_seam(furthest, file);
+            let own = if file.first <= furthest.last && !is_earlier_seam { checksums(file) } else { None };
             if let Some(own) = &own
                 && let Some(earlier) = known.get_or_insert_with(|| checksums(furthest))
-                && let Some(revision) = first_difference([(furthest, earlier), (file, own)], range)
+                && let Some(revision) = first_difference([(furthest, earlier), (file, own)], last)
             {
                 let other = log.path(furthest);
                 let reason = format!(
@@ -115,11 +126,16 @@ impl History {
     }
 }
 
+/// Whether the later file goes on from the earlier one, and repeats only its end.
+fn is_seam(earlier: Revisions, later: Revisions) -> bool {
+    earlier.first < later.first && earlier.last < later.last && earlier.last < later.first + Seam::ENTRIES_MAX
+}
+
 /// Each file comes with the checksums of all its entries.
-fn first_difference(files: [(Revisions, &Vec<u32>); 2], range: Revisions) -> Option<Index> {
+fn first_difference(files: [(Revisions, &Vec<u32>); 2], last: Index) -> Option<Index> {
     let [(one, _), (other, _)] = files;
-    let first = range.first.max(one.first).max(other.first);
-    let last = range.last.min(one.last).min(other.last);
+    let first = one.first.max(other.first);
+    let last = last.min(one.last).min(other.last);
     (first..=last).find(|index| {
         let [one, other] = files.map(|(file, checksums)| checksums[(index - file.first) as usize]);
         one != other

@@ -41,7 +41,7 @@ impl History {
         progress: &dyn Progress,
     ) -> Result<Replayed, ArchiveError> {
         let start = self.start_for(self.first_wanted(since));
-        if let Some(file) = self.contradiction(self.end()) {
+        if let Some(file) = self.contradiction(start, self.end()) {
             return Err(ArchiveError::Unreadable(file));
         }
         let mut segments = self.segments();

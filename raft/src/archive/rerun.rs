@@ -80,6 +80,14 @@ impl History {
         progress: &dyn Progress,
     ) -> Result<Route, RerunError> {
         let plain = self.route(until, progress)?;
+        let route = self.with_earlier_base(plain, departures)?;
+        if let Some(file) = self.contradiction(route.base.revision(), route.target().revision) {
+            return Err(ArchiveError::Unreadable(file).into());
+        }
+        Ok(route)
+    }
+
+    fn with_earlier_base(&self, plain: Route, departures: &Departures) -> Result<Route, RerunError> {
         let target = plain.target();
         if let Some(revision) = departures.revisions().find(|revision| *revision > target.revision) {
             return Err(RerunError::AfterTarget { revision, target });
@@ -139,6 +147,15 @@ impl History {
             }
         }
         tally.unequal_timers = rerun.unequal_timers();
+        let last_call = rerun.last_call();
+        while !rerun.is_judged(last_call)
+            && let Some((step, _)) = steps.next_up_to(route.survey.end).map_err(ArchiveError::from)?
+        {
+            match rerun.apply_only_to_original(step).map_err(ArchiveError::from) {
+                Err(error) if route.undecided_panic(&error).is_some() => break,
+                played => played?,
+            }
+        }
         let doubt = rerun.doubt().map(str::to_owned);
         let fields_uncompared_from = rerun.fields_uncompared_from();
         let header = route.base.header.clone();

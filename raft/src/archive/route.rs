@@ -57,7 +57,7 @@ impl History {
         };
         let survey = self.survey(base.revision(), base.dates(), reach.min(revision));
         let reached = survey.reached;
-        if let Some(file) = self.contradiction(reached.revision) {
+        if let Some(file) = self.contradiction(base.revision(), reached.revision) {
             return Err(ArchiveError::Unreadable(file));
         }
         let obstacle = if place == Place::At(reached.revision) {
@@ -130,7 +130,7 @@ impl History {
         let mut damaged = [&self.unreadable[..], &coverage.damaged].concat();
         // Without the record, nothing would show that the last files are missing.
         damaged.extend(self.archive.record().err());
-        damaged.extend(self.contradiction(self.end()));
+        damaged.extend(self.contradiction(0, self.end()));
         Ok(Report { spans, gaps: coverage.gaps, damaged, uncompared })
     }
 }

@@ -46,7 +46,7 @@ impl Archive {
         let has_log = !history.log_files.is_empty();
         let mut is_new_fork = false;
         if let Some(cluster_id) = header.membership.cluster_id
-            && (has_log || header.revision < history.end())
+            && history.end() > 0
         {
             // A node that cannot send its log shows no fork.
             is_new_fork = matches!(history.tail().open(client, cluster_id, header.revision).await, Ok(Opened::Fork));

@@ -144,6 +144,35 @@ fn entries_are_admitted_only_where_no_file_contradicts_them() {
 }
 
 #[test]
+fn a_seam_shows_the_files_of_two_histories_to_all_work_that_crosses_it() {
+    let files = Files::new();
+    files.add_log(11, 20);
+    let mut records = Vec::new();
+    (20..=30).for_each(|_| write_record(&Entry { term: 30, payload: Payload::Blank }, &mut records));
+    files.history().log().write(Revisions { first: 20, last: 30 }, &records).unwrap();
+    for (base, last, expected) in [(10, 30, true), (20, 30, true), (21, 30, false), (10, 19, false)] {
+        assert_eq!(files.history().contradiction(base, last).is_some(), expected, "from {base} to {last}");
+    }
+}
+
+#[test]
+fn a_backup_may_have_the_log_time_of_an_entry_in_an_earlier_file() {
+    let record = |term, day| {
+        let at = (day * DAY).as_millis();
+        let json = format!(r#"{{"id":1,"at":{at},"action":{{"run":{{"command":null}}}}}}"#);
+        let mut record = Vec::new();
+        write_record(&Entry { term, payload: Payload::Command(Command::from_json(json).unwrap()) }, &mut record);
+        record
+    };
+    for (earlier_day, expected) in [(3, true), (2, false)] {
+        let files = Files::new();
+        files.add_backups("a1@1 a3@3");
+        files.history().log().write(Revisions { first: 2, last: 2 }, &record(2, earlier_day)).unwrap();
+        assert_eq!(files.history().admits(Revisions { first: 3, last: 3 }, &record(3, 2)), expected, "{earlier_day}");
+    }
+}
+
+#[test]
 fn a_tail_reaches_back_over_blank_entries_to_one_with_a_log_time() {
     let files = Files::new();
     let command = Command::from_json(r#"{"format":4,"term":1,"at":9,"decision":"free_keys"}"#.to_owned()).unwrap();

@@ -36,6 +36,9 @@ impl Followed {
     /// could otherwise be of a cluster that has gone back.
     pub(super) fn reached_mark(&self, sources: &Sources) -> Option<Mark> {
         let heard_at = self.heard_at?;
+        if sources.is_split(self.cluster_id, Instant::now()) {
+            return None;
+        }
         let is_reached = |mark: &&Mark| mark.index <= self.unsaved.complete_up_to() && mark.answered_at < heard_at;
         sources.marks(self.cluster_id).find(is_reached).copied()
     }

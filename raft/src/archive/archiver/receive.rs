@@ -174,7 +174,7 @@ impl Archiver<'_> {
             run: Run { history: id, number },
             cluster_id: *cluster_id,
             log: history.log(),
-            unsaved: UnsavedEntries::new(chain.after),
+            unsaved: UnsavedEntries::new(chain.after, chain.seam.clone()),
             base_min,
             heard_at: Some(Instant::now()),
         }));
@@ -209,9 +209,9 @@ impl Archiver<'_> {
             return Err(RpcError::unavailable(format!("its entries do not follow revision {}", unsaved.last())));
         }
         for (index, entry) in &batch.entries()? {
-            let kind = Facts::of(entry).kind;
-            unsaved.note(*index, kind, now);
-            if kind.changes_release() {
+            let facts = Facts::of(entry);
+            unsaved.note(*index, entry, &facts, now);
+            if facts.kind.changes_release() {
                 self.backup_may_be_due.notify_one();
             }
             if let Payload::Membership(membership) = &entry.payload {

@@ -9,6 +9,7 @@ use traitwire::Code;
 
 use super::shared::Archiver;
 use super::stock::Stock;
+use super::trouble::Lack;
 use crate::archive::coverage::Reading;
 use crate::services::backup::{ArchiveReach, ArchiveReport, Backup as _, BackupStub};
 
@@ -38,7 +39,13 @@ impl Archiver<'_> {
         let reach = proof.map(|(revision, mark)| ArchiveReach { revision, age_ms: age_ms(mark.asked_at) });
         // The log counts as failing until its next file, which an idle cluster does not need.
         let is_behind = reach.is_none_or(|reach| reach.age_ms > CURRENT_AGE_MS_MAX);
-        let log_problem = if is_behind { self.log_problem.borrow().clone() } else { None };
+        let log_problem = if self.hears_two_copies() {
+            Some(Lack::TwoCopies.to_string())
+        } else if is_behind {
+            self.log_problem.borrow().clone()
+        } else {
+            None
+        };
         ArchiveReport {
             name: self.name.clone(),
             reach,

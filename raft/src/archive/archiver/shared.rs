@@ -85,6 +85,12 @@ impl<'a> Archiver<'a> {
         self.followed.borrow_mut().as_mut().map(change)
     }
 
+    /// Whether two copies of the followed cluster answer. No archive has the calls of both.
+    pub(super) fn hears_two_copies(&self) -> bool {
+        let cluster_id = self.with_followed(|followed| followed.cluster_id);
+        cluster_id.is_some_and(|cluster_id| self.nodes.sources.borrow().is_split(cluster_id, Instant::now()))
+    }
+
     /// Writes the entries that have no file yet. If that fails, the stream no longer fits them, and must be opened
     /// again.
     pub(super) fn save_entries(&self) -> Result<(), Trouble> {

@@ -56,6 +56,8 @@ pub(super) struct Sources {
     failures: BTreeMap<String, Instant>,
     /// In the order of their answers.
     marks: VecDeque<Mark>,
+    /// When a read index of this cluster was last below an earlier one.
+    regression: Option<(ClusterId, Instant)>,
 }
 
 impl Sources {
@@ -65,6 +67,12 @@ impl Sources {
         let Some(position) = position else { return };
         self.answers.insert(url.to_owned(), (now, position));
         if let Some((cluster_id, index)) = position.cluster_id.zip(position.read_index) {
+            let mut recent = self.marks(cluster_id).take_while(|mark| now - mark.answered_at <= NEWS_AGE_MAX);
+            let is_regression = recent.any(|mark| mark.answered_at < asked_at && mark.index > index);
+            drop(recent);
+            if is_regression {
+                self.regression = Some((cluster_id, now));
+            }
             if self.marks.len() == MARKS_MAX {
                 self.marks.pop_front();
             }
@@ -80,6 +88,12 @@ impl Sources {
     /// Those from before a fork are of another log.
     pub(super) fn forget_marks(&mut self) {
         self.marks.clear();
+    }
+
+    /// Whether the nodes that answer are of two logs, as when copies of a cluster's disks run beside it. The read
+    /// indexes of one log never fall.
+    pub(super) fn is_split(&self, cluster_id: ClusterId, now: Instant) -> bool {
+        self.regression.is_some_and(|(own, at)| own == cluster_id && now - at <= NEWS_AGE_MAX)
     }
 
     /// The newest first.
@@ -185,6 +199,19 @@ mod tests {
         let expected = [Follower, Leader, HasFailed, Unready, Unready, NoQuorum, Silent];
         assert_eq!(urls.map(|url| sources.rank(url, now)), expected);
         assert_eq!(sources.rank("follower", now + 2 * NEWS_AGE_MAX), Silent);
+    }
+
+    #[test]
+    fn only_a_read_index_below_one_from_before_its_request_shows_two_logs() {
+        for (case, index, asked_ms, expected) in
+            [("it grows", 51, 1, false), ("it falls", 49, 1, true), ("both were asked at once", 49, 0, false)]
+        {
+            let (mut sources, now) = heard(&[("one", HEALTHY)]);
+            let asked_at = now + Duration::from_millis(asked_ms);
+            sources.note_answer("other", Some(LogPosition { read_index: Some(index), ..HEALTHY }), asked_at, asked_at);
+            assert_eq!(sources.is_split(CLUSTER, asked_at), expected, "{case}");
+            assert!(!sources.is_split(CLUSTER, asked_at + 2 * NEWS_AGE_MAX), "{case}");
+        }
     }
 
     #[test]

@@ -7,8 +7,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::followed::Run;
 use super::shared::Archiver;
 use super::sources::Mark;
+use super::stock::Base;
 use super::trouble::{Lack, Trouble};
 use crate::archive::coverage::Reading;
+use crate::archive::error::ArchiveError;
+use crate::archive::history::Archive;
 use crate::archive::record::Followed;
 use crate::bugs::archive::ArchiveBug;
 use crate::services::backup::{ArchiveReach, ArchiveReport};
@@ -38,7 +41,8 @@ impl Archiver<'_> {
     async fn prove_last_calls(&self) -> Result<(), Trouble> {
         let at_signal = self.with_followed(|followed| followed.run.history);
         let saved = timeout(WAIT_MAX, self.save_calls_up_to(Instant::now())).await;
-        let (run, mark) = saved.map_err(|_| Trouble::Unproven(Lack::LastEntries))??;
+        let lack = if self.hears_two_copies() { Lack::TwoCopies } else { Lack::LastEntries };
+        let (run, mark) = saved.map_err(|_| Trouble::Unproven(lack))??;
         // The operator means the cluster that was followed so far, whose end nobody has confirmed.
         if at_signal.is_some_and(|history| history != run.history) {
             return Err(Trouble::Unproven(Lack::OtherHistory));
@@ -52,6 +56,7 @@ impl Archiver<'_> {
             let stock = self.take_stock(reading).await?.filter(|stock| stock.run == run);
             let stock = stock.ok_or(Trouble::Unproven(Lack::LastEntries))?;
             if let Ok(base) = stock.sound_base() {
+                self.compare_files(run, base).await?;
                 let reach = ArchiveReach { revision: base.reach, age_ms: mark.asked_at.elapsed().as_millis() as u64 };
                 self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
                 // The calls are safe even if this fails.
@@ -68,6 +73,16 @@ impl Archiver<'_> {
             reading = Reading::Changed;
             sleep(PAUSE).await;
         }
+    }
+
+    /// Fails as a restore would, if somebody has added files of another history.
+    async fn compare_files(&self, run: Run, base: Base) -> Result<(), ArchiveError> {
+        let compare =
+            move |archive: &Archive| match archive.history(run.history)?.contradiction(base.revision, base.reach) {
+                Some(file) => Err(file.into()),
+                None => Ok(()),
+            };
+        self.with_files(compare).await
     }
 
     /// Saves entries until the files have reached a read index from after this time.

@@ -32,6 +32,8 @@ pub enum Lack {
     Files,
     #[error("another cluster, or another history of this one, has taken its place since the signal")]
     OtherHistory,
+    #[error("two copies of the cluster answer, with different logs")]
+    TwoCopies,
     #[error("a second signal has ended the wait")]
     Time,
 }

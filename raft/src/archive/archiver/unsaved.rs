@@ -8,8 +8,9 @@ use tokio::time::Instant;
 use crate::archive::history::History;
 use crate::archive::log_file::{FULL_BYTES, Log};
 use crate::archive::moment::Revisions;
-use crate::rsm::inspect::facts::Kind;
-use crate::services::raft::Index;
+use crate::archive::seam::Seam;
+use crate::rsm::inspect::facts::{Facts, Kind};
+use crate::services::raft::{Entry, Index};
 
 /// How long an entry waits that a restore would miss: a change, or the check that compares it.
 const NEEDED_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -25,6 +26,10 @@ pub(super) struct UnsavedEntries {
     after: Index,
     last: Index,
     records: Vec<u8>,
+    /// The entries up to `after`, with which the file begins.
+    seam: Seam,
+    /// Those up to `last`, for the file after it.
+    next_seam: Seam,
     /// When the file must be written. `None` without entries.
     deadline: Option<Instant>,
     /// The first of them that changes the state.
@@ -37,11 +42,13 @@ pub(super) struct UnsavedEntries {
 }
 
 impl UnsavedEntries {
-    pub(super) fn new(after: Index) -> Self {
+    pub(super) fn new(after: Index, seam: Seam) -> Self {
         Self {
             after,
             last: after,
             records: Vec::new(),
+            next_seam: seam.clone(),
+            seam,
             deadline: None,
             first_change: None,
             last_call: after,
@@ -73,7 +80,9 @@ impl UnsavedEntries {
     }
 
     /// Notes the next entry. Its record follows with those of its batch.
-    pub(super) fn note(&mut self, index: Index, kind: Kind, now: Instant) {
+    pub(super) fn note(&mut self, index: Index, entry: &Entry, facts: &Facts, now: Instant) {
+        self.next_seam.push(entry, facts);
+        let kind = facts.kind;
         let wait = match kind {
             // A backup is due then, and the files say so.
             _ if kind.changes_release() => Duration::ZERO,
@@ -115,21 +124,33 @@ impl UnsavedEntries {
         if self.last == self.after {
             return Ok(());
         }
-        let written = log.write(Revisions { first: self.after + 1, last: self.last }, &self.records);
-        self.begin_after(if written.is_ok() { self.last } else { self.after });
+        let written = self.write(log);
+        if written.is_ok() {
+            self.after = self.last;
+            self.seam = self.next_seam.clone();
+        }
+        self.drop_entries();
         written
+    }
+
+    fn write(&self, log: &Log) -> io::Result<()> {
+        let first = self.after + 1 - self.seam.entry_count();
+        let mut writer = log.begin(Revisions { first, last: self.last })?;
+        writer.add(&self.seam.records())?;
+        writer.add(&self.records)?;
+        writer.finish()
     }
 
     /// Drops the entries if the files, as they are now, have others in their place. Returns whether it has.
     pub(super) fn drop_if_contradicted(&mut self, history: &History) -> bool {
         let is_contradicted = !history.admits(Revisions { first: self.after + 1, last: self.last }, &self.records);
         if is_contradicted {
-            self.begin_after(self.after);
+            self.drop_entries();
         }
         is_contradicted
     }
 
-    fn begin_after(&mut self, after: Index) {
+    fn drop_entries(&mut self) {
         // After a full file, more are likely to follow at once, and the allocator keeps each freed buffer for a while.
         let mut records = std::mem::take(&mut self.records);
         if (records.len() as u64) < FULL_BYTES {
@@ -141,7 +162,7 @@ impl UnsavedEntries {
             last_call: self.last_call,
             checked: self.checked,
             stream_start: self.stream_start,
-            ..Self::new(after)
+            ..Self::new(self.after, self.seam.clone())
         };
     }
 }
@@ -154,14 +175,19 @@ mod tests {
 
     use super::*;
     use crate::archive::memory::MemoryStore;
-    use crate::services::raft::ClusterId;
+    use crate::services::raft::{ClusterId, Payload};
+
+    fn note(unsaved: &mut UnsavedEntries, index: Index, kind: Kind, now: Instant) {
+        let facts = Facts { kind, at_ms: Some(index), wall_ms: None };
+        unsaved.note(index, &Entry { term: 1, payload: Payload::Blank }, &facts, now);
+    }
 
     #[test]
     fn calls_and_their_checks_are_saved_soon_and_idle_entries_late() {
         let store = MemoryStore::new(|| UNIX_EPOCH);
         let log = Log::new(Arc::new(store.clone()), Path::new("archive"), ClusterId(1));
         let now = Instant::now();
-        let mut unsaved = UnsavedEntries::new(0);
+        let mut unsaved = UnsavedEntries::new(0, Seam::default());
         for (index, kind, is_needed, complete) in [
             (1, Kind::Other, true, 1),
             (2, Kind::BeginCheck, false, 2),
@@ -176,16 +202,17 @@ mod tests {
             (11, Kind::Pause, true, 10),
         ] {
             assert!(!unsaved.is_due(now + IDLE_WAIT_MAX));
-            unsaved.note(index, kind, now);
+            note(&mut unsaved, index, kind, now);
             assert_eq!(unsaved.is_due(now + NEEDED_WAIT_MAX), is_needed, "entry {index}");
             assert_eq!(unsaved.complete_up_to(), complete, "entry {index}");
             assert!(unsaved.is_due(now + IDLE_WAIT_MAX));
             unsaved.save(&log).unwrap();
         }
-        assert_eq!(log.files().unwrap().len(), 11);
+        let with_seams = (1..=11).map(|last| Revisions { first: last.max(2) - 1, last });
+        assert_eq!(log.files().unwrap(), Vec::from_iter(with_seams));
 
         store.leave_free(Some(0));
-        unsaved.note(12, Kind::Call, now);
+        note(&mut unsaved, 12, Kind::Call, now);
         assert!(unsaved.save(&log).is_err());
         assert_eq!((unsaved.last(), unsaved.complete_up_to()), (11, 11), "the entry is wanted again");
     }

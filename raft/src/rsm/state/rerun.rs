@@ -316,6 +316,22 @@ impl Rerun {
         counts
     }
 
+    /// The last call of the original history so far.
+    pub(crate) fn last_call(&self) -> Index {
+        self.original.playback.comparisons().last_call
+    }
+
+    /// Whether a check has said if this binary repeats the original history up to a call.
+    pub(crate) fn is_judged(&self, call: Index) -> bool {
+        self.doubt.is_some() || self.original.playback.comparisons().agreed >= call
+    }
+
+    /// Goes on after the end of the new history, since the check of its last calls comes later.
+    pub(crate) fn apply_only_to_original(&mut self, step: Step<'_>) -> Result<(), PlaybackError> {
+        let _silence = silence_tracing();
+        self.apply_to_original(step, false).map(drop)
+    }
+
     /// Says how this binary fails to repeat the original history, if it does.
     pub(crate) fn doubt(&self) -> Option<&str> {
         self.doubt.as_deref()

@@ -211,6 +211,39 @@ async fn a_copy_that_has_collected_the_log_files_of_two_histories_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_series_notices_a_cluster_that_has_gone_back_and_passed_its_last_backup() {
+    let mut site = Site::start(1, &[]).await;
+    site.copy_data("copy").await;
+    site.add_jobs(20).await;
+    site.out("backup --out archive --keep 1").await;
+    site.replace_data("copy").await;
+    site.add_jobs(90).await;
+
+    let backup = site.run("backup --out archive --keep 1").await;
+    assert!(backup.code == exit::SUCCESS && backup.error.contains("the cluster has gone back"), "{backup:?}");
+    assert_eq!([site.archived_jobs(" --from-fork 0").await, site.archived_jobs(" --from-fork 1").await], [20, 90]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archiver_that_hears_two_copies_of_its_cluster_vouches_for_neither() {
+    let mut site = Site::start(1, &[]).await;
+    // A copy that can reach its original refuses to start.
+    site.machines.kill(1).await;
+    let mut copy = Site::beside(Machines::with_program(1, Program::Example("jobs")).await);
+    copy_directory(&site.machines.data(1), &copy.machines.data(1));
+    copy.machines.start(1, &[]).await;
+    copy.add_jobs(500).await;
+    site.machines.start(1, &[]).await;
+
+    let urls = [site.machines.url(1), copy.machines.url(1)];
+    site.variables.push(("JOBS_ENDPOINTS", urls.join(",")));
+    let mut archiver = site.start_archiver();
+    copy.wait_for_status("two copies of the cluster").await;
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::FAILED));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_beyond_the_log_of_its_own_history_is_joined_to_it() {
     let site = Site::start(1, &[]).await;
     stop(site.follow().await).await;
@@ -299,7 +332,7 @@ async fn after_a_restore_that_was_given_up_a_command_must_name_its_cluster() {
     for line in
         ["restore archive --data again", "log archive", "backup verify archive", "state export --backup archive"]
     {
-        site.assert_fails(line, exit::FAILED, &["lacks the latest calls", &format!("--from-cluster {old}")]).await;
+        site.assert_fails(line, exit::FAILED, &["has the latest calls", &format!("--from-cluster {old}")]).await;
     }
     assert_eq!(site.archived_jobs(&format!(" --from-cluster {old}")).await, 21);
     assert_eq!(site.archived_jobs(&format!(" --until {before_restore}")).await, 1);

@@ -1,0 +1,60 @@
+//! The entries with which one log file ends, and the next one begins.
+//!
+//! Files that merely followed each other could be of two histories, and nothing in them would say so. With a seam,
+//! they overlap, and every reader compares them. The format stays that of release 0.1.5, which reads such files too.
+
+use std::collections::VecDeque;
+
+use super::chain::TAIL_ENTRIES;
+use crate::backup::records::write_record;
+use crate::rsm::inspect::facts::Facts;
+use crate::services::raft::Entry;
+
+/// The last entries of a log, back to one with a log time. Blank entries are equal in any history.
+#[derive(Clone, Default)]
+pub(super) struct Seam(VecDeque<Entry>);
+
+impl Seam {
+    /// The most entries that a seam has.
+    pub(super) const ENTRIES_MAX: u64 = TAIL_ENTRIES;
+
+    pub(super) fn push(&mut self, entry: &Entry, facts: &Facts) {
+        if facts.at_ms.is_some() {
+            self.0.clear();
+        } else if self.entry_count() == Self::ENTRIES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(entry.clone());
+    }
+
+    pub(super) fn entry_count(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    pub(super) fn records(&self) -> Vec<u8> {
+        let mut records = Vec::new();
+        for entry in &self.0 {
+            write_record(entry, &mut records);
+        }
+        records
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::raft::Payload;
+
+    #[test]
+    fn a_seam_reaches_back_to_an_entry_with_a_log_time_within_its_bound() {
+        let many_blanks = format!("t{}", "-".repeat(40));
+        for (entries, expected) in [("", 0), ("ttt", 1), ("-t--", 3), (&many_blanks, Seam::ENTRIES_MAX)] {
+            let mut seam = Seam::default();
+            for entry in entries.chars() {
+                let at_ms = if entry == 't' { Some(7) } else { None };
+                seam.push(&Entry { term: 1, payload: Payload::Blank }, &Facts { at_ms, ..Facts::default() });
+            }
+            assert_eq!(seam.entry_count(), expected, "{entries}");
+        }
+    }
+}
