@@ -24,6 +24,7 @@ pub use traitwire_schema::{
 
 pub use crate::dispatch::{to_wire, unknown_method};
 pub use crate::error::internal::log_and_hide;
+pub use crate::handler::panic_error;
 pub use crate::json::decode::{
     UnknownFields, blames_usual_form, check_version, only_field, usual_form, variants, variants_in,
 };

@@ -189,7 +189,7 @@ fn too_late(method: Option<&MethodDescriptor>) -> RpcError {
 }
 
 /// Logs a panic and returns the error for the caller. The caller does not see its message, which may quote secrets.
-pub(crate) fn panic_error(what: &str, panic: &Box<dyn Any + Send>) -> RpcError {
+pub fn panic_error(what: &str, panic: &Box<dyn Any + Send>) -> RpcError {
     static THROTTLE: LogThrottle = LogThrottle::new(PANIC_LOG_INTERVAL);
     if let Some(suppressed) = THROTTLE.permit() {
         tracing::error!(suppressed, "{what} panicked: {}", Excerpt(panic_message(panic)));

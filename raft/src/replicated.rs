@@ -145,6 +145,7 @@ mod follow;
 mod history;
 mod layered;
 mod leading;
+mod live;
 mod local;
 mod machine;
 #[cfg(feature = "testing")]
@@ -164,11 +165,12 @@ use crate::rsm::{ApplyContext, PartType, Snapshot, Tree};
 pub use self::both::Both;
 #[cfg(feature = "testing")]
 pub use self::check::check;
-pub use self::follow::{Emits, LIVE_QUERIES_MAX};
+pub use self::follow::Emits;
 pub use self::history::{assert_history_holds, assert_history_holds_with_tasks};
 pub use self::leading::Leading;
 #[cfg(feature = "cli")]
 pub(crate) use self::leading::LeadingWork;
+pub use self::live::LIVE_QUERIES_MAX;
 #[cfg(feature = "cli")]
 pub(crate) use self::local::DynLocalServer;
 pub use self::local::LocalServer;

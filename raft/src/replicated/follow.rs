@@ -3,32 +3,20 @@
 //! The macro declares both as ordinary methods with streams. A live query is named after its query, with `.live` at the
 //! end, and sends the answer again whenever it changes.
 //!
-//! Each subscriber pulls. So a slow one costs no memory, and no task runs while nobody is subscribed.
+//! A subscriber of events pulls them, so a slow one costs no memory. `live.rs` runs the live queries.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
 use traitwire::codegen::{answer_with_items, last_position, text};
 use traitwire::stream::ItemSender;
-use traitwire::sync::Mutex;
 use traitwire::{Bytes, Code, MethodDescriptor, RpcError, RpcResult};
 
 use super::Replicated;
+use super::live::{LiveQueries, QuerySource};
 use super::methods::Methods;
 use crate::WatchPermit;
 use crate::bugs::effects::EffectBug;
 use crate::rsm::effects::Effects;
-
-/// How many different live queries a node serves. Subscribers with equal arguments count once.
-pub const LIVE_QUERIES_MAX: usize = 10_000;
-
-/// The pause after a live query was answered. The changes within it lead to a single answer.
-const LIVE_PAUSE: Duration = Duration::from_millis(10);
-
-/// How often a live query that reads the time is answered while the state does not change.
-const TIMED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A service with the option `events`.
 pub trait Emits: Replicated {
@@ -41,7 +29,7 @@ type StreamItem = (Option<u64>, Bytes);
 
 /// What streams need of a node or a local server.
 #[traitwire::async_trait]
-pub(super) trait StreamSource: Send + Sync + 'static {
+pub(super) trait StreamSource: QuerySource {
     fn effects(&self) -> &Effects;
 
     fn live(&self) -> &LiveQueries;
@@ -52,20 +40,8 @@ pub(super) trait StreamSource: Send + Sync + 'static {
     /// Waits until the state has every command that was acknowledged before this call.
     async fn catch_up(&self) -> RpcResult<()>;
 
-    /// Answers a query, unless the state cannot be read at the moment.
-    fn try_answer(&self, method: &str, arguments: &str) -> Option<QueryAnswer>;
-
     /// Completes once the state may be stale, with the error that closes the streams.
     async fn outdated(&self) -> RpcError;
-}
-
-/// The answer to a query.
-pub(super) struct QueryAnswer {
-    pub(super) json: RpcResult<Bytes>,
-    /// Whether the query has asked who calls. No other subscriber gets that answer.
-    pub(super) is_personal: bool,
-    /// Whether the query has read the time. Its answer may then change although the state does not.
-    pub(super) has_read_time: bool,
 }
 
 /// Opens the stream of a live query or of events, for a call whose arguments were checked.
@@ -83,12 +59,10 @@ pub(super) async fn follow(
     let live_query = method.name.strip_suffix(".live").and_then(methods.method);
     let items = match live_query {
         Some(query) => {
-            let subscription = state.live().subscribe(query.name, text(arguments)?)?;
+            let subscription = state.live().subscribe(state.clone(), query.name, text(arguments)?)?;
             // Another node may have shown this caller a later state.
             unless_outdated(&*state, state.catch_up()).await?;
-            WatchPermit::generate(async move |items| {
-                unless_outdated(&*state, send_answers(&*state, &subscription, items)).await
-            })
+            WatchPermit::generate(async move |items| unless_outdated(&*state, subscription.send_answers(items)).await)
         }
         None => {
             let after = requested_revision(arguments, last_event_id)?;
@@ -171,127 +145,6 @@ async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: Ite
         for (revision, item) in page {
             items.send((Some(revision), item)).await?;
             after = revision;
-        }
-    }
-}
-
-/// Sends the answer to a live query, and again whenever it differs. Returns only if the query fails, or the subscriber
-/// is gone.
-async fn send_answers(
-    state: &dyn StreamSource,
-    subscription: &Subscription,
-    items: ItemSender<StreamItem>,
-) -> RpcResult<()> {
-    // This watches a number that grows whenever the state changes.
-    let mut changes = state.effects().changes();
-    let mut last_sent = None;
-    loop {
-        let change_count = *changes.borrow_and_update();
-        // `answer` returns `None` if the state cannot be read. Retry after a pause.
-        let Some(LiveAnswer { json, expires_at, .. }) = subscription.answer(state, change_count) else {
-            sleep(LIVE_PAUSE).await;
-            continue;
-        };
-        let json = json?;
-        if last_sent.as_ref() != Some(&json) {
-            last_sent = Some(json.clone());
-            items.send((None, json)).await?;
-        }
-        // All changes during this pause lead to a single answer.
-        sleep(LIVE_PAUSE).await;
-        let state_changes = async {
-            // This cannot fail, because the effects of `state` hold the sender.
-            let _ = changes.wait_for(|count| *count != change_count).await;
-        };
-        if let Some(expires_at) = expires_at {
-            // An answer that depends on the time expires, so the query then runs again even without a change.
-            let _ = timeout_at(expires_at, state_changes).await;
-        } else {
-            state_changes.await;
-        }
-    }
-}
-
-/// What identifies a live query.
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct Question {
-    method: &'static str,
-    arguments: Arc<str>,
-}
-
-/// An answer to a live query, and for how long it holds.
-#[derive(Clone)]
-struct LiveAnswer {
-    json: RpcResult<Bytes>,
-    /// The state had changed at least this often when it gave the answer.
-    change_count: u64,
-    /// Set if the answer depends on the time.
-    expires_at: Option<Instant>,
-}
-
-/// The last answer to a question. Its subscribers share it, so that the query runs once for all of them.
-type AnswerCache = Arc<Mutex<Option<LiveAnswer>>>;
-
-#[derive(Default)]
-struct LiveQuery {
-    subscriber_count: usize,
-    cache: AnswerCache,
-}
-
-/// The live queries that have subscribers.
-#[derive(Clone, Default)]
-pub(super) struct LiveQueries(Arc<Mutex<HashMap<Question, LiveQuery>>>);
-
-/// One subscriber of a live query. The query is forgotten when the last one is dropped.
-struct Subscription {
-    queries: LiveQueries,
-    question: Question,
-    cache: AnswerCache,
-}
-
-impl LiveQueries {
-    /// Adds a subscriber, unless its query would be one more than [`LIVE_QUERIES_MAX`].
-    fn subscribe(&self, method: &'static str, arguments: &str) -> RpcResult<Subscription> {
-        let question = Question { method, arguments: arguments.into() };
-        let mut queries = self.0.lock();
-        if queries.len() >= LIVE_QUERIES_MAX && !queries.contains_key(&question) {
-            let message = format!("this node has {LIVE_QUERIES_MAX} different live queries, which is the limit");
-            return Err(RpcError::resource_exhausted(message).not_executed());
-        }
-        let query = queries.entry(question.clone()).or_default();
-        query.subscriber_count += 1;
-        Ok(Subscription { queries: self.clone(), question, cache: query.cache.clone() })
-    }
-}
-
-impl Subscription {
-    /// The answer of a state that has changed at least `change_count` times: from the cache, or else from the state.
-    /// `None` if the state cannot be read at the moment. If the query has read the time, its answer expires soon,
-    /// because it may change while the state does not.
-    fn answer(&self, state: &dyn StreamSource, change_count: u64) -> Option<LiveAnswer> {
-        let mut cache = self.cache.lock();
-        if let Some(cached) = &*cache
-            && cached.change_count >= change_count
-            && cached.expires_at.is_none_or(|expires_at| Instant::now() < expires_at)
-        {
-            return Some(cached.clone());
-        }
-        let fresh = state.try_answer(self.question.method, &self.question.arguments)?;
-        let expires_at = if fresh.has_read_time { Some(Instant::now() + TIMED_INTERVAL) } else { None };
-        let answer = LiveAnswer { json: fresh.json, change_count, expires_at };
-        // An answer that depends on its caller must not reach other subscribers.
-        *cache = if fresh.is_personal { None } else { Some(answer.clone()) };
-        Some(answer)
-    }
-}
-
-impl Drop for Subscription {
-    fn drop(&mut self) {
-        let mut queries = self.queries.0.lock();
-        let Some(query) = queries.get_mut(&self.question) else { return };
-        query.subscriber_count -= 1;
-        if query.subscriber_count == 0 {
-            queries.remove(&self.question);
         }
     }
 }

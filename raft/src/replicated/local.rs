@@ -21,11 +21,13 @@ use traitwire_raft_client::client::command_id::CommandId;
 use traitwire_raft_client::replicated::call::LoggedCall;
 
 use self::seen::{COMMAND_IDS_KEPT, SeenCommands};
-use super::follow::{Emits, LiveQueries, QueryAnswer, StreamSource, follow};
+use super::follow::{Emits, StreamSource, follow};
+use super::live::{CallerName, LiveQueries, QueryAnswer, QuerySource};
 use super::methods::Methods;
 use super::task::worker_of;
 use super::undo::{DynState, TypedState, Undo};
 use super::{Emitted, Replicated, RunsTasksWith, Worker};
+use crate::access::caller_name;
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Effects, Queue, TaskState};
 use crate::rsm::idempotency::IdempotencyCache;
@@ -456,15 +458,29 @@ impl LocalNode {
     }
 
     /// Answers a query. Its answer is encoded without the lock, because that can take long.
-    fn answer(&self, method: &str, arguments: &str) -> QueryAnswer {
+    fn answer(&self, method: &str, arguments: &str, caller: CallerName) -> QueryAnswer {
         let locked = self.lock_current();
-        let mut cx = self.context(&locked, Some(&self.cluster));
+        let mut cx = self.context(&locked, None).asked_by(caller);
         locked.runner.set_query_time(RULES.rsm, &mut cx);
         let answer = locked.state.answer(&cx, method, arguments);
         drop(locked);
         // A query returns a function that writes its answer as JSON.
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
         QueryAnswer { json, is_personal: cx.has_read_caller(), has_read_time: cx.has_read_time() }
+    }
+}
+
+impl QuerySource for LocalNode {
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.effects.changes()
+    }
+
+    fn current_caller(&self) -> CallerName {
+        caller_name::current(&self.cluster).map(Arc::from)
+    }
+
+    fn try_answer(&self, method: &str, arguments: &str, caller: &CallerName) -> Option<QueryAnswer> {
+        Some(self.answer(method, arguments, caller.clone()))
     }
 }
 
@@ -484,10 +500,6 @@ impl StreamSource for LocalNode {
 
     async fn catch_up(&self) -> RpcResult<()> {
         Ok(())
-    }
-
-    fn try_answer(&self, method: &str, arguments: &str) -> Option<QueryAnswer> {
-        Some(self.answer(method, arguments))
     }
 
     /// Never completes, because a local state is never stale. Every open stream awaits this future, so it runs the
@@ -518,7 +530,7 @@ impl Server for DynLocalServer {
             return Box::pin(follow(self.0.clone(), methods, method, &args)).await;
         }
         if method.is_read_only() {
-            return self.0.answer(name, text(&args)?).json;
+            return self.0.answer(name, text(&args)?, self.0.current_caller()).json;
         }
         self.0.submit(method, text(&args)?, id)
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use traitwire::{HttpServer, Listener, RpcClient, Server, Services};
 
 use super::counts::CallCountCollector;
-use super::follow::LiveQueries;
 use super::layered::Layered;
+use super::live::LiveQueries;
 use super::machine::MachineAccess;
 use super::service::ReplicaService;
 use super::{Machine, Replicated, RunsTasksWith};

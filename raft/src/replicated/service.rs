@@ -13,8 +13,10 @@ use traitwire_raft_client::replicated::call::{LoggedCall, bytes_of, first_member
 use traitwire_raft_client::replicated::ticket_header;
 
 use super::Consistency;
-use super::follow::{LiveQueries, QueryAnswer, StreamSource, follow};
+use super::follow::{StreamSource, follow};
+use super::live::{CallerName, LiveQueries, QueryAnswer, QuerySource};
 use super::machine::MachineAccess;
+use crate::access::caller_name;
 use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm};
@@ -22,6 +24,7 @@ use crate::services::replicated::key_header;
 use crate::services::replicated::key_rules::{KeyRules, submit_with};
 use crate::services::replicated::retries;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
+use tokio::sync::watch;
 
 /// A node gives up shortly before the deadline, so that its answer arrives: by at most this part of the time that it
 /// has spent, and this pause.
@@ -57,8 +60,22 @@ impl StreamSource for ReplicaService {
         self.leader.catch_up().await.map_err(|error| failed(error).not_executed())
     }
 
-    fn try_answer(&self, method: &str, arguments: &str) -> Option<QueryAnswer> {
-        let (answer, is_personal, has_read_time) = self.rsm.try_peek(|cx, machine| {
+    async fn outdated(&self) -> RpcError {
+        self.leader.outdated().await
+    }
+}
+
+impl QuerySource for ReplicaService {
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.rsm.effects().changes()
+    }
+
+    fn current_caller(&self) -> CallerName {
+        caller_name::current(self.rsm.raft().cluster()).map(Arc::from)
+    }
+
+    fn try_answer(&self, method: &str, arguments: &str, caller: &CallerName) -> Option<QueryAnswer> {
+        let (answer, is_personal, has_read_time) = self.rsm.try_peek_for(caller.clone(), |cx, machine| {
             let answer = (self.access.answer)(machine, cx, method, arguments);
             (answer, cx.has_read_caller(), cx.has_read_time())
         })?;
@@ -66,10 +83,6 @@ impl StreamSource for ReplicaService {
         // `write` is the function that encodes it.
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
         Some(QueryAnswer { json, is_personal, has_read_time })
-    }
-
-    async fn outdated(&self) -> RpcError {
-        self.leader.outdated().await
     }
 }
 

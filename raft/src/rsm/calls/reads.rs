@@ -7,6 +7,7 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use serde_json::value::{RawValue, to_raw_value};
+use std::sync::Arc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
@@ -188,6 +189,16 @@ impl DynRsm {
     pub(crate) fn try_peek<T>(&self, read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> Option<T> {
         let state = self.state_if_consistent()?;
         Some(read(&state.query_context(), &*state.machine))
+    }
+
+    /// The same on behalf of a caller whose call this task does not serve.
+    pub(crate) fn try_peek_for<T>(
+        &self,
+        caller: Option<Arc<str>>,
+        read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T,
+    ) -> Option<T> {
+        let state = self.state_if_consistent()?;
+        Some(read(&state.query_context().asked_by(caller), &*state.machine))
     }
 
     /// Calls `read` on this node's state, which may be behind. Unlike `try_peek`, it blocks the thread during a

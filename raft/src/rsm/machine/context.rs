@@ -65,9 +65,17 @@ pub struct ApplyContext {
     date_ms: u64,
     /// The name of the caller, if there is one. For a query, it is unset until the query asks.
     caller: OnceCell<Option<String>>,
-    /// For a query: the cluster of its caller, who is looked up only if the query asks.
-    cluster: Option<Arc<str>>,
+    asker: Asker,
     recorded: Recorded,
+}
+
+/// The caller of a query, who is looked up only if the query asks.
+#[derive(Clone, Debug)]
+enum Asker {
+    Unknown,
+    /// That of the call which this task serves, in a cluster with this name.
+    CurrentCall(Arc<str>),
+    Named(Arc<str>),
 }
 
 /// What a command has recorded.
@@ -144,7 +152,7 @@ impl ApplyContext {
             versions: None,
             date_ms: millis(time),
             caller: OnceCell::new(),
-            cluster: None,
+            asker: Asker::Unknown,
             recorded: Recorded::default(),
         }
     }
@@ -216,10 +224,10 @@ impl ApplyContext {
     /// client can claim another one. A timer has no caller, and neither has a command before all nodes of the cluster
     /// know callers.
     pub fn caller(&self) -> Option<&str> {
-        let caller = self.caller.get_or_init(|| {
-            // The caller is not set yet, as in a query. It is taken from the call that this task serves.
-            let cluster = self.cluster.as_deref()?;
-            caller_name::current(cluster)
+        let caller = self.caller.get_or_init(|| match &self.asker {
+            Asker::Unknown => None,
+            Asker::CurrentCall(cluster) => caller_name::current(cluster),
+            Asker::Named(name) => Some(name.to_string()),
         });
         caller.as_deref()
     }
@@ -343,7 +351,12 @@ impl ApplyContext {
 
     /// The same context for the call that this task serves, in a cluster with this name.
     pub(crate) fn for_current_call(self, cluster: Option<Arc<str>>) -> Self {
-        Self { cluster, ..self }
+        Self { asker: cluster.map_or(Asker::Unknown, Asker::CurrentCall), ..self }
+    }
+
+    /// The same context for the query of a subscriber.
+    pub(crate) fn asked_by(self, caller: Option<Arc<str>>) -> Self {
+        Self { asker: caller.map_or(Asker::Unknown, Asker::Named), ..self }
     }
 
     /// Whether a query has asked who calls.

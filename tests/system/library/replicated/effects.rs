@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Wake, Waker};
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
@@ -36,6 +37,10 @@ trait Alarms {
 
     #[rpc(live)]
     fn me(&self, cx: &ApplyContext) -> Option<String>;
+
+    /// The caller and the number of alarms so far. After an alarm, it panics for `eve`.
+    #[rpc(live)]
+    fn mine(&self, cx: &ApplyContext) -> String;
 
     #[rpc(live)]
     fn minutes(&self, cx: &ApplyContext) -> u64 {
@@ -82,6 +87,11 @@ impl Alarms for Clock {
     fn look(&mut self, cx: &ApplyContext) -> (Duration, usize) {
         tracing::info!(target: "alarms", "looked");
         (cx.time(), self.rung)
+    }
+
+    fn mine(&self, cx: &ApplyContext) -> String {
+        assert!(self.rung == 0 || cx.caller() != Some("eve"));
+        format!("{} {}", cx.caller().unwrap(), self.rung)
     }
 
     fn me(&self, cx: &ApplyContext) -> Option<String> {
@@ -283,10 +293,71 @@ async fn a_thousand_followers_cost_one_evaluation_for_each_change() {
         join_all((0..1_000).map(|_| alarms.rung_live(None))).await.into_iter().flatten().collect();
     for rung in 0..5 {
         assert_eq!(join_all(followers.iter_mut().map(next)).await, vec![Ok(rung); 1_000]);
-        assert_eq!(evaluations(), 1);
-        alarms.set("a", Some(0)).await.unwrap();
+        // The command is one change, and its timer another.
+        assert_eq!(evaluations(), if rung == 0 { 1 } else { 2 });
+        alarms.set("a", Some(100)).await.unwrap();
         sleep(Duration::from_secs(1)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_is_woken_only_if_its_answer_has_changed() {
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    let alarms = stub(&node().await);
+    let mut rung = alarms.rung_live(None).await.unwrap();
+    assert_eq!(next(&mut rung).await, Ok(0));
+    let wakes = Arc::new(Wakes(AtomicUsize::new(0)));
+    let waker = Waker::from(wakes.clone());
+    // The first poll may still pass the last item on.
+    for _ in 0..2 {
+        wakes.0.store(0, Ordering::Relaxed);
+        assert!(rung.poll_next_unpin(&mut Context::from_waker(&waker)).is_pending());
+    }
+    for (ms, is_woken) in [(None, false), (None, false), (Some(0), true)] {
+        alarms.set("a", ms).await.unwrap();
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(wakes.0.load(Ordering::Relaxed) > 0, is_woken);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_caller_gets_its_own_answers_and_a_panic_ends_only_its_own_stream() {
+    for alarms in both().await {
+        let mut streams = Vec::new();
+        for name in ["ada", "eve", "zoe", "ada"] {
+            let named = alarms.with(CallOptions::new().extension(Caller::Client(name.to_owned())));
+            let mut stream = named.mine_live().await.unwrap();
+            assert_eq!(next(&mut stream).await, Ok(format!("{name} 0")));
+            streams.push(stream);
+        }
+        alarms.set("a", Some(0)).await.unwrap();
+        let answers = join_all(streams.iter_mut().map(next)).await;
+        let answers = Vec::from_iter(answers.iter().map(|answer| answer.as_deref().map_err(RpcError::code)));
+        assert_eq!(answers, [Ok("ada 1"), Err(Code::Internal), Ok("zoe 1"), Ok("ada 1")]);
+    }
+}
+
+#[test]
+fn live_queries_outlast_the_runtime_of_their_first_subscriber() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let alarms = AlarmsStub::new(AlarmsServer::local(Clock::default()).client());
+    let first = runtime();
+    let second = runtime();
+    let _of_first = first.block_on(alarms.rung_live(None)).unwrap();
+    let mut rung = second.block_on(alarms.rung_live(None)).unwrap();
+    assert_eq!(second.block_on(next(&mut rung)), Ok(0));
+    drop(first);
+    second.block_on(async {
+        alarms.set("a", Some(0)).await.unwrap();
+        assert_eq!(next(&mut rung).await, Ok(1));
+    });
 }
 
 #[tokio::test(start_paused = true)]
