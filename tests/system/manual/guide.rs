@@ -29,7 +29,7 @@ const PAGES: &[&str] = &[
     "operating/undo-a-mistake.md",
 ];
 /// The pages whose programs and commands make a crate of their own.
-const TUTORIALS: [&str; 4] = ["first-service.md", "shop.md", "job-queue.md", "tasks.md"];
+const TUTORIALS: [&str; 5] = ["rules.md", "first-service.md", "shop.md", "job-queue.md", "tasks.md"];
 /// Pages with commands that other tests run.
 const ELSEWHERE: &[&str] = &[
     "python.md",

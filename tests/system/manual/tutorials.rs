@@ -36,6 +36,7 @@ fn script_of(page: &str) -> String {
         let (language, block) = rest.split_once('\n').unwrap();
         match language {
             "sh" => script += &follow_comments(block),
+            "diff" => script += &format!("git apply <<'END'\n{block}\nEND\n"),
             "rust,ignore" => {}
             _ => {
                 // The sentence before a block ends with the name of the file.
@@ -122,6 +123,13 @@ async fn shop() {
 async fn tasks() {
     let out = run_replicated(&script_of("tasks.md"), "billing").await;
     assert_contains(&out, &["2 passed", "BILLING_PROVIDER"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compiles a crate of its own"]
+async fn rules() {
+    let out = run_replicated(&script_of("rules.md"), "wallet").await;
+    assert_contains(&out, &["4 passed", "5 passed", "\n675\n"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
