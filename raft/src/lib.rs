@@ -1,5 +1,14 @@
 //! Raft consensus as a library: a log that a cluster of nodes agrees on, and replicated state machines on top of it.
 //!
+//! This page begins with a complete service and its rules, which are also in `rules.md` beside the crate's
+//! `Cargo.toml`. [The rest of the crate](#the-rest-of-the-crate) follows.
+//!
+// That file is a symbolic link to the page of the guide, and `cargo package` stores a copy. Its blocks are the files of
+// one crate, so `tests/system/manual/tutorials.rs` runs them, and no doctest does.
+#![cfg_attr(all(doc, not(doctest)), doc = include_str!("../rules.md"))]
+//!
+//! # The rest of the crate
+//!
 //! To replicate a state of your own, describe its methods in a trait with `#[traitwire::service(replicated)]`:
 //! [`replicated`] has a complete example. Without a trait, implement [`StateMachine`](rsm::StateMachine) and open it as
 //! a [`Node`](node::Node). If you only need commands in one agreed order, use [`RaftHandle`] directly.
