@@ -1,6 +1,7 @@
 //! House rules that a machine can check.
 #![allow(clippy::unwrap_used)]
 
+mod assistants;
 mod imports;
 mod manifests;
 
