@@ -1,4 +1,4 @@
-"""Prints the README's chart as SVG, from the figures in docs/benchmarks.md.
+"""Prints the chart of docs/benchmarks.md as SVG, from the figures on that page.
 
 python3 benches/chart.py > docs/images/speed.svg
 """
@@ -30,7 +30,6 @@ class Comparison:
 
 
 COMPARISONS = [
-    Comparison("Puts, one shared Rust client", "Callers that share a client", "| puts a second | 256 |", 2, "etcd", 4),
     Comparison(
         "Puts, a connection per caller", "Callers that share nothing", "| puts a second at the leader | 256 |", 2, "etcd", 4
     ),
@@ -38,6 +37,8 @@ COMPARISONS = [
     Comparison("Inserts, 10 million rows", "Beside PostgreSQL", "| insert | 10 million |", 2, "PostgreSQL", 3),
     Comparison("Updates, 10 million rows", "Beside PostgreSQL", "| update | 10 million |", 2, "PostgreSQL", 3),
     Comparison("Reads by key, 10 million rows", "Beside PostgreSQL", "| read | 10 million |", 2, "PostgreSQL", 3),
+    # This comes last, because only Traitwire's client batches.
+    Comparison("Puts, only Traitwire batches", "Callers that share a client", "| puts a second | 256 |", 2, "etcd", 4),
 ]
 
 
