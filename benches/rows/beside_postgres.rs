@@ -9,9 +9,9 @@ use crate::callers::{TASK_BYTES, rounds};
 use crate::cluster::{self, Build, resume, suspend, used_by};
 use crate::common::machines::Machines;
 use crate::connections::{Arguments, JsonCaller};
-use crate::cost::{Cost, Runs, measure};
+use crate::cost::{Cost, Runs, WARM_UP, measure};
 use crate::postgres::{self, Machine, Postgres};
-use crate::updates::filled;
+use crate::updates::{filled, for_each_file};
 
 pub(crate) const CONNECTIONS: usize = 64;
 const RUN: Duration = Duration::from_secs(5);
@@ -74,6 +74,44 @@ pub(crate) async fn compare(rows: u64) {
         let postgres = Postgres::start(programs.clone(), USUAL_MACHINE, &postgres::jobs(rows)).await;
         take_turns(&format!("{rows} rows"), vec![("Traitwire", machines)], postgres, &operations).await;
     }
+}
+
+/// Only the reads, with all files in the system's cache. Each round also counts the leader's reads of files.
+pub(crate) async fn compare_reads(rows: u64) {
+    let Some(programs) = postgres::programs() else { return };
+    let mut runs = Runs::default();
+    for rows in [FEW_ROWS, rows] {
+        let (machines, _) = filled(Build::own().rows, rows, &[]).await;
+        suspend(&machines).await;
+        let postgres = Postgres::start(programs.clone(), USUAL_MACHINE, &postgres::jobs(rows)).await;
+        let operation = read(rows);
+        for _ in 0..rounds() {
+            postgres.signal("STOP").await;
+            for_each_file(&machines, "of=/dev/null bs=1M").await;
+            let leader = resume(&machines).await;
+            let reads_before = file_reads(&machines, leader);
+            let ours = measure_ours(&machines, &operation).await;
+            let calls = ours.per_second * (WARM_UP + RUN).as_secs_f64();
+            let reads = (file_reads(&machines, leader) - reads_before) as f64;
+
+            postgres.signal("CONT").await;
+            postgres.warm().await;
+            let theirs = postgres.measure(&operation.script, CONNECTIONS, RUN).await;
+            runs.add_cost(&format!("{rows} rows, Traitwire"), &ours);
+            runs.add_cost(&format!("{rows} rows, PostgreSQL"), &theirs);
+            runs.add(
+                format!("{rows} rows, Traitwire's rate, % of PostgreSQL's"),
+                100.0 * ours.per_second / theirs.per_second,
+            );
+            runs.add(format!("{rows} rows, reads of files for 100 calls"), 100.0 * reads / calls);
+        }
+    }
+    runs.print();
+}
+
+/// The system calls of a node that have read a file. Those for sockets are not among them.
+fn file_reads(machines: &Machines, id: u64) -> u64 {
+    procfs::process::Process::new(machines.process(id).pid().cast_signed()).unwrap().io().unwrap().syscr
 }
 
 /// Measures and prints each operation in each system. The clusters must be suspended.

@@ -16,6 +16,21 @@ async fn connect(url: &str) -> TcpStream {
     socket
 }
 
+/// Opens a stream, and reads it up to its first item.
+pub(crate) async fn subscribe(url: &str, method: &str, arguments: &str) -> TcpStream {
+    let mut socket = connect(url).await;
+    let head = format!("POST /{method} HTTP/1.1\r\nhost: 127.0.0.1\r\naccept: text/event-stream\r\n");
+    let request =
+        format!("{head}content-type: application/json\r\ncontent-length: {}\r\n\r\n{arguments}", arguments.len());
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let mut reply = Vec::new();
+    while !reply.windows(5).any(|bytes| bytes == b"data:") {
+        assert!(socket.read_buf(&mut reply).await.unwrap() > 0, "the node has closed the connection");
+        assert!(reply.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&reply));
+    }
+    socket
+}
+
 /// Makes the JSON of the next call.
 pub(crate) type Arguments = Arc<dyn Fn() -> String + Send + Sync>;
 

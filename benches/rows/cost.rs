@@ -9,7 +9,7 @@ use traitwire_testkit::usage::own_cpu_time;
 use crate::callers::print;
 use crate::common::wait::PATIENCE;
 
-const WARM_UP: Duration = Duration::from_millis(500);
+pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
 
 /// The figures of one run.
 pub(crate) struct Cost {

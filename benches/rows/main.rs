@@ -14,6 +14,7 @@ mod export;
 #[path = "../../tests/common/jobs.rs"]
 mod jobs;
 mod ledger;
+mod live;
 mod postgres;
 mod protocols;
 mod queue;
@@ -22,8 +23,10 @@ mod slow_disk;
 mod transfers;
 mod updates;
 
-const PARTS: [&str; 10] = [
+const PARTS: [&str; 12] = [
     "postgres",
+    "reads",
+    "live",
     "slow-disk",
     "slower-disk",
     "protocols",
@@ -48,6 +51,12 @@ fn main() -> std::process::ExitCode {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         if runs("postgres") {
             beside_postgres::compare(rows).await;
+        }
+        if runs("reads") {
+            beside_postgres::compare_reads(rows).await;
+        }
+        if runs("live") {
+            live::compare().await;
         }
         if runs("slow-disk") {
             slow_disk::compare().await;

@@ -123,6 +123,13 @@ impl Postgres {
         succeed(self.command("psql").args(["--no-psqlrc", "--tuples-only", "--command", statement])).await
     }
 
+    /// Reads the primary's files of rows into the system's cache.
+    pub(crate) async fn warm(&self) {
+        let mut find = new_command("find");
+        find.arg(self.directory.path().join("0/base"));
+        succeed(find.args("-type f -exec dd if={} of=/dev/null bs=1M status=none ;".split(' '))).await;
+    }
+
     /// Runs a script of pgbench as prepared statements. The CPU time of connecting and preparing is left out.
     pub(crate) async fn measure(&self, script: &str, connections: usize, time: Duration) -> Cost {
         // pgbench 15 misreads a variable at the very end of a file.

@@ -83,7 +83,7 @@ pub(crate) async fn fill(machines: &Machines, rows: u64) -> RowsStub {
 }
 
 /// Runs `dd` on the files of rows, to move them into the system's cache or out of it.
-async fn for_each_file(machines: &Machines, operands: &str) {
+pub(crate) async fn for_each_file(machines: &Machines, operands: &str) {
     let mut find = new_command("find");
     find.args(machines.ids().into_iter().map(|id| machines.data(id)));
     find.args(format!("-path */tables/* -exec dd if={{}} status=none {operands} ;").split(' ')).output().await.unwrap();
