@@ -372,7 +372,7 @@ impl RpcError {
             {
                 return Some(error);
             }
-            E::deserialize(typed).ok()
+            serde_json::from_str(&typed.to_string()).ok()
         })
     }
 }

@@ -8,15 +8,15 @@ use std::pin::Pin;
 
 use futures_util::TryFutureExt;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 use traitwire_schema::{MethodDescriptor, schema_of};
 
 use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
-use crate::json::decode::{self, Rewrite, UnknownFields};
+use crate::json::decode::{self, Checks, Rewrite, UnknownFields};
 use crate::json::slot;
 use crate::rpc::RpcClient;
 
@@ -35,6 +35,9 @@ pub trait Method<const INDEX: usize> {
     const UNKNOWN_FIELDS: UnknownFields = UnknownFields::Ignore;
     /// The option `validate` of the service.
     const VALIDATES: bool = false;
+    /// Whether code that has only the descriptor must be able to decode the messages: for gRPC, for `validate`, or for
+    /// the versions of a replicated service. The crate of the trait then compiles a decoder for each.
+    const IS_REWRITTEN: bool = false;
     /// The name of the only parameter, if that is the whole message.
     const PARAMETER: Option<&'static str> = None;
     /// The optional parameters with `#[rpc(default = ..)]`, for which `None` may differ from leaving them out.
@@ -112,7 +115,9 @@ pub fn state_schema<S: DescribedState>(generator: &mut SchemaGenerator) -> Schem
 
 /// The schema of a method's arguments.
 pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
-    slot::offer::<Rewrite>(generator, decode::rewrite::<M::Arguments>);
+    if const { M::IS_REWRITTEN } {
+        slot::offer::<Rewrite>(generator, decode::rewrite::<M::Arguments>);
+    }
     M::Arguments::describe(generator)
 }
 
@@ -120,7 +125,9 @@ pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Sc
 pub fn reply_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
     #[cfg(feature = "testing")]
     super::decoder::offer::<M::Reply>(generator);
-    slot::offer::<Rewrite>(generator, decode::rewrite::<M::Reply>);
+    if const { M::IS_REWRITTEN } {
+        slot::offer::<Rewrite>(generator, decode::rewrite::<M::Reply>);
+    }
     M::Reply::describe(generator)
 }
 
@@ -128,7 +135,9 @@ pub fn reply_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Schema
 pub fn error_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
     #[cfg(feature = "testing")]
     super::decoder::offer::<M::Error>(generator);
-    slot::offer::<Rewrite>(generator, decode::rewrite::<M::Error>);
+    if const { M::IS_REWRITTEN } {
+        slot::offer::<Rewrite>(generator, decode::rewrite::<M::Error>);
+    }
     M::Error::describe(generator)
 }
 
@@ -139,7 +148,7 @@ pub fn error_response<M: Method<INDEX>, const INDEX: usize>(
     status: Status<M::Error>,
     error: &Value,
 ) -> Option<Value> {
-    let error = M::Error::deserialize(error).ok()?;
+    let error = decode::quietly(&error.to_string())?;
     // The error is wrapped as a server would send it, and then loses the keys that only Connect clients need.
     Some(typed_error(method, status, error).for_method(Some(method)).to_example())
 }
@@ -152,38 +161,13 @@ pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     json: &str,
 ) -> RpcResult<M::Arguments> {
-    let read = |json| {
-        // The flag beside the arguments says whether the decoder may have skipped an unknown field.
-        let decoded = decode::arguments(method, json);
-        // The checks also run if decoding has failed: "did you mean" says more than "missing field".
-        let may_have_unknown = match &decoded {
-            Ok((_, has_skipped)) => *has_skipped,
-            Err(_) => true,
-        };
-        screen::<M, INDEX>(method, json, may_have_unknown)?;
-        decoded.map(|(arguments, _)| arguments)
-    };
-    let error = match read(json) {
-        Ok(arguments) => return Ok(arguments),
-        Err(error) => error,
-    };
-    // Some callers write arguments in another form, such as `null` for `{}`.
-    let Some(usual) = decode::usual_form(method, M::PARAMETER, json) else { return Err(error) };
-    read(usual).map_err(|second| if decode::blames_usual_form(method, M::PARAMETER) { second } else { error })
+    let mut arguments = None;
+    decode::screened(method, json, M::PARAMETER, const { checks::<M, INDEX>() }, &mut arguments)?;
+    Ok(arguments.expect("they were decoded"))
 }
 
-/// Refuses arguments that the options `unknown_fields` and `validate` forbid. The search for unknown fields decodes
-/// them again, so it runs only if `may_have_unknown` is set.
-#[inline]
-pub(super) fn screen<M: Method<INDEX>, const INDEX: usize>(
-    method: &'static MethodDescriptor,
-    json: &str,
-    may_have_unknown: bool,
-) -> RpcResult<()> {
-    if const { !matches!(M::UNKNOWN_FIELDS, UnknownFields::Ignore) } && may_have_unknown {
-        decode::refuse_unknown::<M::Arguments>(method, json, M::UNKNOWN_FIELDS)?;
-    }
-    if M::VALIDATES { decode::validate(method, json) } else { Ok(()) }
+pub(super) const fn checks<M: Method<INDEX>, const INDEX: usize>() -> Checks {
+    Checks { unknown_fields: M::UNKNOWN_FIELDS, validates: M::VALIDATES }
 }
 
 /// Decodes and checks the arguments, passes them to `call`, and returns the JSON of its reply.

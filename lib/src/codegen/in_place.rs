@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error, Visitor};
 use traitwire_schema::MethodDescriptor;
 
-use super::bounds::{Method, screen};
+use super::bounds::{Method, checks};
 use super::respond::{encode_reply, encode_reply_into, typed_error, unencodable};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
@@ -86,7 +86,7 @@ pub fn received<M: InPlace<INDEX>, const INDEX: usize>(
     arguments: &str,
 ) -> Option<String> {
     let is_all_read = decode::in_place::<M::Borrowed<'_>>(arguments).is_some_and(|(_, has_skipped)| !has_skipped);
-    if is_all_read { None } else { Some(decode::received::<M::Arguments>(method, arguments)) }
+    if is_all_read { None } else { Some(decode::received(method, arguments, &mut None::<M::Arguments>)) }
 }
 
 /// Runs a method with arguments from the log. The inner result is that of the method, with its reply as JSON; the outer
@@ -176,16 +176,18 @@ fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
             None => true,
         };
         // This applies the options `unknown_fields` and `validate` of the service.
-        screen::<M, INDEX>(method, json, may_have_unknown)?;
+        decode::screen(method, json, const { checks::<M, INDEX>() }, may_have_unknown, &mut None::<M::Arguments>)?;
     }
     if let Some((arguments, _)) = decoded {
         return Ok(call(arguments));
     }
     // The arguments are invalid, or use an unusual form such as `1.0` for an integer. In the latter case, encoding them
     // again makes them readable in place.
-    let (arguments, _): (M::Arguments, _) = decode::arguments(method, json)?;
+    let mut arguments = None;
+    decode::arguments(method, json, &mut arguments)?;
+    let arguments: M::Arguments = arguments.expect("they were decoded");
     let json = encode::typed(&arguments).map_err(|error| unencodable(method, "message", &error))?;
-    match serde_json::from_str(&json) {
+    match decode::own(&json) {
         Ok(arguments) => Ok(call(arguments)),
         Err(error) => Err(unencodable(method, "message", &error)),
     }

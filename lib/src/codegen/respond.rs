@@ -9,7 +9,7 @@ use traitwire_schema::MethodDescriptor;
 
 use super::status::Status;
 use crate::error::{RpcError, RpcResult, embedded};
-use crate::json::encode;
+use crate::json::encode::{self, Unencodable};
 use crate::log::brief;
 
 /// What an async method of a trait returns after `async_trait` has rewritten it.
@@ -81,7 +81,7 @@ pub(super) fn encode_reply<R>(method: &'static MethodDescriptor, reply: &R) -> R
 where
     R: DeserializeOwned + Serialize,
 {
-    encode::typed(reply).map_err(|error| unencodable(method, "reply", &error))
+    encode_reply_into(method, reply, String::new())
 }
 
 /// Encodes a message that a command of a replicated service has made: an event, or the arguments of a timer.
@@ -94,7 +94,12 @@ pub(super) fn encode_reply_into<R>(method: &'static MethodDescriptor, reply: &R,
 where
     R: DeserializeOwned + Serialize,
 {
-    encode::typed_into(reply, buffer).map_err(|error| unencodable(method, "reply", &error))
+    reply_or_error(method, encode::typed_into(reply, buffer))
+}
+
+#[inline]
+fn reply_or_error(method: &MethodDescriptor, json: Result<String, Unencodable>) -> RpcResult<String> {
+    json.map_err(|error| unencodable(method, "reply", &error))
 }
 
 /// The error for a value that JSON cannot hold. `what` names its role in the call, such as "reply".

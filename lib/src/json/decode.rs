@@ -4,11 +4,16 @@
 //! integer in JSON Schema, but not for serde. So messages pass through [`Strict`] on their way out of serde_json, which
 //! costs nothing at run time. Only what is refused there is decoded a second time, with integers read by their value
 //! and with the path to the mistake.
+//!
+//! Users compile whatever is generic here once for each of their messages. So a type has only these two decoders, and
+//! all that surrounds them is not generic. `benches/build_time.py` measures that.
 
+mod exact;
 mod ignored;
 mod integers;
 mod round_trip;
 mod rules;
+mod slot;
 mod strict;
 pub(crate) mod unknown;
 
@@ -22,20 +27,71 @@ use traitwire_schema::{MethodDescriptor, Parameters, TooNew};
 
 pub(crate) use self::rules::Rewrite;
 use self::rules::rules;
-use self::strict::{Exact, Fast, FindingUnknown, Seen, Strict};
+use self::slot::Slot;
+use self::strict::{Fast, Seen, Strict};
 use self::unknown::Search;
 pub use self::unknown::UnknownFields;
 use super::encode;
 use crate::error::{Cause, RpcError, RpcResult};
 use crate::log::brief;
 
-/// Decodes the arguments of a method. Also returns whether they may have unknown fields.
+/// The options of a service that refuse arguments which fit their type.
+#[derive(Clone, Copy)]
+pub(crate) struct Checks {
+    pub(crate) unknown_fields: UnknownFields,
+    pub(crate) validates: bool,
+}
+
+/// Decodes the arguments of a method into `slot`. Returns whether they may have unknown fields, which only the fast path
+/// can rule out.
+pub(crate) fn arguments(method: &'static MethodDescriptor, json: &str, slot: &mut dyn Slot) -> RpcResult<bool> {
+    let json = message(method, json);
+    let seen = Seen::default();
+    match slot.fill_fast(&json, &seen) {
+        Ok(()) if !seen.buffered_list() => return Ok(seen.skipped()),
+        // A list that serde has buffered, as for an untagged enum, may stand in place of an object.
+        Ok(()) => exact::refuse_misplaced_lists(method, &json, slot)?,
+        Err(error) => exact::arguments(method, &json, &error, slot)?,
+    }
+    Ok(true)
+}
+
+/// Decodes the arguments of a caller into `slot`, and checks them. `parameter` is the name of the only one, if that is
+/// the whole message.
+pub(crate) fn screened(
+    method: &'static MethodDescriptor,
+    json: &str,
+    parameter: Option<&str>,
+    checks: Checks,
+    slot: &mut dyn Slot,
+) -> RpcResult<()> {
+    let mut read = |json| {
+        let decoded = arguments(method, json, slot);
+        // The checks also run if decoding has failed: "did you mean" says more than "missing field".
+        let may_have_unknown = !matches!(decoded, Ok(false));
+        screen(method, json, checks, may_have_unknown, slot)?;
+        decoded.map(drop)
+    };
+    let Err(error) = read(json) else { return Ok(()) };
+    // Some callers write arguments in another form, such as `null` for `{}`.
+    let Some(usual) = usual_form(method, parameter, json) else { return Err(error) };
+    read(usual).map_err(|second| if blames_usual_form(method, parameter) { second } else { error })
+}
+
+/// Refuses arguments that `checks` forbid. The search for unknown fields decodes them again, so it runs only if
+/// `may_have_unknown` is set.
 #[inline]
-pub(crate) fn arguments<A>(method: &'static MethodDescriptor, json: &str) -> RpcResult<(A, bool)>
-where
-    A: DeserializeOwned + Serialize,
-{
-    decode_message(method, &message(method, json))
+pub(crate) fn screen(
+    method: &'static MethodDescriptor,
+    json: &str,
+    checks: Checks,
+    may_have_unknown: bool,
+    slot: &mut dyn Slot,
+) -> RpcResult<()> {
+    if checks.unknown_fields != UnknownFields::Ignore && may_have_unknown {
+        refuse_unknown(method, json, checks.unknown_fields, slot)?;
+    }
+    if checks.validates { validate(method, json) } else { Ok(()) }
 }
 
 /// The arguments as a whole message. If the method has a single parameter, the value alone is accepted too: `"Ada"` in
@@ -52,8 +108,8 @@ fn message<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
 
 /// The arguments as their method receives them: as a whole message, and without the members that it ignores.
 #[cold]
-pub(crate) fn received<A: DeserializeOwned>(method: &MethodDescriptor, json: &str) -> String {
-    ignored::remove::<A>(&message(method, json))
+pub(crate) fn received(method: &MethodDescriptor, json: &str, slot: &mut dyn Slot) -> String {
+    ignored::remove(&message(method, json), slot)
 }
 
 /// Rewrites arguments that were refused into their usual form, for a second attempt. `None` if neither case applies:
@@ -113,20 +169,18 @@ impl<'de> Visitor<'de> for OnlyField<'_> {
 /// Fails if the arguments have an unknown field that `policy` refuses. Other mistakes are not reported here, but when
 /// the arguments are decoded for use.
 #[cold]
-pub(crate) fn refuse_unknown<A: DeserializeOwned>(
+fn refuse_unknown(
     method: &'static MethodDescriptor,
     json: &str,
     policy: UnknownFields,
+    slot: &mut dyn Slot,
 ) -> RpcResult<()> {
     let seen = Seen::default();
-    // A single parameter may have been sent without the object around it.
-    let json = message(method, json);
     // The arguments are decoded only for a side effect: the decoder records a refusal in `seen.search`.
     seen.search.replace(Search { policy, method: Some(method), ..Search::default() });
-    let mut deserializer = serde_json::Deserializer::from_str(&json);
-    let decoded = A::deserialize(Strict::<_, FindingUnknown>::new(&mut deserializer, &seen));
-    if let Err(error) = decoded
-        && !error.to_string().starts_with("missing field")
+    // A single parameter may have been sent without the object around it.
+    if let Err(mismatch) = slot.fill_exactly(&message(method, json), &seen)
+        && !mismatch.is_missing_field()
     {
         // Any other mistake stops the decoder in the middle of an object. The fields after it only seem to be left out,
         // so the search may have mistaken an unknown field for a typo of one of them.
@@ -139,7 +193,7 @@ pub(crate) fn refuse_unknown<A: DeserializeOwned>(
 }
 
 /// Refuses arguments that break a rule of their schema.
-pub(crate) fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResult<()> {
+fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResult<()> {
     let rules = rules(method);
     let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
     match rules.schema.violation(&arguments) {
@@ -176,7 +230,7 @@ pub fn variants_in(method: &'static MethodDescriptor, json: &str) -> RpcResult<V
 
 /// The [`Rewrite`] of a type. A value that cannot be encoded again gives an empty text.
 pub(crate) fn rewrite<T: DeserializeOwned + Serialize>(json: &str) -> Option<String> {
-    let decoded: T = decode_exact(json, &Seen::default()).ok()?;
+    let decoded: T = quietly(json)?;
     Some(encode::typed(&decoded).unwrap_or_default())
 }
 
@@ -207,7 +261,7 @@ pub(crate) fn logged<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, st
 #[inline]
 pub(crate) fn in_place<'de, A: Deserialize<'de>>(json: &'de str) -> Option<(A, bool)> {
     let seen = Seen::default();
-    let arguments = decode_fast(json, &seen).ok()?;
+    let arguments = fast(json, &seen).ok()?;
     if seen.buffered_list() {
         // The list may stand in place of an object. Finding that out needs a type that can be encoded again.
         return None;
@@ -223,38 +277,31 @@ fn as_field(name: &str, value: &str) -> Option<String> {
     Some(format!("{{{}:{value}}}", Value::from(name)))
 }
 
-/// Decodes a whole message. Also returns whether it may have unknown fields, which only the fast path can rule out.
-#[inline]
-fn decode_message<A>(method: &'static MethodDescriptor, json: &str) -> RpcResult<(A, bool)>
-where
-    A: DeserializeOwned + Serialize,
-{
-    let seen = Seen::default();
-    match decode_fast(json, &seen) {
-        // A list that serde has buffered, as for an untagged enum, may stand in place of an object. Only that case
-        // needs a further check.
-        Ok(arguments) if !seen.buffered_list() => Ok((arguments, seen.skipped())),
-        Ok(arguments) => Ok((reject_misplaced_lists(method, json, arguments)?, true)),
-        // The second attempt accepts integers such as `1.0`, or else locates the mistake.
-        Err(error) => Ok((decode_again(method, json, &error)?, true)),
-    }
-}
-
 /// Decodes a reply, or describes what is wrong with it. A client is lenient: it accepts whatever serde accepts for the
 /// type, and also integers in forms such as `1.0`.
 pub(crate) fn reply<R: DeserializeOwned>(json: &[u8]) -> Result<R, String> {
-    // One check of the whole text is faster than one for each string in it.
-    let text = std::str::from_utf8(json).map_err(|error| error.to_string())?;
-    let error = match serde_json::from_str(text) {
-        Ok(reply) => return Ok(reply),
-        Err(error) => error,
-    };
-    // The second attempt accepts `1.0` as an integer. If it fails too, it knows the path to the mistake.
-    match decode_exact(text, &Seen::default()) {
+    let text = reply_text(json)?;
+    match serde_json::from_str(text) {
         Ok(reply) => Ok(reply),
-        Err(Refusal::Mismatch(Mismatch { path: Some(path), .. })) => Err(format!("{}: {}", place(&path), brief(error))),
-        Err(_) => Err(brief(error)),
+        Err(error) => exact::reply(text, &error),
     }
+}
+
+/// One check of the whole text is faster than one for each string in it.
+fn reply_text(json: &[u8]) -> Result<&str, String> {
+    std::str::from_utf8(json).map_err(|error| error.to_string())
+}
+
+/// Decodes JSON whose mistakes need no explanation.
+#[cold]
+pub(crate) fn quietly<T: DeserializeOwned>(json: &str) -> Option<T> {
+    exact::decode(json).ok()
+}
+
+/// Decodes JSON that was encoded from this very type, which may borrow from the text.
+#[cold]
+pub(crate) fn own<'de, T: Deserialize<'de>>(json: &'de str) -> serde_json::Result<T> {
+    fast(json, &Seen::default())
 }
 
 /// Reads the text of an optional member. Unlike serde, it does not take null for a missing one.
@@ -264,97 +311,9 @@ pub(crate) fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Res
 
 /// The first attempt, which takes only plain digits for integers and does not track the path to a mistake.
 #[inline]
-fn decode_fast<'de, A: Deserialize<'de>>(json: &'de str, seen: &Seen) -> serde_json::Result<A> {
+fn fast<'de, A: Deserialize<'de>>(json: &'de str, seen: &Seen) -> serde_json::Result<A> {
     let mut deserializer = serde_json::Deserializer::from_str(json);
     let value = A::deserialize(Strict::<_, Fast>::new(&mut deserializer, seen))?;
     deserializer.end()?;
     Ok(value)
-}
-
-/// Why the second attempt refuses a text.
-enum Refusal {
-    NotJson,
-    Mismatch(Mismatch),
-}
-
-/// Why valid JSON does not match a type.
-struct Mismatch {
-    /// The path to the mistake; `None` if it is in the message as a whole.
-    path: Option<String>,
-    error: serde_json::Error,
-}
-
-/// The second attempt, which also accepts integers in forms such as `1.0` and `1e2`, and finds the path to a mistake.
-/// `seen` records whether the decoder has skipped a value or buffered a list.
-#[cold]
-fn decode_exact<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Refusal> {
-    if serde_json::from_str::<IgnoredAny>(json).is_err() {
-        return Err(Refusal::NotJson);
-    }
-    let mismatch = match decode_with_path(json, seen) {
-        Ok(value) => return Ok(value),
-        Err(mismatch) => mismatch,
-    };
-    // Serde buffers the content of some enums and of flattened structs. The buffer holds `1.0` as a float, so for these
-    // types the integers are rewritten in the text.
-    if let Some(plain) = integers::in_plain_form(json)
-        && let Ok(value) = decode_with_path(&plain, seen)
-    {
-        return Ok(value);
-    }
-    Err(Refusal::Mismatch(mismatch))
-}
-
-/// Decodes once, with integers read by their value. The error has the path to the mistake.
-fn decode_with_path<A: DeserializeOwned>(json: &str, seen: &Seen) -> Result<A, Mismatch> {
-    let mut deserializer = serde_json::Deserializer::from_str(json);
-    serde_path_to_error::deserialize(Strict::<_, Exact>::new(&mut deserializer, seen)).map_err(|error| {
-        // The empty path is displayed as a dot.
-        let path = Some(error.path().to_string()).filter(|path| path != ".");
-        Mismatch { path, error: error.into_inner() }
-    })
-}
-
-/// Decodes a text that the first attempt has refused with `error`, or describes what is wrong with it.
-#[cold]
-fn decode_again<A>(method: &'static MethodDescriptor, json: &str, error: &serde_json::Error) -> RpcResult<A>
-where
-    A: DeserializeOwned + Serialize,
-{
-    let seen = Seen::default();
-    match decode_exact::<A>(json, &seen) {
-        // A list that serde has buffered, as for an untagged enum, may stand in place of an object.
-        Ok(arguments) if seen.buffered_list() => reject_misplaced_lists(method, json, arguments),
-        Ok(arguments) => Ok(arguments),
-        Err(Refusal::NotJson) => Err(RpcError::invalid_argument(format!(
-            "malformed JSON in the arguments of `{}`: {}",
-            method.name,
-            brief(error)
-        ))),
-        Err(Refusal::Mismatch(Mismatch { path: None, error })) => Err(misfit(method, &error)),
-        // The path and the error may quote names and values from the arguments, and those can be of any length.
-        Err(Refusal::Mismatch(Mismatch { path: Some(path), error })) => {
-            let message = format!("{} does not fit `{}`: {}", place(&path), method.name, brief(error));
-            Err(RpcError::invalid_argument(message).with_cause(Cause::Misfit))
-        }
-    }
-}
-
-/// Refuses arguments in which serde accepted a list in place of an object where [`Strict`] could not see it.
-#[cold]
-fn reject_misplaced_lists<A: Serialize>(method: &'static MethodDescriptor, json: &str, arguments: A) -> RpcResult<A> {
-    match round_trip::misplaced_list(json, &arguments) {
-        None => Ok(arguments),
-        Some(path) => Err(RpcError::invalid_argument(format!(
-            "{} does not fit `{}`: invalid type: a list where an object belongs",
-            place(&path),
-            method.name
-        ))
-        .with_cause(Cause::Misfit)),
-    }
-}
-
-/// A path as an error message names it.
-fn place(path: &str) -> String {
-    if path.is_empty() { "the message".to_owned() } else { format!("`{}`", brief(path)) }
 }

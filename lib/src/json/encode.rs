@@ -1,7 +1,8 @@
 //! Encodes messages as JSON. What JSON cannot hold is an error, and never silently becomes something else.
 //!
 //! A number that is not finite is written as null, and so are both `Some(None)` and `None`. The writer notices such
-//! a null. Only then is the message walked once more, to find its place.
+//! a null. Only then is the message walked once more, to find its place. That walk is behind `dyn`, so that
+//! a type's `Serialize` is compiled only once for all rare paths.
 
 mod loss;
 mod writer;
@@ -10,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::loss::Loss;
+use super::decode;
 
 /// Why a message cannot be sent as JSON.
 pub(crate) enum Unencodable {
@@ -32,8 +34,8 @@ impl std::fmt::Display for Unencodable {
 /// `Some(None)`.
 #[inline]
 pub(crate) fn untyped<T: Serialize + ?Sized>(message: &T) -> Result<String, Unencodable> {
-    let (json, may_have_lost) = writer::write(message, String::new()).map_err(Unencodable::Failed)?;
-    if may_have_lost && let Some(loss) = loss::find(message) {
+    let (json, may_have_lost) = writer::write(&message, String::new()).map_err(Unencodable::Failed)?;
+    if may_have_lost && let Some(loss) = loss::find(&message) {
         return Err(Unencodable::Lost(loss));
     }
     Ok(json)
@@ -52,18 +54,30 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned>(message: &T) -> Result<Stri
 /// value that JSON cannot hold, such as NaN or `Some(None)`, unless the type's own decoding restores it.
 #[inline]
 pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: String) -> Result<String, Unencodable> {
-    let (json, may_have_lost) = writer::write(message, buffer).map_err(Unencodable::Failed)?;
+    unless_lost(writer::write(message, buffer), message, tally_of::<T>)
+}
+
+/// Fails with the first value of `message` that seems to be lost, unless decoding restores all of those.
+#[inline]
+fn unless_lost(
+    written: serde_json::Result<(String, bool)>,
+    message: &dyn erased_serde::Serialize,
+    tally_of: fn(&str) -> Option<u64>,
+) -> Result<String, Unencodable> {
+    let (json, may_have_lost) = written.map_err(Unencodable::Failed)?;
     if may_have_lost
         && let Some(loss) = loss::find(message)
-        && !survives_round_trip(message, &json)
+        && tally_of(&json) != Some(loss::tally(message))
     {
         return Err(Unencodable::Lost(loss));
     }
     Ok(json)
 }
 
-/// Whether decoding restores the values that seem to be lost.
 #[cold]
-fn survives_round_trip<T: Serialize + DeserializeOwned>(message: &T, json: &str) -> bool {
-    serde_json::from_str::<T>(json).is_ok_and(|decoded| loss::tally(&decoded) == loss::tally(message))
+fn tally_of<T: Serialize + DeserializeOwned>(json: &str) -> Option<u64> {
+    match decode::own::<T>(json) {
+        Ok(decoded) => Some(loss::tally(&decoded)),
+        Err(_) => None,
+    }
 }

@@ -6,16 +6,14 @@
 
 use std::ops::Range;
 
-use serde::de::DeserializeOwned;
-
-use super::decode_with_path;
+use super::slot::Slot;
 use super::strict::Seen;
 
-/// `json` without the members that `A` ignores. It stays as it is if it does not fit `A`.
-pub(super) fn remove<A: DeserializeOwned>(json: &str) -> String {
+/// `json` without the members that the type of `slot` ignores. It stays as it is if it does not fit that type.
+pub(super) fn remove(json: &str, slot: &mut dyn Slot) -> String {
     let seen = Seen::default();
     seen.skipped_values.replace(Some(Vec::new()));
-    if decode_with_path::<A>(json, &seen).is_err() {
+    if slot.fill_exactly(json, &seen).is_err() {
         return json.to_owned();
     }
     let skipped = seen.skipped_values.take().unwrap_or_default();
@@ -64,7 +62,7 @@ mod tests {
 
     use super::*;
 
-    #[derive(Default, serde::Deserialize)]
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
     #[serde(default)]
     struct Order {
         #[serde(alias = "n")]
@@ -82,7 +80,7 @@ mod tests {
             (r#"{"labels":{"x":{"y":1}},"x":1}"#, r#"{"labels":{"x":{"y":1}}}"#),
             (r#"{"x":1,"count":"many"}"#, r#"{"x":1,"count":"many"}"#),
         ] {
-            assert_eq!(remove::<Order>(json), expected);
+            assert_eq!(remove(json, &mut None::<Order>), expected);
         }
     }
 
@@ -93,7 +91,7 @@ mod tests {
             let known = if part.get("count").is_some() { json!({ "count": 1 }) } else { json!({}) };
             let order = json!({ "parts": [part, part] });
             for text in [format!("{order}"), format!("{order:#}")] {
-                let kept: Value = serde_json::from_str(&remove::<Order>(&text)).unwrap();
+                let kept: Value = serde_json::from_str(&remove(&text, &mut None::<Order>)).unwrap();
                 prop_assert_eq!(kept, json!({ "parts": [known, known] }));
             }
         }

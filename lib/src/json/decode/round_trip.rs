@@ -4,11 +4,10 @@
 //! internally tagged enums and of flattened structs, and reads structs from that buffer, where a list of the fields in
 //! their order will do. So the decoded value is encoded again and compared.
 
-use serde::Serialize;
 use serde_json::Value;
 
 /// The path to a list in `json` that became an object in `value`.
-pub(super) fn misplaced_list<T: Serialize>(json: &str, value: &T) -> Option<String> {
+pub(super) fn misplaced_list(json: &str, value: &dyn erased_serde::Serialize) -> Option<String> {
     let sent: Value = serde_json::from_str(json).ok()?;
     let understood = serde_json::to_value(value).ok()?;
     let mut path = String::new();

@@ -19,12 +19,10 @@ use serde_json::value::RawValue;
 use super::integers;
 use super::unknown::{Screened, Search};
 
-/// Which pass over a message this is. It is a type, so that the fast pass has no code of the others.
+/// Which pass over a message this is. It is a type, so that the fast pass has no code of the other.
 pub(super) trait Pass {
-    /// Whether `1.0` is the integer 1.
-    const INTEGERS_BY_VALUE: bool;
-    /// Whether the pass looks for unknown fields.
-    const FINDS_UNKNOWN: bool = false;
+    /// Whether `1.0` is the integer 1, and the pass records what [`Seen`] asks for.
+    const IS_EXACT: bool;
 }
 
 /// Only plain digits are integers, which is how nearly everybody writes them.
@@ -33,27 +31,20 @@ pub(super) struct Fast;
 /// Any number without a fraction is an integer, as in JSON Schema.
 pub(super) struct Exact;
 
-/// Like [`Exact`], and looks for unknown fields.
-pub(super) struct FindingUnknown;
-
-impl Pass for FindingUnknown {
-    const INTEGERS_BY_VALUE: bool = true;
-    const FINDS_UNKNOWN: bool = true;
-}
-
 impl Pass for Fast {
-    const INTEGERS_BY_VALUE: bool = false;
+    const IS_EXACT: bool = false;
 }
 
 impl Pass for Exact {
-    const INTEGERS_BY_VALUE: bool = true;
+    const IS_EXACT: bool = true;
 }
 
 /// What the wrapper has noticed.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     buffered_list: Cell<bool>,
     skipped: Cell<bool>,
+    /// An exact pass looks for unknown fields unless the policy in here ignores them.
     pub(super) search: RefCell<Search>,
     /// The addresses of the values that serde has skipped, in order. An exact pass records them if this is `Some`.
     pub(super) skipped_values: RefCell<Option<Vec<Range<usize>>>>,
@@ -103,11 +94,12 @@ macro_rules! forward_integers {
     ($($method:ident)*) => {
         $(#[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            if P::INTEGERS_BY_VALUE {
-                return integers::deserialize(self.inner, visitor);
+            if P::IS_EXACT {
+                integers::deserialize(self.inner, visitor)
+            } else {
+                let visitor = self.wrap(visitor);
+                self.inner.$method(visitor)
             }
-            let visitor = self.wrap(visitor);
-            self.inner.$method(visitor)
         })*
     };
 }
@@ -140,7 +132,7 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.seen.skipped.set(true);
-        if P::INTEGERS_BY_VALUE
+        if P::IS_EXACT
             && let Some(values) = &mut *self.seen.skipped_values.borrow_mut()
         {
             let value: &RawValue = serde::Deserialize::deserialize(self.inner)?;
@@ -189,12 +181,13 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
         known: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        if P::FINDS_UNKNOWN {
+        if P::IS_EXACT {
             // `Screened` compares the keys of the object with `known`, and records in `search` why it is refused.
             let search = &self.seen.search;
-            return self.deserialize_map(Screened { visitor, known, search });
+            self.deserialize_map(Screened { visitor, known, search })
+        } else {
+            self.deserialize_map(visitor)
         }
-        self.deserialize_map(visitor)
     }
 
     #[inline]

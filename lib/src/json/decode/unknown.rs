@@ -40,6 +40,23 @@ pub(super) struct Search {
     pub(super) refusal: Option<String>,
 }
 
+fn begin_object(search: &RefCell<Search>, known: &'static [&'static str]) -> FieldNames<'static> {
+    search.borrow_mut().depth += 1;
+    FieldNames::new(known)
+}
+
+fn end_object(search: &RefCell<Search>, object: FieldNames<'_>) {
+    let mut search = search.borrow_mut();
+    search.depth -= 1;
+    if search.policy == UnknownFields::Ignore || search.refusal.is_some() {
+        return;
+    }
+    // The rules of a method describe only the lists in its outermost object.
+    let method = if search.depth == 0 { search.method } else { None };
+    let items_have = |list: &str, name: &str| method.is_some_and(|method| rules(method).schema.items_have(list, name));
+    search.refusal = object.refusal(search.policy, items_have);
+}
+
 /// Wraps the visitor of a struct with the fields `known`, and records in `search` why its object is refused.
 pub(super) struct Screened<'s, V> {
     pub(super) visitor: V,
@@ -58,19 +75,10 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
     /// the first one in the message is recorded in `search.refusal`.
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
         let Self { visitor, known, search } = self;
-        let mut object = FieldNames::new(known);
-        search.borrow_mut().depth += 1;
+        let mut object = begin_object(search, known);
         // `Keys` notes each name in `object` while the struct is decoded as usual.
         let visited = visitor.visit_map(Keys { map, object: &mut object, search });
-        let mut search = search.borrow_mut();
-        search.depth -= 1;
-        if search.refusal.is_none() {
-            // The rules of a method describe only the lists in its outermost object.
-            let method = if search.depth == 0 { search.method } else { None };
-            let items_have =
-                |list: &str, name: &str| method.is_some_and(|method| rules(method).schema.items_have(list, name));
-            search.refusal = object.refusal(search.policy, items_have);
-        }
+        end_object(search, object);
         visited
     }
 }
@@ -143,13 +151,22 @@ struct Keys<'a, A> {
     search: &'a RefCell<Search>,
 }
 
+impl<'de, A: MapAccess<'de>> Keys<'_, A> {
+    fn next_name(&mut self) -> Result<Option<String>, A::Error> {
+        let Some(name) = self.map.next_key::<String>()? else { return Ok(None) };
+        self.object.note(&name, &mut self.search.borrow_mut().compared);
+        Ok(Some(name))
+    }
+}
+
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Keys<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
-        let Some(name) = self.map.next_key::<String>()? else { return Ok(None) };
-        self.object.note(&name, &mut self.search.borrow_mut().compared);
-        seed.deserialize(StringDeserializer::new(name)).map(Some)
+        match self.next_name()? {
+            Some(name) => seed.deserialize(StringDeserializer::new(name)).map(Some),
+            None => Ok(None),
+        }
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {

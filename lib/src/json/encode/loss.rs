@@ -48,13 +48,13 @@ impl Loss {
 }
 
 /// The first value in `message` that JSON cannot hold.
-pub(super) fn find<T: Serialize + ?Sized>(message: &T) -> Option<Loss> {
+pub(super) fn find(message: &dyn erased_serde::Serialize) -> Option<Loss> {
     message.serialize(Walk { place: Place::Plain, tally: None }).err()
 }
 
 /// A hash of everything in a message that JSON may lose: its options and its numbers that are not finite. Two messages
 /// that differ only in what JSON keeps have the same hash.
-pub(super) fn tally<T: Serialize + ?Sized>(message: &T) -> u64 {
+pub(super) fn tally(message: &dyn erased_serde::Serialize) -> u64 {
     let tally = Cell::new(0);
     // A walk with a tally reports no loss.
     let _ = message.serialize(Walk { place: Place::Plain, tally: Some(&tally) });

@@ -30,20 +30,20 @@ fn room_for(text: &str) -> usize {
 /// The JSON of a message, written to an empty buffer. Also returns whether a value may have been lost: NaN, infinity
 /// and `Some(None)` are all written as null.
 #[inline]
-pub(super) fn write<T: Serialize + ?Sized>(message: &T, buffer: String) -> Result<(String, bool)> {
-    // A new buffer costs less than growing an empty one.
-    let out = if buffer.capacity() < FIRST_BYTES { Vec::with_capacity(FIRST_BYTES) } else { buffer.into_bytes() };
-    let mut writer = Writer { out, may_have_lost: false, is_verbatim: false };
+pub(super) fn write<T: Serialize>(message: &T, buffer: String) -> Result<(String, bool)> {
     // This asks whether the linked serde_json still marks raw JSON with the private name that this writer looks for.
-    if verbatim::is_understood() {
-        message.serialize(&mut writer)?;
-    } else {
-        // This writer would not recognize raw JSON. serde_json does, but it does not notice lost values.
-        writer.may_have_lost = true;
-        writer.by_serde(message)?;
+    if !verbatim::is_understood() {
+        return write_by_serde(message);
     }
-    let json = String::from_utf8(writer.out).map_err(serde::ser::Error::custom)?;
-    Ok((json, writer.may_have_lost))
+    let mut writer = Writer::new(buffer);
+    let written = message.serialize(&mut writer);
+    writer.finish(written)
+}
+
+/// serde_json recognizes its raw JSON, but does not notice lost values.
+#[cold]
+fn write_by_serde(message: &dyn erased_serde::Serialize) -> Result<(String, bool)> {
+    Ok((serde_json::to_string(message)?, true))
 }
 
 struct Writer {
@@ -54,6 +54,20 @@ struct Writer {
 }
 
 impl Writer {
+    #[inline]
+    fn new(buffer: String) -> Self {
+        // A new buffer costs less than growing an empty one.
+        let out = if buffer.capacity() < FIRST_BYTES { Vec::with_capacity(FIRST_BYTES) } else { buffer.into_bytes() };
+        Self { out, may_have_lost: false, is_verbatim: false }
+    }
+
+    #[inline]
+    fn finish(self, written: Result<()>) -> Result<(String, bool)> {
+        written?;
+        let json = String::from_utf8(self.out).map_err(serde::ser::Error::custom)?;
+        Ok((json, self.may_have_lost))
+    }
+
     #[inline]
     fn write(&mut self, text: &str) -> Result<()> {
         self.out.extend_from_slice(text.as_bytes());

@@ -122,7 +122,8 @@ pub(super) fn implementation(
         let cfgs = &method.cfgs;
         let signature = signature(service, method, &TokenStream::new());
         let body = body(method);
-        quote! { #(#cfgs)* #signature { #body } }
+        // With `#[inline]`, only the crates that call a method compile it.
+        quote! { #(#cfgs)* #[inline] #signature { #body } }
     });
     let broken = service.broken.iter().map(|item| {
         let cfgs = crate::codegen::cfg::cfgs(&item.attrs);

@@ -5,13 +5,13 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote};
 
 use super::arguments;
-use crate::codegen::model::{ArgumentChecks, Extensions, Method, Parameter, ResumeFields, Service, Stream};
+use crate::codegen::model::{Extensions, Method, Parameter, ResumeFields, Service, Stream};
 
 /// A private type that knows the types of all methods.
 pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream {
     let methods = &service.names.methods;
     let docs = format!(" The types of the methods of `{}`.", service.names.service);
-    let types = service.methods.iter().map(|method| types(service, method, extensions.argument_checks));
+    let types = service.methods.iter().map(|method| types(service, extensions, method));
     let defaults = arguments::defaults(service);
     let quiet = super::quiet();
     quote! {
@@ -24,7 +24,8 @@ pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream
 }
 
 /// The implementations of the runtime's traits that give the types of one method.
-fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) -> TokenStream {
+fn types(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
+    let argument_checks = extensions.argument_checks;
     let runtime = &service.runtime;
     let reply = &method.reply;
     let arguments = arguments::ty(method);
@@ -34,6 +35,8 @@ fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) ->
         quote! { const UNKNOWN_FIELDS: #runtime::codegen::UnknownFields = #runtime::codegen::UnknownFields::#variant; }
     });
     let validates = argument_checks.validates.then(|| quote! { const VALIDATES: bool = true; });
+    let is_rewritten = argument_checks.validates || service.is_replicated || extensions.grpc.name.is_some();
+    let is_rewritten = is_rewritten.then(|| quote! { const IS_REWRITTEN: bool = true; });
     // If the only parameter is the whole message, the runtime learns its name.
     let parameter = whole_message(method).map(|name| {
         quote! { const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(#name); }
@@ -47,6 +50,7 @@ fn types(service: &Service, method: &Method, argument_checks: ArgumentChecks) ->
         type Error = #error;
         #unknown_fields
         #validates
+        #is_rewritten
         #parameter
         #options
     };

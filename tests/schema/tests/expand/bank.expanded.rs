@@ -362,6 +362,7 @@ impl BankStub {
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[automatically_derived]
 impl Bank for BankStub {
+    #[inline]
     fn send_money<'life0, 'async_trait>(
         &'life0 self,
         from: Account,
@@ -385,6 +386,7 @@ impl Bank for BankStub {
             },
         )
     }
+    #[inline]
     fn accounts<'life0, 'async_trait>(
         &'life0 self,
     ) -> ::traitwire::codegen::BoxFuture<'async_trait, RpcResult<Page<Account>>>
@@ -471,6 +473,7 @@ impl Bank for BankStub {
     #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
     #[automatically_derived]
     impl Bank for BankMock {
+        #[inline]
         fn send_money<'life0, 'async_trait>(
             &'life0 self,
             from: Account,
@@ -497,6 +500,7 @@ impl Bank for BankStub {
                 }
             })
         }
+        #[inline]
         fn accounts<'life0, 'async_trait>(
             &'life0 self,
         ) -> ::traitwire::codegen::BoxFuture<'async_trait, RpcResult<Page<Account>>>

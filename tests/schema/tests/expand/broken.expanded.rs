@@ -216,6 +216,7 @@ impl KvStub {
 #[automatically_derived]
 #[::traitwire::async_trait]
 impl Kv for KvStub {
+    #[inline]
     fn put<'life0, 'async_trait>(
         &'life0 self,
         args: PutArgs,
@@ -279,6 +280,7 @@ impl Kv for KvStub {
     #[automatically_derived]
     #[::traitwire::async_trait]
     impl Kv for KvMock {
+        #[inline]
         fn put<'life0, 'async_trait>(
             &'life0 self,
             args: PutArgs,

@@ -381,6 +381,7 @@ impl FeedStub {
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[automatically_derived]
 impl Feed for FeedStub {
+    #[inline]
     fn follow<'life0, 'async_trait>(
         &'life0 self,
         after: Option<u64>,
@@ -394,6 +395,7 @@ impl Feed for FeedStub {
             0,
         >(&self.client, Self::FOLLOW, FeedFollowArgs { after })
     }
+    #[inline]
     fn drain<'life0, 'async_trait>(
         &'life0 self,
         topic: Topic,
@@ -482,6 +484,7 @@ impl Feed for FeedStub {
     #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
     #[automatically_derived]
     impl Feed for FeedMock {
+        #[inline]
         fn follow<'life0, 'async_trait>(
             &'life0 self,
             after: Option<u64>,
@@ -506,6 +509,7 @@ impl Feed for FeedStub {
                 }
             })
         }
+        #[inline]
         fn drain<'life0, 'async_trait>(
             &'life0 self,
             topic: Topic,

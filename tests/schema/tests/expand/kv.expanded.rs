@@ -295,6 +295,7 @@ impl KvStub {
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 #[automatically_derived]
 impl Kv for KvStub {
+    #[inline]
     fn get<'life0, 'async_trait>(
         &'life0 self,
         args: GetArgs,
@@ -305,6 +306,7 @@ impl Kv for KvStub {
     {
         ::traitwire::codegen::ask::<__KvMethods, 0>(&self.client, Self::GET, args)
     }
+    #[inline]
     fn put<'life0, 'async_trait>(
         &'life0 self,
         args: PutArgs,
@@ -382,6 +384,7 @@ impl Kv for KvStub {
     #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
     #[automatically_derived]
     impl Kv for KvMock {
+        #[inline]
         fn get<'life0, 'async_trait>(
             &'life0 self,
             args: GetArgs,
@@ -404,6 +407,7 @@ impl Kv for KvStub {
                 }
             })
         }
+        #[inline]
         fn put<'life0, 'async_trait>(
             &'life0 self,
             args: PutArgs,

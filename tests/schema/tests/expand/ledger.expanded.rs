@@ -70,6 +70,7 @@ impl ::traitwire::codegen::Method<0> for __LedgerMethods {
     type Arguments = LedgerDepositArgs<String, u64>;
     type Reply = u64;
     type Error = LedgerError;
+    const IS_REWRITTEN: bool = true;
 }
 
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
@@ -84,6 +85,7 @@ impl ::traitwire::codegen::Method<1> for __LedgerMethods {
     type Arguments = LedgerAccountsArgs;
     type Reply = u64;
     type Error = ::traitwire::RpcError;
+    const IS_REWRITTEN: bool = true;
 }
 
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]

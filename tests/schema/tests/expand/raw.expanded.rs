@@ -433,6 +433,7 @@ crate::wire::codegen::if_client! {
 #[automatically_derived]
 impl Files for FilesStub {
     #[cfg(unix)]
+    #[inline]
     fn r#mod<'life0, 'async_trait>(
         &'life0 self,
         r#type: Vec<u8>,
@@ -446,6 +447,7 @@ impl Files for FilesStub {
             0,
         >(&self.client, Self::MOD, FilesModArgs { r#type })
     }
+    #[inline]
     fn size<'life0, 'async_trait>(
         &'life0 self,
         path: String,
@@ -547,6 +549,7 @@ crate::wire::codegen::if_testing! {
             >: __FilesSupertraits,
         {
             #[cfg(unix)]
+            #[inline]
             fn r#mod<'life0, 'async_trait>(
                 &'life0 self,
                 r#type: Vec<u8>,
@@ -571,6 +574,7 @@ crate::wire::codegen::if_testing! {
                     }
                 })
             }
+            #[inline]
             fn size<'life0, 'async_trait>(
                 &'life0 self,
                 path: String,

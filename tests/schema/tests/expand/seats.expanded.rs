@@ -22,6 +22,7 @@ impl ::traitwire::codegen::Method<1> for __SeatsMethods {
     type Arguments = Booking;
     type Reply = u32;
     type Error = ::traitwire::RpcError;
+    const IS_REWRITTEN: bool = true;
     const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(
         "booking",
     );
