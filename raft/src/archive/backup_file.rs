@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use super::error::{Flaw, Unreadable};
 use super::moment::{Moment, date_ms};
-use super::progress::{Counted, Progress};
+use super::progress::{Counted, Progress, Unwatched};
 use super::store::Store;
 use crate::backup::Reader;
 use crate::rsm::inspect::date;
@@ -109,6 +109,11 @@ impl BackupFile {
     pub(super) fn dates(&self) -> Dates {
         let dates = self.clocks().map(SavedClocks::dates).unwrap_or_default();
         Dates { last_ms: dates.last_ms.or(Some(self.header.time_ms)), ..dates }
+    }
+
+    /// Fails if damage hides its clocks. [`Self::dates`] would then give all later entries the date of the backup.
+    pub(super) fn check_clocks(&self) -> Result<(), Unreadable> {
+        if self.clocks().is_ok() { Ok(()) } else { self.check(&Unwatched) }
     }
 
     pub(crate) fn moment(&self) -> Moment {

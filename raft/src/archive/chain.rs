@@ -322,6 +322,7 @@ async fn position_of_earlier_release(client: &RpcClient) -> RpcResult<LogPositio
         read_index: read.ok().map(|tables| tables.revision),
         is_leader: status.role == NodeRole::Leader,
         is_ready: is_ready.unwrap_or(true),
+        time_ms: None,
     })
 }
 

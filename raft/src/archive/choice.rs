@@ -34,6 +34,18 @@ struct Outline {
 impl Archive {
     /// The history that is wanted, and what an operator should know about the rest of the directory.
     pub fn choose(&self, wanted: Wanted) -> Result<(History, Vec<Warning>), ArchiveError> {
+        let (history, mut warnings) = self.choose_among_readable(wanted)?;
+        for (fork, unreadable) in self.backups_without_header()? {
+            // It may be all that shows a later history.
+            if fork > history.id.fork && wanted.fork.is_none() && !history.outline(wanted.until).0.fits {
+                return Err(unreadable.into());
+            }
+            warnings.push(Warning::Unreadable(unreadable));
+        }
+        Ok((history, warnings))
+    }
+
+    fn choose_among_readable(&self, wanted: Wanted) -> Result<(History, Vec<Warning>), ArchiveError> {
         let mut histories = self.histories()?;
         if histories.iter().all(|history| history.backups.is_empty()) {
             return Err(self.no_backup());
@@ -51,7 +63,6 @@ impl Archive {
         if let [only] = named[..]
             && !histories[only].backups.is_empty()
         {
-            warnings.extend(histories[only].unreadable.iter().cloned().map(Warning::Unreadable));
             return Ok((histories.swap_remove(only), warnings));
         }
         let (mut outlines, mut summaries): (Vec<_>, Vec<_>) =
@@ -67,7 +78,6 @@ impl Archive {
         summaries.retain(|summary| summary.id != id && is_named(summary.id));
         warnings.extend(summaries.into_iter().map(Warning::OtherHistory));
         let chosen = histories.into_iter().find(|history| history.id == id).expect("it is one of them");
-        warnings.extend(chosen.unreadable.iter().cloned().map(Warning::Unreadable));
         Ok((chosen, warnings))
     }
 
@@ -88,7 +98,9 @@ impl History {
         let end = self.end();
         let newest = self.backups.last();
         let backup_ms = newest.map_or(0, |backup| backup.header.time_ms);
-        let survey = |backup: &BackupFile| self.survey(backup.revision(), backup.dates(), end);
+        let survey = |backup: &BackupFile| {
+            self.survey(backup.revision(), self.dates_at(backup).unwrap_or_else(|_| backup.dates()), end)
+        };
         let last = Moment { revision: end, date_ms: newest.and_then(|backup| survey(backup).reached.date_ms) };
         let last_call_ms = |backup: &BackupFile| survey(backup).last_call?.date_ms;
         // An operator has started a restored cluster on purpose. A fork may be an accident, so only its calls count.

@@ -6,11 +6,11 @@
 use std::iter::once;
 
 use super::backup_file::{self, BackupFile};
-use super::error::ArchiveError;
+use super::error::{ArchiveError, Unreadable};
 use super::history::History;
 use super::moment::{Moment, Point, SKEW_MS_MAX};
 use crate::bugs::archive::ArchiveBug;
-use crate::rsm::inspect::facts::Facts;
+use crate::rsm::inspect::facts::{Dates, Facts};
 use crate::services::raft::Index;
 
 /// Where a time lies among the moments of a history.
@@ -105,8 +105,10 @@ impl History {
     /// Its moments in the order of their revisions. The backups alone say nothing about the dates between them, since a
     /// clock can jump ahead and back there. So each question about a time reads the log from its start.
     fn readings(&self) -> impl Iterator<Item = Reading> {
-        self.backups.iter().enumerate().flat_map(|(place, backup)| {
-            let next_backup = self.backups.get(place + 1).map_or(Index::MAX, BackupFile::revision);
+        let backups = Vec::from_iter(self.backups.iter().filter(|backup| backup.check_clocks().is_ok()));
+        (0..backups.len()).flat_map(move |place| {
+            let backup = backups[place];
+            let next_backup = backups.get(place + 1).map_or(Index::MAX, |next| next.revision());
             let mut dates = backup.dates();
             let moment = Moment { revision: backup.revision(), date_ms: dates.last_ms };
             let first = Reading { moment, offset_ms: dates.offset_ms };
@@ -121,6 +123,22 @@ impl History {
 
     fn moments(&self) -> impl Iterator<Item = Moment> {
         self.readings().map(|reading| reading.moment)
+    }
+
+    /// What dates the entries after a backup. If that is damaged, the log from an earlier one may tell.
+    pub(super) fn dates_at(&self, backup: &BackupFile) -> Result<Dates, Unreadable> {
+        let Err(damage) = backup.check_clocks() else { return Ok(backup.dates()) };
+        let revision = backup.revision();
+        let earlier = self.backups.iter().rfind(|other| other.revision() < revision && other.check_clocks().is_ok());
+        let Some(earlier) = earlier else { return Err(damage) };
+        let mut dates = earlier.dates();
+        for (index, entry) in self.entries_after(earlier.revision()) {
+            dates.next(&Facts::of(&entry));
+            if index == revision {
+                return Ok(dates);
+            }
+        }
+        Err(damage)
     }
 
     pub(super) fn place_of(&self, until_ms: u64) -> Result<Place, ArchiveError> {

@@ -115,6 +115,17 @@ impl Archive {
         Ok(histories.into_values().collect())
     }
 
+    /// Those of all directories, each with the number of its fork.
+    pub(super) fn backups_without_header(&self) -> Result<Vec<(u32, Unreadable)>, ArchiveError> {
+        let mut found = Vec::new();
+        for fork in self.forks()? {
+            let directory = self.directory(fork);
+            let backups = Backups::list(&self.store, &directory).map_err(ArchiveError::reading(&directory))?;
+            found.extend(backups.unreadable.into_iter().map(|unreadable| (fork, unreadable)));
+        }
+        Ok(found)
+    }
+
     pub(super) fn empty_history(&self, id: HistoryId) -> History {
         let archive = self.clone();
         History { id, archive, backups: Vec::new(), log_files: Vec::new(), unreadable: Vec::new(), recorded: 0 }

@@ -7,6 +7,7 @@ use super::moment::{Point, Revisions};
 use super::progress::Progress;
 use super::restore::load_file;
 use crate::rsm::inspect::entries::Repeats;
+use crate::rsm::inspect::facts::Dates;
 use crate::rsm::playback::{Mode, Playback, PlaybackError, Played, Step};
 use crate::services::raft::Index;
 
@@ -37,6 +38,7 @@ struct Lister<'a, E> {
     playback: Playback,
     /// Whether the playback has followed all entries of the segment so far.
     is_in_step: bool,
+    is_by_time: bool,
     mode: Mode,
     repeats: Repeats,
     progress: &'a dyn Progress,
@@ -94,8 +96,16 @@ impl History {
             }
         }
         let repeats = Repeats::default();
-        let mut lister =
-            Lister { history: self, playback, is_in_step: false, mode: Mode::Compare, repeats, progress, visit };
+        let mut lister = Lister {
+            history: self,
+            playback,
+            is_in_step: false,
+            is_by_time,
+            mode: Mode::Compare,
+            repeats,
+            progress,
+            visit,
+        };
         let mut listed = start.max(log_start);
         for segment in self.segments().into_iter().filter(|segment| segment.last > segment.after) {
             if segment.after < listed || segment.after >= end {
@@ -121,7 +131,13 @@ impl<E> Lister<'_, E> {
         let history = self.history;
         let base = history.backup_at(segment.after);
         let last = segment.last.min(end);
-        let survey = history.survey(segment.after, base.map(|base| base.dates()).unwrap_or_default(), last);
+        let dates = match base.map(|base| history.dates_at(base)) {
+            Some(Ok(dates)) => dates,
+            // Calls without dates would be left out of a range of times, or taken into it.
+            Some(Err(damage)) if self.is_by_time => return (self.visit)(Listed::Hole(damage.into())),
+            Some(Err(_)) | None => Dates::default(),
+        };
+        let survey = history.survey(segment.after, dates, last);
         self.is_in_step = false;
         match base.map(|base| load_file(&mut self.playback, base, self.progress)) {
             Some(Ok(())) => self.is_in_step = true,

@@ -1,15 +1,111 @@
 //! Whether files that share revisions agree. Two archivers, or a copy that deletes nothing, can put the files of two
 //! histories into one directory.
 
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use traitwire::sync::Mutex;
+
 use super::backup_file::BackupFile;
 use super::chain::{BackupEnd, Fit, TAIL_ENTRIES, checksum};
 use super::error::Unreadable;
 use super::history::History;
 use super::moment::Revisions;
 use super::seam::Seam;
+use super::store::Stamp;
 use crate::backup::records::read_record;
 use crate::rsm::inspect::facts::Facts;
 use crate::services::raft::{Index, Term};
+
+/// The pairs of files that were found to agree. An archiver asks every few seconds, and then reads only new pairs.
+#[derive(Default)]
+pub(super) struct Agreements(Mutex<BTreeSet<Pair>>);
+
+type Pair = [(PathBuf, Option<Stamp>); 2];
+
+/// One search for a contradiction.
+struct Comparison<'a> {
+    history: &'a History,
+    known: BTreeSet<Pair>,
+    agreed: BTreeSet<Pair>,
+}
+
+impl Agreements {
+    /// As [`History::contradiction`]. A pair is compared only once, so `last` must be the end of the files.
+    pub(super) fn contradiction(&self, history: &History, base: Index, last: Index) -> Option<Unreadable> {
+        let known = self.0.lock().clone();
+        let mut comparison = Comparison { history, known, agreed: BTreeSet::new() };
+        let found = comparison.foreign_backup(last).or_else(|| comparison.contradicting_log_file(base, last));
+        *self.0.lock() = comparison.agreed;
+        found
+    }
+}
+
+impl Comparison<'_> {
+    /// What `compare` finds, unless these files have agreed before.
+    fn unless_known<T>(&mut self, paths: [PathBuf; 2], compare: impl FnOnce() -> Option<T>) -> Option<T> {
+        let pair = paths.map(|path| {
+            let stamp = self.history.archive.store.stamp(&path).ok();
+            (path, stamp)
+        });
+        let difference = if self.known.contains(&pair) { None } else { compare() };
+        if difference.is_none() {
+            self.agreed.insert(pair);
+        }
+        difference
+    }
+
+    fn foreign_backup(&mut self, last: Index) -> Option<Unreadable> {
+        let history = self.history;
+        for backup in history.backups.iter().filter(|backup| backup.revision() <= last) {
+            let revision = backup.revision();
+            let Some(file) = history.log_files.iter().copied().find(|file| file.contains(revision)) else { continue };
+            let compare = || if history.is_foreign(backup, file) { Some(()) } else { None };
+            if self.unless_known([backup.path.clone(), history.log().path(file)], compare).is_some() {
+                let reason = format!("its revision {revision} differs from that in the log: they are of two histories");
+                return Some(Unreadable::damaged(&backup.path, reason));
+            }
+        }
+        None
+    }
+
+    /// The first log file that has another entry than an earlier file, at a revision up to `last`.
+    fn contradicting_log_file(&mut self, base: Index, last: Index) -> Option<Unreadable> {
+        let log = self.history.log();
+        let checksums = |file| {
+            let mut checksums = Vec::new();
+            log.check(file, |_, entry| checksums.push(checksum(entry))).ok().map(|()| checksums)
+        };
+        let mut files = self.history.log_files.iter().copied().filter(|file| file.first <= last);
+        // The file that reaches furthest has all that a later one shares with any earlier one.
+        let mut furthest = files.next()?;
+        let mut of_furthest = OnceCell::new();
+        for file in files {
+            let own = OnceCell::new();
+            let compare = || {
+                let earlier = of_furthest.get_or_init(|| checksums(furthest)).as_ref()?;
+                let own = own.get_or_init(|| checksums(file)).as_ref()?;
+                first_difference([(furthest, earlier), (file, own)], last)
+            };
+            let is_earlier_seam = furthest.last < base && is_seam(furthest, file);
+            if file.first <= furthest.last
+                && !is_earlier_seam
+                && let Some(revision) = self.unless_known([log.path(furthest), log.path(file)], compare)
+            {
+                let other = log.path(furthest);
+                let other = other.display();
+                let reason = format!("its revision {revision} differs from that in {other}: they are of two histories");
+                return Some(Unreadable::damaged(&log.path(file), reason));
+            }
+            if file.last > furthest.last {
+                furthest = file;
+                of_furthest = own;
+            }
+        }
+        None
+    }
+}
 
 impl History {
     /// Whether a file with these records would contradict none of the others.
@@ -42,19 +138,12 @@ impl History {
     /// Even an earlier file counts, since nothing then says of which history the later ones are. Only the seams before
     /// `base` are left out: they would take the whole log to read, and only one history goes on after each.
     pub(super) fn contradiction(&self, base: Index, last: Index) -> Option<Unreadable> {
-        let mut backups = self.backups.iter().filter(|backup| backup.revision() <= last);
-        if let Some(backup) = backups.find(|backup| self.is_foreign(backup)) {
-            let revision = backup.revision();
-            let reason = format!("its revision {revision} differs from that in the log: they are of two histories");
-            return Some(Unreadable::damaged(&backup.path, reason));
-        }
-        self.contradicting_log_file(base, last)
+        Agreements::default().contradiction(self, base, last)
     }
 
-    /// Whether a backup has another term or log time than the entries before it give.
-    fn is_foreign(&self, backup: &BackupFile) -> bool {
+    /// Whether a backup has another term or log time than the entries before it give. `file` has its revision.
+    fn is_foreign(&self, backup: &BackupFile, file: Revisions) -> bool {
         let revision = backup.revision();
-        let Some(file) = self.log_files.iter().find(|file| file.contains(revision)) else { return false };
         let near = revision.saturating_sub(TAIL_ENTRIES).max(file.first - 1);
         let Some((term, time_ms)) = self.end_of(near, revision) else { return false };
         self.differs(backup, term, time_ms, near)
@@ -87,39 +176,6 @@ impl History {
             time_ms = time_ms.max(Facts::of(&entry).at_ms);
             if index == last {
                 return Some((entry.term, time_ms));
-            }
-        }
-        None
-    }
-
-    /// The first log file that has another entry than an earlier file, at a revision up to `last`.
-    fn contradicting_log_file(&self, base: Index, last: Index) -> Option<Unreadable> {
-        let log = self.log();
-        let checksums = |file| {
-            let mut checksums = Vec::new();
-            log.check(file, |_, entry| checksums.push(checksum(entry))).ok().map(|()| checksums)
-        };
-        let mut files = self.log_files.iter().copied().filter(|file| file.first <= last);
-        // The file that reaches furthest has all that a later one shares with any earlier one.
-        let mut furthest = files.next()?;
-        let mut known = None;
-        for file in files {
-            let is_earlier_seam = furthest.last < base && is_seam(furthest, file);
-            let own = if file.first <= furthest.last && !is_earlier_seam { checksums(file) } else { None };
-            if let Some(own) = &own
-                && let Some(earlier) = known.get_or_insert_with(|| checksums(furthest))
-                && let Some(revision) = first_difference([(furthest, earlier), (file, own)], last)
-            {
-                let other = log.path(furthest);
-                let reason = format!(
-                    "its revision {revision} differs from that in {}: they are of two histories",
-                    other.display()
-                );
-                return Some(Unreadable::damaged(&log.path(file), reason));
-            }
-            if file.last > furthest.last {
-                furthest = file;
-                known = own.map(Some);
             }
         }
         None

@@ -112,6 +112,18 @@ impl History {
         ArchiveError::OutOfReach(Box::new(OutOfReach { directory: self.directory(), wanted, obstacle, before, after }))
     }
 
+    /// Reads the files of all other histories of the archive, and lists the damaged ones.
+    pub(crate) fn damage_elsewhere(&self, progress: &dyn Progress) -> Result<Vec<Unreadable>, ArchiveError> {
+        let without_header = self.archive.backups_without_header()?.into_iter();
+        let mut damaged =
+            Vec::from_iter(without_header.filter(|(fork, _)| *fork != self.id.fork).map(|(_, file)| file));
+        for other in self.archive.histories()?.iter().filter(|other| other.id != self.id) {
+            damaged.extend(Inventory::default().coverage(other, Scope::All, Reading::Changed, progress)?.damaged);
+            damaged.extend(other.contradiction(0, other.end()));
+        }
+        Ok(damaged)
+    }
+
     /// Reads every file, and lists what can be restored.
     pub(crate) fn verify(&self, progress: &dyn Progress) -> Result<Report, ArchiveError> {
         progress.begin(Work::Bytes(None));

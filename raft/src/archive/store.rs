@@ -43,7 +43,7 @@ pub trait Unfinished: Write + Send {
 }
 
 /// What changes when a file is written.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     pub bytes: u64,
     pub modified: SystemTime,

@@ -157,7 +157,7 @@ fn a_seam_shows_the_files_of_two_histories_to_all_work_that_crosses_it() {
 
 #[test]
 fn a_backup_may_have_the_log_time_of_an_entry_in_an_earlier_file() {
-    let record = |term, day| {
+    let record = |term, day: u32| {
         let at = (day * DAY).as_millis();
         let json = format!(r#"{{"id":1,"at":{at},"action":{{"run":{{"command":null}}}}}}"#);
         let mut record = Vec::new();

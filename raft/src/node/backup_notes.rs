@@ -17,9 +17,12 @@ const PROBLEM_CHARACTERS_MAX: usize = 300;
 /// An archive is forgotten once its archiver has been silent for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// A backup that lies further ahead was noted by a wrong clock, and its true time is unknown.
+const CLOCK_CORRECTION_MAX: Duration = Duration::from_secs(60);
+
 #[derive(Default)]
 pub(super) struct BackupNotes {
-    pub(super) last_backup: Duration,
+    last_backup: Duration,
     /// When any archive last had all commands.
     pub(super) last_complete_archive: Duration,
     pub(super) last_gap: Duration,
@@ -44,13 +47,19 @@ impl BackupNotes {
         self.last_backup = now;
     }
 
+    pub(super) fn last_backup(&self, now: Duration) -> Duration {
+        if self.last_backup > now + CLOCK_CORRECTION_MAX { Duration::ZERO } else { self.last_backup }
+    }
+
     /// An archiver of release 0.1.5 says only this.
     pub(super) fn note_complete_archive(&mut self, now: Duration) {
         self.last_complete_archive = now;
     }
 
     pub(super) fn note_report(&mut self, report: &ArchiveReport, now: Duration) {
-        let ago = |age_ms: u64| now.saturating_sub(Duration::from_millis(age_ms));
+        // A node that was frozen gets a report long after it was sent.
+        let sent = report.sent_ms.map_or(now, Duration::from_millis).min(now);
+        let ago = |age_ms: u64| sent.saturating_sub(Duration::from_millis(age_ms));
         // A time that lies ahead was noted before the clock was set back.
         let advance = |time: &mut Duration, reported: Option<Duration>| {
             let Some(reported) = reported.filter(|reported| *reported <= now) else { return };
@@ -96,7 +105,7 @@ impl BackupNotes {
 
     pub(super) fn status(&self, now: Duration) -> BackupStatus {
         let mut status = BackupStatus::default();
-        if !self.last_backup.is_zero() {
+        if !self.last_backup(now).is_zero() {
             status.backup_age_s = Some(now.saturating_sub(self.last_backup).as_secs());
         }
         for (name, archive) in self.archives.iter().filter(|(_, archive)| archive.is_remembered(now)) {
@@ -169,5 +178,18 @@ mod tests {
         notes.note_report(&report("a", Some(0)), at(9_000));
         notes.note_report(&report("a", Some(1)), at(100));
         assert_eq!(notes.last_complete_archive, at(99));
+
+        notes.note_backup(at(9_000));
+        assert_eq!([100, 9_005].map(|now| notes.status(at(now)).backup_age_s), [None, Some(5)]);
+    }
+
+    #[test]
+    fn a_report_that_arrives_late_is_not_taken_for_a_new_one() {
+        for (sent_s, expected_s) in [(None, 98), (Some(85), 83), (Some(500), 98)] {
+            let mut notes = BackupNotes::default();
+            let sent_ms = sent_s.map(|sent_s| sent_s * 1_000);
+            notes.note_report(&ArchiveReport { sent_ms, ..report("a", Some(2)) }, at(100));
+            assert_eq!(notes.last_complete_archive, at(expected_s), "{sent_s:?}");
+        }
     }
 }

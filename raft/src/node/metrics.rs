@@ -127,7 +127,7 @@ fn register_backups(node: &Arc<DynNode>, registry: &mut Registry) {
         registry.register(name, help, Reading::gauge(move || count(read(&node.noted.backups.lock()).as_secs())));
     };
     gauge("last_backup_time_seconds", "When the last backup that was reported to the node was taken, or 0", |notes| {
-        notes.last_backup
+        notes.last_backup(since_1970())
     });
     gauge("last_archive_time_seconds", "When an archive was last known to have all commands, or 0", |notes| {
         notes.last_complete_archive

@@ -83,6 +83,9 @@ pub struct LogPosition {
     pub is_leader: bool,
     /// Whether it keeps up with its leader, and has a sound disk and the right data.
     pub is_ready: bool,
+    /// Its clock, in milliseconds since 1970-01-01 00:00 UTC.
+    #[serde(default)]
+    pub time_ms: Option<u64>,
 }
 
 /// What an archiver says about its archive.
@@ -103,6 +106,10 @@ pub struct ArchiveReport {
     pub problem: Option<String>,
     /// Whether the archiver is stopping on request, with all calls saved.
     pub is_last: bool,
+    /// When this report was sent, by the clock of the node that gets it. Its ages count from then, however late it
+    /// arrives.
+    #[serde(default)]
+    pub sent_ms: Option<u64>,
 }
 
 /// The last moment that an archive is known to restore.

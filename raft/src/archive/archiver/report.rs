@@ -41,6 +41,8 @@ impl Archiver<'_> {
         let is_behind = reach.is_none_or(|reach| reach.age_ms > CURRENT_AGE_MS_MAX);
         let log_problem = if self.hears_two_copies() {
             Some(Lack::TwoCopies.to_string())
+        } else if let Some(file) = stock.and_then(|stock| stock.contradiction.as_ref()) {
+            Some(file.to_string())
         } else if is_behind {
             self.log_problem.borrow().clone()
         } else {
@@ -54,6 +56,7 @@ impl Archiver<'_> {
             fork_age_ms: self.last_fork.get().map(age_ms),
             problem: log_problem.or_else(|| self.backup_problem.borrow().clone()),
             is_last: false,
+            sent_ms: None,
         }
     }
 
@@ -62,7 +65,8 @@ impl Archiver<'_> {
         let is_current = report.reach.is_some_and(|reach| reach.age_ms <= CURRENT_AGE_MS_MAX);
         let send_to = async |url: String| {
             let node = BackupStub::new(self.nodes.client(&url));
-            let sent = node.report_archive(report.clone()).await;
+            let sent_ms = self.nodes.sources.borrow().clock_of(&url, Instant::now());
+            let sent = node.report_archive(ArchiveReport { sent_ms, ..report.clone() }).await;
             if is_current
                 && sent.is_err_and(|error| matches!(error.code(), Code::Unimplemented | Code::PermissionDenied))
             {

@@ -13,6 +13,7 @@ use crate::archive::coverage::Inventory;
 use crate::archive::error::ArchiveError;
 use crate::archive::history::Archive;
 use crate::archive::moment::HistoryId;
+use crate::archive::overlaps::Agreements;
 use crate::archive::record::{DEFAULT_KEEP, Keep};
 use crate::archive::store::unblocked;
 
@@ -35,6 +36,7 @@ pub(super) struct Archiver<'a> {
     /// The history that this archiver, or the one before, has followed last.
     pub(super) last_history: Cell<Option<HistoryId>>,
     pub(super) inventory: Arc<Inventory>,
+    pub(super) agreements: Arc<Agreements>,
     /// Held while stock is taken, so that no file is read twice at once.
     pub(super) stocktaking: Mutex<()>,
     pub(super) last_gap: Cell<Option<Instant>>,
@@ -70,6 +72,7 @@ impl<'a> Archiver<'a> {
             followed: RefCell::new(None),
             last_history: Cell::new(followed.map(|followed| followed.history)),
             inventory: Arc::default(),
+            agreements: Arc::default(),
             stocktaking: Mutex::new(()),
             last_gap: Cell::new(None),
             last_fork: Cell::new(None),

@@ -110,6 +110,12 @@ impl Sources {
         self.answer(url, now).and_then(|(_, position)| position.cluster_id)
     }
 
+    /// What the clock of a node that has just answered shows at least.
+    pub(super) fn clock_of(&self, url: &str, now: Instant) -> Option<u64> {
+        let (at, position) = self.answer(url, now)?;
+        Some(position.time_ms?.saturating_add((now - *at).as_millis() as u64))
+    }
+
     /// Whether a node with this applied index was lagging at that time.
     fn lags(&self, cluster_id: ClusterId, applied: Index, at: Instant) -> bool {
         let is_due = |mark: &&Mark| (LAG_MAX..=LAG_MAX + NEWS_AGE_MAX).contains(&(at - mark.answered_at));
@@ -168,8 +174,14 @@ mod tests {
     use super::*;
 
     const CLUSTER: ClusterId = ClusterId(1);
-    const HEALTHY: LogPosition =
-        LogPosition { cluster_id: Some(CLUSTER), applied: 50, read_index: Some(50), is_leader: false, is_ready: true };
+    const HEALTHY: LogPosition = LogPosition {
+        cluster_id: Some(CLUSTER),
+        applied: 50,
+        read_index: Some(50),
+        is_leader: false,
+        is_ready: true,
+        time_ms: None,
+    };
 
     /// Two seconds ago, the cluster had come to revision 40.
     fn heard(answers: &[(&str, LogPosition)]) -> (Sources, Instant) {

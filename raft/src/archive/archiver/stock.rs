@@ -38,6 +38,8 @@ pub(super) struct Stock {
     base_min: Index,
     mark: Option<Mark>,
     pub(super) damaged: Vec<Unreadable>,
+    /// A file of another history, which fails every restore. No backup helps against that.
+    pub(super) contradiction: Option<Unreadable>,
 }
 
 /// Why a backup is due.
@@ -69,6 +71,9 @@ impl Stock {
 
     /// The last revision that can be restored, and a mark whose calls that has.
     pub(super) fn proof(&self) -> Option<(Index, Mark)> {
+        if self.contradiction.is_some() {
+            return None;
+        }
         Some((self.sound_base().ok()?.reach, self.mark?))
     }
 
@@ -102,6 +107,7 @@ impl Archiver<'_> {
         });
         let Some((run, base_min, saved, mark)) = before else { return Ok(None) };
         let inventory = self.inventory.clone();
+        let agreements = self.agreements.clone();
         let take = self.with_files(move |archive| {
             let history = archive.history(run.history)?;
             let end = history.end().max(saved);
@@ -114,7 +120,8 @@ impl Archiver<'_> {
                 log_bytes: coverage.log_bytes,
                 release_change: coverage.release_change,
             });
-            Ok(Stock { run, base, end, base_min, mark, damaged: coverage.damaged })
+            let contradiction = base.and_then(|base| agreements.contradiction(&history, base.revision, end));
+            Ok(Stock { run, base, end, base_min, mark, damaged: coverage.damaged, contradiction })
         });
         take.await.map(Some)
     }
@@ -140,7 +147,7 @@ mod tests {
             (Some(Base { bytes: 500 * MIB, log_bytes: 499 * MIB, ..base }), 0, 0, None),
             (Some(base), 0, 12, Some(Due::Old)),
         ] {
-            let stock = Stock { run, base, end: 20, base_min, mark: None, damaged: Vec::new() };
+            let stock = Stock { run, base, end: 20, base_min, mark: None, damaged: Vec::new(), contradiction: None };
             assert_eq!(stock.due(Duration::from_secs(age_hours * 3_600)), expected, "{base:?}");
         }
     }

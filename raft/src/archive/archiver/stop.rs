@@ -7,11 +7,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::followed::Run;
 use super::shared::Archiver;
 use super::sources::Mark;
-use super::stock::Base;
 use super::trouble::{Lack, Trouble};
 use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
-use crate::archive::history::Archive;
 use crate::archive::record::Followed;
 use crate::bugs::archive::ArchiveBug;
 use crate::services::backup::{ArchiveReach, ArchiveReport};
@@ -55,8 +53,10 @@ impl Archiver<'_> {
         loop {
             let stock = self.take_stock(reading).await?.filter(|stock| stock.run == run);
             let stock = stock.ok_or(Trouble::Unproven(Lack::LastEntries))?;
+            if let Some(file) = stock.contradiction {
+                return Err(ArchiveError::Unreadable(file).into());
+            }
             if let Ok(base) = stock.sound_base() {
-                self.compare_files(run, base).await?;
                 let reach = ArchiveReach { revision: base.reach, age_ms: mark.asked_at.elapsed().as_millis() as u64 };
                 self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
                 // The calls are safe even if this fails.
@@ -73,16 +73,6 @@ impl Archiver<'_> {
             reading = Reading::Changed;
             sleep(PAUSE).await;
         }
-    }
-
-    /// Fails as a restore would, if somebody has added files of another history.
-    async fn compare_files(&self, run: Run, base: Base) -> Result<(), ArchiveError> {
-        let compare =
-            move |archive: &Archive| match archive.history(run.history)?.contradiction(base.revision, base.reach) {
-                Some(file) => Err(file.into()),
-                None => Ok(()),
-            };
-        self.with_files(compare).await
     }
 
     /// Saves entries until the files have reached a read index from after this time.

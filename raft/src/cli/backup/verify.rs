@@ -21,7 +21,8 @@ const HAS_GAPS: u8 = 3;
 
 /// Check a backup or an archive, and list the moments that it can restore.
 ///
-/// This reads every file and verifies its checksums. It runs no call: `traitwire replay` does that.
+/// This reads every file and verifies its checksums. It runs no call: `traitwire replay` does that. The moments
+/// and the gaps are those of one history. If you name that, only its files are read.
 ///
 /// Exit codes: 0 all is intact; 1 a file is damaged, or nothing can be restored; 2 wrong usage; 3 all files are intact,
 /// but the log has gaps.
@@ -39,7 +40,7 @@ pub(super) struct Verify {
 impl Verify {
     pub(super) fn run(&self) -> Result<u8, Failure> {
         let report = if self.path.is_dir() {
-            self.history.open(&self.path, None)?.verify(&Bars::new())?
+            self.check_archive()?
         } else {
             check_backup(Input::open(&self.path, "checking")?)?
         };
@@ -48,6 +49,16 @@ impl Verify {
             return Ok(1);
         }
         Ok(if report.gaps.is_empty() { 0 } else { HAS_GAPS })
+    }
+
+    fn check_archive(&self) -> Result<Report, Failure> {
+        let history = self.history.open(&self.path, None)?;
+        let progress = Bars::new();
+        let mut report = history.verify(&progress)?;
+        if !self.history.is_given() {
+            report.damaged.extend(history.damage_elsewhere(&progress)?);
+        }
+        Ok(report)
     }
 }
 

@@ -73,6 +73,11 @@ async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
     site.out("backup verify archive").await;
     assert!(site.run("log archive --until 999999").await.error.contains("ends before --until"));
 
+    copy_directory(&site.path("archive"), &site.path("rotten"));
+    fs::write(last_file(&site.path("rotten/log"), "log"), "lost").unwrap();
+    assert_eq!(site.run("backup verify rotten").await.code, exit::FAILED);
+    site.out("backup verify rotten --from-fork 1").await;
+
     // The backup of the fork has a revision that the log of the history before has too.
     copy_directory(&site.path("archive"), &site.path("mixed"));
     let backup = last_file(&site.path("archive/fork-1"), "backup");
@@ -208,6 +213,15 @@ async fn a_copy_that_has_collected_the_log_files_of_two_histories_is_refused() {
         let ran = site.run(line).await;
         assert!(ran.code == exit::FAILED && (ran.out + &ran.error).contains("two histories"), "{line}");
     }
+
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["following cluster"]).await;
+    for file in fs::read_dir(site.path("mixed/log")).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), site.path("archive/log").join(file.file_name())).unwrap();
+    }
+    site.wait_for_status("two histories").await;
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::FAILED));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -222,6 +236,47 @@ async fn a_series_notices_a_cluster_that_has_gone_back_and_passed_its_last_backu
     let backup = site.run("backup --out archive --keep 1").await;
     assert!(backup.code == exit::SUCCESS && backup.error.contains("the cluster has gone back"), "{backup:?}");
     assert_eq!([site.archived_jobs(" --from-fork 0").await, site.archived_jobs(" --from-fork 1").await], [20, 90]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_another_history_is_not_overlooked() {
+    let mut site = Site::start(1, &[]).await;
+    site.copy_data("copy").await;
+    site.add_jobs(20).await;
+    site.out("backup --out archive --keep 7").await;
+    site.replace_data("copy").await;
+    site.out("backup --out archive --keep 7").await;
+
+    fs::write(last_file(&site.path("archive/fork-1"), "backup"), "").unwrap();
+    for line in ["backup verify archive", "restore archive --data restored"] {
+        site.assert_fails(line, exit::FAILED, &["fork-1"]).await;
+    }
+    assert_eq!(site.archived_jobs(" --from-fork 0").await, 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_backup_does_not_give_its_date_to_the_calls_after_it() {
+    let site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.out("backup --out archive --keep 7d").await;
+    let damaged = last_file(&site.path("archive"), "backup");
+    site.add_jobs(5).await;
+    let date = site.lines("log").await.last().unwrap()["date"].as_str().unwrap().to_owned();
+    until(PATIENCE, "a call with a later date", async || {
+        site.add_jobs(1).await;
+        (site.lines("log").await.last().unwrap()["date"] != date).then_some(())
+    })
+    .await;
+    site.out("backup --out archive --keep 7d").await;
+    stop(archiver).await;
+    let restored = site.archived_jobs(&format!(" --until {date}")).await;
+    let listed = site.lines(&format!("log archive --until {date}")).await.len();
+    assert!(restored == listed && restored < site.archived_jobs("").await);
+
+    let bytes = fs::read(&damaged).unwrap();
+    fs::write(&damaged, &bytes[..bytes.len() - 100]).unwrap();
+    assert_eq!(site.archived_jobs(&format!(" --until {date}")).await, restored);
+    assert_eq!(site.lines(&format!("log archive --until {date}")).await.len(), listed);
 }
 
 #[tokio::test(flavor = "multi_thread")]

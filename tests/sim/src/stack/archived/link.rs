@@ -147,11 +147,13 @@ impl Backup for Link {
     async fn report_archive(&self, report: ArchiveReport) -> RpcResult<()> {
         {
             let mut traffic = self.links.traffic.lock();
-            // Each node gets the same report.
+            // Each node gets the same report, but for the time by its own clock.
+            let mut report = report.clone();
+            report.sent_ms = None;
             if let Some(reach) = report.reach.filter(|_| traffic.last_report != report) {
                 traffic.claims.push(Claim { reach, at: Instant::now(), files: self.links.store.copy() });
             }
-            traffic.last_report = report.clone();
+            traffic.last_report = report;
         }
         self.call(|node| async move { node.report_archive(report).await }).await.map(drop)
     }
