@@ -55,6 +55,13 @@ impl Archive {
             warnings.push(Warning::Unreadable(unreadable));
             None
         });
+        let followed = record.and_then(|record| record.followed).map(|followed| followed.history);
+        // A copy may lack all files of the history that has the latest calls.
+        if let Some(followed) = followed
+            && histories.iter().all(|history| history.id != followed)
+        {
+            histories.push(self.empty_history(followed));
+        }
         let is_named = |id: HistoryId| {
             let is_its_cluster = wanted.cluster_id.is_none() || wanted.cluster_id == id.cluster_id;
             is_its_cluster && wanted.fork.is_none_or(|fork| fork == id.fork)
@@ -68,7 +75,6 @@ impl Archive {
         let (mut outlines, mut summaries): (Vec<_>, Vec<_>) =
             histories.iter().map(|history| history.outline(wanted.until)).unzip();
         outlines.retain(|outline| is_named(outline.id));
-        let followed = record.and_then(|record| record.followed).map(|followed| followed.history);
         let id = match choose(&outlines, followed) {
             Ok(id) => id,
             Err(doubt) => {

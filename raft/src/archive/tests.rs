@@ -9,7 +9,7 @@ use traitwire::sync::Mutex;
 
 use super::backup_file::name;
 use super::choice::Wanted;
-use super::error::{ArchiveError, Obstacle};
+use super::error::{ArchiveError, Doubt, Obstacle};
 use super::history::{Archive, History};
 use super::memory::MemoryStore;
 use super::merge::COPY_TIME_MAX;
@@ -290,6 +290,18 @@ fn files_that_the_archiver_has_recorded_are_missed() {
     let Err(ArchiveError::OutOfReach(error)) = history.route(None, &Unwatched) else { panic!("it has a route") };
     assert_eq!((error.obstacle, error.before.unwrap().revision), (Obstacle::Missing(missing), 9));
     assert!(history.route(Some(Point::Revision(9)), &Unwatched).is_ok());
+}
+
+#[test]
+fn a_copy_that_lacks_all_of_a_young_fork_does_not_pass_for_the_archive() {
+    let files = Files::new();
+    files.add_backups("a5@1");
+    let followed = Followed { history: HistoryId { fork: 1, ..FIRST }, revision: 0 };
+    Record::new(WEEK, Some(followed)).write(&files.store, Path::new("archive")).unwrap();
+    let refusal = files.archive().choose(Wanted::default()).err();
+    assert!(matches!(refusal, Some(ArchiveError::WhichHistory { doubt: Doubt::LacksLatestCall, .. })), "{refusal:?}");
+    let (history, _) = files.archive().choose(Wanted { fork: Some(0), ..Wanted::default() }).unwrap();
+    assert_eq!(history.id, FIRST);
 }
 
 /// Three backups, and the log up to revision 60 in small files. A second archiver has cut it elsewhere.
