@@ -10,6 +10,9 @@ use super::model::{Method, Service};
 /// The methods that every stub has besides those of the trait.
 const STUB_METHODS: [&str; 2] = ["client", "with"];
 
+/// The stub of a replicated service has no trait, so its methods also clash with its constructors.
+const REPLICATED_STUB_METHODS: [&str; 2] = ["cluster", "new"];
+
 /// What becomes of a method after its names are checked.
 enum Outcome {
     Valid,
@@ -30,10 +33,11 @@ pub(super) fn validate(service: &mut Service, diagnostics: &mut Diagnostics) {
         }
     }
     let methods = std::mem::take(&mut service.methods);
+    let constructors = if service.is_replicated { &REPLICATED_STUB_METHODS[..] } else { &[] };
     let mut outcomes = Vec::with_capacity(methods.len());
     for (i, method) in methods.iter().enumerate() {
         let before = diagnostics.count();
-        if let Some(taken) = STUB_METHODS.iter().find(|taken| method.ident() == **taken) {
+        if let Some(taken) = STUB_METHODS.iter().chain(constructors).find(|taken| method.ident() == **taken) {
             let message = format_args!(
                 "`{}` already has a method `{taken}`: rename this one, and keep its wire name with \
                  `#[rpc(name = \"{taken}\")]`",
