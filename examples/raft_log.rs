@@ -27,11 +27,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use traitwire::sync::Mutex;
 use traitwire::{HttpServer, RpcError, RpcResult, Services};
-use traitwire_kv::kv_raft::raft::core::{ClientRefusal, Committed, RaftConfig, RaftRole};
-use traitwire_kv::kv_raft::raft::storage::wal::{Wal, WalConfig};
-use traitwire_kv::kv_raft::raft::storage::{Identity, RealDisk};
-use traitwire_kv::kv_raft::raft::{ApplyStream, RaftError, RaftHandle, RpcTransport};
-use traitwire_kv::services::raft::{Command, Entry, Index, Membership, NodeId, Payload, Term};
+use traitwire_raft_core::core::{ClientRefusal, Committed, RaftConfig, RaftRole};
+use traitwire_raft_core::services::raft::{Command, Entry, Index, Membership, NodeId, Payload, Term};
+use traitwire_raft_core::storage::wal::{Wal, WalConfig};
+use traitwire_raft_core::storage::{Identity, RealDisk};
+use traitwire_raft_core::{ApplyStream, RaftError, RaftHandle, RpcTransport};
 
 /// The name of the cluster that all nodes of this example belong to.
 const CLUSTER: &str = "log";

@@ -4,6 +4,8 @@
 pub use traitwire_raft_client::bugs::RsmBug;
 #[cfg(feature = "bugs")]
 pub use traitwire_raft_client::bugs::seed;
+#[doc(inline)]
+pub use traitwire_raft_core::bugs::health;
 
 /// Bugs of versions and of commands that panic.
 pub mod versions {
@@ -41,25 +43,6 @@ pub mod versions {
     }
 
     crate::seeded_bugs!(VersionBug);
-}
-
-/// Bugs of nodes that are degraded.
-pub mod health {
-    /// A bug in what a node does while it is cut off or damaged, or after a restore.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    #[non_exhaustive]
-    pub enum HealthBug {
-        /// A node whose state is outdated keeps its streams open.
-        OutdatedStreamsGoOn,
-        /// A restored or recovered cluster continues with the next revision of its data.
-        RevisionsGoOn,
-        /// A node cuts its log at a damaged frame, as if the power had failed there.
-        DamageCutsTheLog,
-        /// A running node ignores the damage that it finds.
-        DamageStays,
-    }
-
-    crate::seeded_bugs!(HealthBug);
 }
 
 /// Bugs of the archive.
@@ -252,10 +235,11 @@ pub mod bounds {
 
     /// Random limits for one node, if a test has shrunk the bounds.
     pub(crate) fn tiny_limits() -> Option<MemoryLimits> {
-        is_shrunk().then(|| MemoryLimits {
-            key_bytes: fastrand::u64(2_000..20_000),
-            reply_bytes: fastrand::u64(500..5_000),
-            timer_bytes: Some(fastrand::u64(500..5_000)),
+        is_shrunk().then(|| {
+            let key_bytes = fastrand::u64(2_000..20_000);
+            let reply_bytes = fastrand::u64(500..5_000);
+            let timer_bytes = fastrand::u64(500..5_000);
+            MemoryLimits::new(key_bytes, reply_bytes, Some(timer_bytes))
         })
     }
 

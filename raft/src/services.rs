@@ -2,9 +2,10 @@
 //! limits. Nothing here depends on how a node works.
 
 pub mod backup;
-pub mod raft;
 pub(crate) mod replicated;
 pub mod state;
 
 #[doc(inline)]
 pub use traitwire_raft_client::services::{member, rsm};
+#[doc(inline)]
+pub use traitwire_raft_core::services::raft;

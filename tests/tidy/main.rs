@@ -16,7 +16,8 @@ const FILE_LINES_MAX: usize = 400;
 const LINE_COLUMNS_MAX: usize = 120;
 
 /// Where the sources of the published libraries are.
-const CRATE_SOURCES: [&str; 5] = ["rpc-schema/src/", "lib/src/", "raft-client/src/", "raft/src/", "src/"];
+const CRATE_SOURCES: [&str; 6] =
+    ["rpc-schema/src/", "lib/src/", "raft-client/src/", "raft-core/src/", "raft/src/", "src/"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -70,7 +71,7 @@ fn only_the_tuning_of_the_allocator_may_be_unsafe() {
 #[test]
 fn no_debug_assertion_stands_where_the_tests_turn_them_off() {
     // The profile `dev` in `Cargo.toml` names these crates.
-    let crates = ["raft/", "raft-client/", "rpc-schema/", "tests/sim/", "tests/testkit/"];
+    let crates = ["raft/", "raft-client/", "raft-core/", "rpc-schema/", "tests/sim/", "tests/testkit/"];
     let debug_assertion = Regex::new(r"\bdebug_assert(_eq|_ne)?!").unwrap();
     check("no test would run a `debug_assert!` here: use `assert!`", |path, text| {
         crates.iter().any(|directory| shown(path).starts_with(directory)) && debug_assertion.is_match(text)

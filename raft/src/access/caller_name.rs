@@ -8,7 +8,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::{CallContext, CallOptions};
 
-use super::caller::Caller;
+use crate::Caller;
 use crate::bugs::effects::EffectBug;
 
 static CALLER: HeaderName = HeaderName::from_static("x-traitwire-caller");

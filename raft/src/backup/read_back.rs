@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 
-use crate::shared::pipe::{PIECE_BYTES_MAX, Piece, pipe};
+use crate::pipe::{PIECE_BYTES_MAX, Piece, pipe};
 use crate::storage::{Check, not_read_back};
 
 /// How many pieces may wait for the check, which is 512 KiB. Then the reader of the state waits.

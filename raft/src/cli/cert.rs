@@ -22,7 +22,7 @@ use super::failure::Failure;
 use super::files::{EditLock, cannot_write, replace};
 use super::output::print_line;
 use crate::Caller;
-use crate::access::caller::Viewer;
+use crate::access::permissions::Viewer;
 use crate::program_name::program_name;
 
 /// A certificate is valid from a little earlier, because clocks differ.

@@ -10,7 +10,7 @@ use super::backups::log_throttled;
 use super::log_stream::LogStream;
 use super::service::NodeService;
 use super::state_service::accepts_stale;
-use crate::access::caller::WatchPermit;
+use crate::access::permissions::WatchPermit;
 use crate::backup::{ReadBack, send_chunks};
 use crate::rsm::Frozen;
 use crate::services::backup::{

@@ -14,7 +14,7 @@ use traitwire::RpcStream;
 use self::list::list;
 use super::leader::Route;
 use super::others::Others;
-use crate::access::caller::WatchPermit;
+use crate::access::permissions::WatchPermit;
 use crate::rsm::{DynRsm, deadline_within};
 use crate::services::member::{
     AddMemberArgs, MemberErr, MemberIdArgs, MemberList, MemberReply, Members, MembersStub, ReplaceMemberArgs,

@@ -160,7 +160,7 @@ pub fn page(results: &[BugResult]) -> String {
 /// The description of a bug, which is its documentation in the code.
 fn describe(bug: SeededBug) -> String {
     let source = match bug {
-        SeededBug::Core(_) => include_str!("../../../raft/src/core/bugs.rs"),
+        SeededBug::Core(_) => include_str!("../../../raft-core/src/core/bugs.rs"),
         SeededBug::Host(_) => include_str!("host_bug.rs"),
         SeededBug::Rsm(_) => include_str!("../../../raft/src/bugs.rs"),
         SeededBug::Service(_) => include_str!("../../../src/bugs.rs"),

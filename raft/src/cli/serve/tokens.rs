@@ -16,7 +16,7 @@ use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};
 
 use crate::Caller;
 use crate::WatchPermit;
-use crate::access::caller::Viewer;
+use crate::access::permissions::Viewer;
 use crate::cli::application::application;
 use crate::cli::extras::KeyPermissions;
 use crate::cli::failure::Failure;

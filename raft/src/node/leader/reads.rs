@@ -53,7 +53,7 @@ impl DynLeaderClient {
             // No task makes requests at the moment, so this query starts one.
             idle => {
                 *idle = Some(vec![Answer::new(answer)]);
-                self.rsm.raft().inbox.runtime.spawn(self.clone().request_indices());
+                self.rsm.raft().runtime().spawn(self.clone().request_indices());
             }
         }
         is_current.await.unwrap_or(false)

@@ -12,10 +12,10 @@ use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
 use crate::SnapshotReader;
+use crate::pipe::read_ahead;
 use crate::rows::{FrozenRows, RowStore};
 use crate::rsm::state::header::{Reader, SnapshotHeader};
 use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
-use crate::shared::pipe::read_ahead;
 use crate::storage::{Piece, SnapshotSender, Snapshots, StorageError};
 
 /// A transfer keeps old files of the base on the disk, so it begins again after this time.

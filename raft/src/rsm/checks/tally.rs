@@ -193,17 +193,19 @@ mod tests {
         let mut reports = Reports::new();
         for (node, text) in (1..).zip(digests.split(' ')).filter(|(_, text)| *text != "-") {
             let own = sums(text.trim_start_matches(['+', '?', '!']));
-            let rows = Some(own.clone()).filter(|rows| !rows.is_empty());
-            let digests = MarkDigests { format: DIGEST_FORMAT, mark: 7, replies: own.clone(), state: Some(own), rows };
-            let binary = Some(u64::from(text.starts_with('+')));
+            let mut digests = MarkDigests::of_replies(DIGEST_FORMAT, 7, own.clone());
+            digests.rows = Some(own.clone()).filter(|rows| !rows.is_empty());
+            digests.state = Some(own);
             let standing = match text.trim_start_matches('+').chars().next() {
                 Some('?') => NodeStanding::DifferedBefore,
                 Some('!') => NodeStanding::Outvoted,
                 _ => NodeStanding::Agrees,
             };
-            let is_in_doubt = standing != NodeStanding::Agrees;
-            let report = NodeReport { binary, standing: Some(standing), is_in_doubt, ..Default::default() };
-            reports.insert(node, NodeReport { digests: Some(digests), ..report });
+            let report = reports.entry(node).or_default();
+            report.binary = Some(u64::from(text.starts_with('+')));
+            report.standing = Some(standing);
+            report.is_in_doubt = standing != NodeStanding::Agrees;
+            report.digests = Some(digests);
         }
         (reports, Membership::from_voters(1..=digests.split(' ').count() as u64))
     }
@@ -278,11 +280,17 @@ mod tests {
         }
     }
 
+    fn report((applied, panicked): (Index, Option<Index>)) -> NodeReport {
+        let mut report = NodeReport::default();
+        report.applied = applied;
+        report.panicked = panicked;
+        report
+    }
+
     #[test]
     fn a_check_is_lost_once_a_majority_has_passed_it_without_digests() {
         let is_lost = |applied: &[Index]| {
-            let reports =
-                (1..).zip(applied).map(|(node, it)| (node, NodeReport { applied: *it, ..Default::default() }));
+            let reports = (1..).zip(applied).map(|(node, applied)| (node, report((*applied, None))));
             is_lost(&reports.collect(), &Membership::from_voters(1..=3), 7)
         };
         assert!(!is_lost(&[7]) && !is_lost(&[7, 6, 6]) && is_lost(&[7, 8]));
@@ -291,7 +299,6 @@ mod tests {
     #[test]
     fn a_command_ends_as_on_a_majority() {
         let ending = |nodes: [Option<(Index, Option<Index>)>; 3], settled| {
-            let report = |(applied, panicked)| NodeReport { applied, panicked, ..NodeReport::default() };
             let reports = (1..).zip(nodes).filter_map(|(node, it)| Some((node, report(it?)))).collect();
             decide_panic(&reports, &Membership::from_voters(1..=3), settled)
         };

@@ -190,13 +190,10 @@ impl DigestTracker {
         if let Some(state) = &state {
             self.state_values = Some(state.values());
         }
-        self.open_check = Some(Arc::new(MarkDigests {
-            format: DIGEST_FORMAT,
-            mark: check,
-            replies: self.before_check.sums.clone(),
-            state: state.as_ref().map(Digest::sums),
-            rows: if rows.is_empty() { None } else { Some(rows) },
-        }));
+        let mut digests = MarkDigests::of_replies(DIGEST_FORMAT, check, self.before_check.sums.clone());
+        digests.state = state.as_ref().map(Digest::sums);
+        digests.rows = if rows.is_empty() { None } else { Some(rows) };
+        self.open_check = Some(Arc::new(digests));
     }
 
     /// Compares this node's digests with the result of a check.

@@ -128,7 +128,10 @@ mod tests {
                 "b" => NodeStanding::DifferedBefore,
                 _ => NodeStanding::Agrees,
             };
-            NodeReport { binary: text[..1].parse().ok(), standing: Some(standing), ..NodeReport::default() }
+            let mut report = NodeReport::default();
+            report.binary = text[..1].parse().ok();
+            report.standing = Some(standing);
+            report
         };
         let heard = (1..).zip(nodes.split(' ')).filter(|(_, text)| *text != "-");
         heard.map(|(node, text)| (node, report(text))).collect()

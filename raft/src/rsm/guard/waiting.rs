@@ -97,15 +97,14 @@ mod tests {
 
     /// Only a node that has applied up to 7 has the digests of that check.
     fn report(binary: u64, applied: Index) -> NodeReport {
-        let digests = MarkDigests { format: 2, mark: 7, replies: BTreeMap::new(), state: None, rows: None };
-        let digests = if applied == 7 { Some(digests) } else { None };
-        NodeReport {
-            applied,
-            digests,
-            binary: Some(binary),
-            standing: Some(NodeStanding::Agrees),
-            ..Default::default()
+        let mut report = NodeReport::default();
+        report.applied = applied;
+        report.binary = Some(binary);
+        report.standing = Some(NodeStanding::Agrees);
+        if applied == 7 {
+            report.digests = Some(MarkDigests::of_replies(2, 7, BTreeMap::new()));
         }
+        report
     }
 
     #[test]
@@ -141,7 +140,8 @@ mod tests {
 
     #[test]
     fn below_version_7_a_node_without_a_standing_takes_over_first() {
-        let earlier = NodeReport { standing: None, ..report(2, 7) };
+        let mut earlier = report(2, 7);
+        earlier.standing = None;
         assert_eq!(Successor::new(&Release::Earlier, &earlier), Successor::InForce);
         assert_eq!(Successor::new(&Release::Earlier, &report(1, 7)), Successor::OnTrial);
     }

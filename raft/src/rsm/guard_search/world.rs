@@ -281,12 +281,13 @@ impl Model {
     }
 
     pub(super) fn node_reports(&self, reports: [Option<Report>; 3]) -> BTreeMap<NodeId, NodeReport> {
-        let node_report = |Report { binary, value, standing }| NodeReport {
-            binary: Some(binary as u64),
-            digests: Some(self.digests(value)),
-            standing: Some(standing.reported()),
-            is_in_doubt: standing.is_in_doubt(),
-            ..NodeReport::default()
+        let node_report = |Report { binary, value, standing }| {
+            let mut report = NodeReport::default();
+            report.binary = Some(binary as u64);
+            report.digests = Some(self.digests(value));
+            report.standing = Some(standing.reported());
+            report.is_in_doubt = standing.is_in_doubt();
+            report
         };
         (1..).zip(reports).filter_map(|(id, report)| Some((id, node_report(report?)))).collect()
     }
@@ -297,7 +298,9 @@ impl Model {
             Changed::Reply => (value, Value::Old),
             Changed::State => (Value::Old, value),
         };
-        MarkDigests { format: DIGEST_FORMAT, mark: CHECK, replies: sums(replies), state: Some(sums(state)), rows: None }
+        let mut digests = MarkDigests::of_replies(DIGEST_FORMAT, CHECK, sums(replies));
+        digests.state = Some(sums(state));
+        digests
     }
 }
 

@@ -243,7 +243,9 @@ mod tests {
     #[test]
     fn only_a_healthy_node_that_has_applied_the_log_stands_in() {
         for (applied, has_disk_fault, expected) in [(7, false, true), (6, false, false), (8, true, false)] {
-            let report = NodeReport { applied, has_disk_fault, ..NodeReport::default() };
+            let mut report = NodeReport::default();
+            report.applied = applied;
+            report.has_disk_fault = has_disk_fault;
             assert_eq!(can_stand_in(&report, 7), expected, "{report:?}");
         }
     }

@@ -49,7 +49,7 @@ impl<'a> ReportPoll<'a> {
         for node in &others {
             // The task runs on the Raft node's runtime, which may not be the caller's: a WebSocket to a peer serves
             // only the runtime that has opened it.
-            calls.spawn_on(keep_asking(raft.clone(), *node, sender.clone()), &raft.inbox.runtime);
+            calls.spawn_on(keep_asking(raft.clone(), *node, sender.clone()), raft.runtime());
         }
         Self {
             own_id: raft.id(),

@@ -289,7 +289,7 @@ mod tests {
             ),
             (Decision::DropKeys { caller: None }, r#"{"drop_keys":{"caller":null}}"#),
             (
-                Decision::Limits(MemoryLimits { key_bytes: 1, reply_bytes: 2, timer_bytes: Some(3) }),
+                Decision::Limits(MemoryLimits::new(1, 2, Some(3))),
                 r#"{"limits":{"key_bytes":1,"reply_bytes":2,"timer_bytes":3}}"#,
             ),
             (Decision::Abort { index: 7, nodes: vec![1] }, r#"{"void":{"index":7,"nodes":[1]}}"#),

@@ -104,7 +104,7 @@ pub(in crate::rsm) fn memory_limits(quota: &Quota, memory: Option<u64>) -> Memor
     let timers_by_quota = quota.highest().map(|quota| quota.saturating_add(quota / TIMERS_RESERVED_PART));
     let timers_by_memory = memory.map(|memory| memory / TIMERS_PART);
     let timer_bytes = [timers_by_quota, timers_by_memory].into_iter().flatten().min();
-    MemoryLimits { key_bytes, reply_bytes, timer_bytes }
+    MemoryLimits::new(key_bytes, reply_bytes, timer_bytes)
 }
 
 #[cfg(test)]
@@ -157,7 +157,7 @@ mod tests {
             let memory = memory_mib.map(|mib| mib * MIB);
             let quota = Quota::new(quota_mib.map(|mib| mib * MIB), memory, SavedBy::Serde);
             let timer_bytes = timers.map(|mib| mib * MIB);
-            let limits = MemoryLimits { key_bytes: keys * MIB, reply_bytes: replies * MIB, timer_bytes };
+            let limits = MemoryLimits::new(keys * MIB, replies * MIB, timer_bytes);
             assert_eq!(log_cache_bytes(128 << 20, memory), log << 20, "{memory_mib:?}");
             assert_eq!(table_cache_bytes(memory), tables * MIB, "{memory_mib:?}");
             assert_eq!(memory_limits(&quota, memory), limits, "{memory_mib:?}");

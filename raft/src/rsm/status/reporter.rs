@@ -34,24 +34,24 @@ impl Reporter {
         let space = self.budget.allowance().own_limits;
         let state_bytes = self.budget.allowance().status.state_bytes;
         let row_read_ms = u32::try_from(self.rows.read_ahead.mean_read_time().as_millis()).unwrap_or(u32::MAX);
-        NodeReport {
-            applied,
-            offers: offers.into(),
-            panicked: summary.checks.panicked,
-            digests: summary.checks.open_check.as_deref().cloned(),
-            limits: Some(self.limits),
-            quota_bytes: space.quota,
-            room_bytes: space.room,
-            marked_room_bytes: if space.room == Some(0) { space.marked_room } else { None },
-            state_bytes: if state_bytes > 0 { Some(state_bytes) } else { None },
-            has_disk_fault: self.problems.has_disk_fault(),
-            binary: Some(self.status.binary),
-            binary_since: Some(AFTER_EVERY_DATE),
-            is_in_doubt: summary.checks.standing.is_in_doubt(),
-            standing: Some(summary.checks.standing.reported()),
-            variants: self.variants.checksum(),
-            wants_state_check,
-            row_read_ms: self.rows.read_ahead.measures_reads().then_some(row_read_ms),
-        }
+        let mut report = NodeReport::default();
+        report.applied = applied;
+        report.offers = offers.into();
+        report.panicked = summary.checks.panicked;
+        report.digests = summary.checks.open_check.as_deref().cloned();
+        report.limits = Some(self.limits);
+        report.quota_bytes = space.quota;
+        report.room_bytes = space.room;
+        report.marked_room_bytes = if space.room == Some(0) { space.marked_room } else { None };
+        report.state_bytes = if state_bytes > 0 { Some(state_bytes) } else { None };
+        report.has_disk_fault = self.problems.has_disk_fault();
+        report.binary = Some(self.status.binary);
+        report.binary_since = Some(AFTER_EVERY_DATE);
+        report.is_in_doubt = summary.checks.standing.is_in_doubt();
+        report.standing = Some(summary.checks.standing.reported());
+        report.variants = self.variants.checksum();
+        report.wants_state_check = wants_state_check;
+        report.row_read_ms = self.rows.read_ahead.measures_reads().then_some(row_read_ms);
+        report
     }
 }
