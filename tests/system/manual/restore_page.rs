@@ -29,7 +29,7 @@ async fn the_commands_of_the_page_work_in_order() {
     let page = std::fs::read_to_string(root.join("docs/operating/restore-a-backup.md")).unwrap();
     let port = free_ports(5);
     let script = script(&page, port);
-    for command in ["backup", "debug snapshot", "restore", "serve", "recover"] {
+    for command in ["backup", "backup verify", "restore", "serve", "recover"] {
         assert!(script.contains(&format!("traitwire {command} ")), "{command} is not on the page: {script}");
     }
     let folder = tempfile::tempdir().unwrap();

@@ -79,5 +79,5 @@ async fn the_recipe_for_s3_copies_only_whole_backups() {
     // The cluster is down, and the local copies are lost.
     machines.kill(1).await;
     let (code, out, error) = desk.shell(&with_s3(&format!("rm -r backups\n({save}) || true\n{fetch}"))).await;
-    assert!(code == exit::SUCCESS && out.contains("backup, intact") && out.ends_with("\n1\n"), "{out}{error}");
+    assert!(code == exit::SUCCESS && out.contains("restores revision") && out.ends_with("\n1\n"), "{out}{error}");
 }
