@@ -9,11 +9,15 @@ const ARCHIVE_LAG_S_MAX = 60;
 /**
  * @typedef {{ name: string, revision: ?number, lag_s: number, is_stopped: boolean, problem: ?string }} ArchiveStatus
  * @typedef {{ backup_age_s: ?number, archives: ArchiveStatus[] }} BackupStatus
+ * @typedef {{ cluster: string, revision: number, node: number }} BackupHeader
+ * @typedef {{ header: BackupHeader, state_check?: ?{ agreement: string } }} BackupHead
  */
 
 /** @param {number} seconds @returns {string} The time in its largest unit. */
 function inLargestUnit(seconds) {
-  const [unit, length] = [["day", 86400], ["hour", 3600], ["minute", 60]].find(([, size]) => seconds >= size) ?? ["second", 1];
+  /** @type {[string, number][]} */
+  const units = [["day", 86400], ["hour", 3600], ["minute", 60]];
+  const [unit, length] = units.find(([, size]) => seconds >= size) ?? ["second", 1];
   return counted(Math.floor(seconds / length), unit);
 }
 
@@ -28,39 +32,43 @@ function describeArchive({ name, revision, lag_s: lag, is_stopped: isStopped, pr
 function showBackups(status) {
   if (!status) return announce($("#backups"), "quiet", "");
   const { backup_age_s: age, archives } = status;
-  const backup = age === null ? "This node knows of no backup since its start." : `The last backup was taken ${inLargestUnit(age)} ago.`;
+  const backup = age === null ? "This node knows of no backup since its start."
+    : `The last backup was taken ${inLargestUnit(age)} ago.`;
   const isBehind = archives.some((archive) => !archive.is_stopped && archive.lag_s > ARCHIVE_LAG_S_MAX);
   announce($("#backups"), isBehind ? "quiet bad" : "quiet", [backup, ...archives.map(describeArchive)].join(" "));
 }
 
+/** @param {string} text */
 function fromBase64(text) {
   const letters = atob(text);
   return new Uint8Array(letters.length).map((_, place) => letters.charCodeAt(place));
 }
 
 async function downloadBackup() {
+  /** @param {string} text */
   const say = (text, className = "quiet") => announce($("#backup-state"), className, text);
+  /** @type {Blob[]} */
   const pieces = [];
-  let [begun, bytes] = [null, 0];
+  let [begun, bytes] = /** @type {[BackupHead | null, number]} */ ([null, 0]);
   $("#backup").disabled = true;
   say("Starting…");
   try {
     await follow("backup.download", ({ head, data = "" }) => {
       begun ??= head;
       pieces.push(new Blob([fromBase64(data)]));
-      bytes += pieces.at(-1).size;
+      bytes += pieces[pieces.length - 1].size;
       if (Math.max(bytes, head?.state_bytes_estimate ?? 0) > BACKUP_BYTES_MAX) {
         throw new Error(`it has more than ${size(BACKUP_BYTES_MAX)}, so use the backup command`);
       }
       say(`${size(bytes)} so far…`);
     });
-    const { header, state_check: check } = begun;
+    const { header, state_check: check } = /** @type {BackupHead} */ (begun);
     saveFile(`${header.cluster}-${header.revision}.backup`, "application/octet-stream", pieces);
     const done = `Downloaded revision ${header.revision} from node ${header.node}, ${size(bytes)}.`;
     if (check && check.agreement !== "agreed") say(`${done} No majority shares the state of that node.`, "quiet bad");
     else say(done);
   } catch (error) {
-    say(`No backup: ${error.message}`, "quiet bad");
+    say(`No backup: ${/** @type {Failure} */ (error).message}`, "quiet bad");
   }
   $("#backup").disabled = false;
 }

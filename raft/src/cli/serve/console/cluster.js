@@ -9,43 +9,69 @@ const PROBLEM_MS = 30000;
 const BALANCED_TRIES = 4;
 const CHANGES_MAX = 100;
 
+/**
+ * @typedef {object} Member
+ * @property {number} id
+ * @property {string} url
+ * @property {string} role
+ * @property {number | null} [behind]
+ * @property {boolean | null} [reachable]
+ * @property {string} [reason] Why it cannot be reached. The page adds this during an outage.
+ */
+/** @typedef {{cluster: string, node: number, leader: number | null, members: Member[], joint?: boolean}} MemberList */
+/** @typedef {Pick<Member, "reachable"> & {id: number | null}} Reporter A member, or the node behind this URL. */
+
+/** @type {MemberList | null} */
 let cluster = null;
-/** The nodes that have answered at this URL, by id: the problem of each, and when it has said so. */
+/**
+ * The nodes that have answered at this URL, by id: the problem of each, and when it has said so.
+ * @type {Map<number | null, {problem?: string | null, at?: number}>}
+ */
 const seen = new Map();
-/** Without a leader: the node that has called its peers, and why each one that is down has failed. */
+/**
+ * Without a leader: the node that has called its peers, and why each one that is down has failed.
+ * @type {{node: number, reasons: Map<number, string>} | null}
+ */
 let outage = null;
-/** The last known members, whose URLs help when this one is silent. */
+/**
+ * The last known members, whose URLs help when this one is silent.
+ * @type {Member[]}
+ */
 let lastMembers = [];
 let [answers, isAlone, needsToken, isOriginRefused] = [true, false, false, false];
 
 const isBalanced = () => seen.size > 1;
 /** The node behind this URL, if there is exactly one. */
 const ownId = () => seen.size === 1 ? [...seen.keys()][0] : null;
+/** @param {Member} member */
 const isBehind = (member) => (member.behind ?? 0) > 1000;
+/** @param {Reporter} member */
 const isDown = (member) => member.reachable === false;
-const named = (members) => `node${members.length === 1 ? "" : "s"} ${new Intl.ListFormat("en").format(members.map(({ id }) => `${id}`))}`;
+/** @param {Member[]} members */
+const named = (members) =>
+  `node${members.length === 1 ? "" : "s"} ${new Intl.ListFormat("en").format(members.map(({ id }) => `${id}`))}`;
 
 /** A status has all problems in one text, joined by semicolons. This finds the one that `Pauses::describe` writes. */
 const PAUSE = /(?:^|; )(`[^`]+`(?:, `[^`]+`)* (?:is|are) paused \(.* method resume(?: --all)?` ends that)(?=; |$)/;
 
 /**
  * The problems that a node has reported lately, including a pause. Empty if it has none.
- * @param {{id: number | null, reachable?: boolean}} member
+ * @param {Reporter} member
  * @returns {string}
  */
 function reportOf(member) {
   const said = seen.get(member.id);
-  if (!said || isDown(member) || performance.now() - said.at >= PROBLEM_MS) return "";
+  if (!said || isDown(member) || performance.now() - (said.at ?? 0) >= PROBLEM_MS) return "";
   return said.problem ?? "";
 }
 
-/** @param {{id: number | null, reachable?: boolean}} member */
+/** @param {Reporter} member */
 const problemOf = (member) => reportOf(member).replace(PAUSE, "").replace(/^; /, "");
 
 /**
  * What an operator should know first: a class and a few sentences.
- * @param {{leader: number | null, members: any[], joint?: boolean}} list
- * @returns {string[]}
+ * @param {MemberList} list
+ * @returns {[string, string]}
  */
 function health(list) {
   const [className, sentences] = healthOfNodes(list);
@@ -58,7 +84,11 @@ function health(list) {
   return [className, `${sentences.replace(/\.$/, "")}. ${notice}`];
 }
 
-/** The same without a pause, which is not a fault of any node. */
+/**
+ * The same without a pause, which is not a fault of any node.
+ * @param {MemberList} list
+ * @returns {[string, string]}
+ */
 function healthOfNodes({ leader, members, joint }) {
   const voters = members.filter(({ role }) => role !== "learner");
   const [lost, quorum] = [voters.filter(isDown), Math.floor(voters.length / 2) + 1];
@@ -68,23 +98,31 @@ function healthOfNodes({ leader, members, joint }) {
     return ["bad", `No leader: reads and writes fail.${down}${needed}`];
   }
   const degraded = (isBalanced() ? members : [{ id: ownId() }]).find(problemOf);
-  if (degraded) return ["bad", `${isBalanced() ? `Node ${degraded.id}` : "This node"} has a problem: ${problemOf(degraded)}`];
+  if (degraded)
+    return ["bad", `${isBalanced() ? `Node ${degraded.id}` : "This node"} has a problem: ${problemOf(degraded)}`];
   // Only the leader knows whom it reaches.
-  if (!members.find(({ id }) => id === leader)?.reachable) return ["warn", `The leader, node ${leader}, does not answer.`];
+  if (!members.find(({ id }) => id === leader)?.reachable)
+    return ["warn", `The leader, node ${leader}, does not answer.`];
   const down = lost.length > 0 ? `${lost.length} of ${voters.length} nodes cannot be reached: ${named(lost)}. ` : "";
   // Two quorums decide then, and the list does not say who belongs to the old one.
   if (joint) return ["warn", `${down}The members are changing.`];
   const spare = voters.length - lost.length - quorum;
   if (spare < 0) return ["bad", `${down}The quorum is lost: reads and writes fail.`];
   if (down) {
-    return ["warn", `${down}The cluster still serves, ${spare > 0 ? `and survives ${counted(spare, "more failure")}` : "but survives no further failure"}.`];
+    return ["warn", `${down}The cluster still serves, ${spare > 0
+      ? `and survives ${counted(spare, "more failure")}`
+      : "but survives no further failure"}.`];
   }
   const survives = `The cluster survives ${spare > 0 ? counted(spare, "failure") : "no failure"}.`;
-  if (members.some(isDown)) return ["warn", `A learner cannot be reached: ${named(members.filter(isDown))}. ${survives}`];
+  if (members.some(isDown))
+    return ["warn", `A learner cannot be reached: ${named(members.filter(isDown))}. ${survives}`];
   if (members.some(isBehind)) return ["warn", `Catching up: ${named(members.filter(isBehind))}. ${survives}`];
-  return ["good", `${voters.length === 1 ? "The node serves" : `All ${voters.length} nodes serve, and node ${leader} leads`}. ${survives}`];
+  return ["good", `${voters.length === 1
+    ? "The node serves"
+    : `All ${voters.length} nodes serve, and node ${leader} leads`}. ${survives}`];
 }
 
+/** @param {Member} member */
 function memberCard(member) {
   const { id, url, role, behind, reachable, reason = "" } = member;
   const card = element("li", { className: isDown(member) ? "down" : "" }, element("div", { className: "name" },
@@ -97,11 +135,16 @@ function memberCard(member) {
     : behind === 0 ? ["fact", "up to date"]
     : [isBehind(member) ? "fact warn" : "fact", `${counted(behind, "entry", "entries")} behind`];
   card.append(element("span", { className, textContent: fact }));
-  if (reason) card.append(element("span", { className: "fact", textContent: reason.replace("client error (Connect): ", "") }));
+  if (reason)
+    card.append(element("span", { className: "fact", textContent: reason.replace("client error (Connect): ", "") }));
   return card;
 }
 
-/** Reports what has changed since the last list. */
+/**
+ * Reports what has changed since the last list.
+ * @param {MemberList | null} before
+ * @param {MemberList} now
+ */
 function compare(before, now) {
   if (before === null) return;
   if (before.leader !== now.leader) {
@@ -119,14 +162,19 @@ function compare(before, now) {
   for (const id of known.keys()) report(`Node ${id} has left`);
 }
 
+/** @param {string} text */
 function report(text) {
   const now = new Date();
   const time = element("time", { dateTime: now.toISOString(), textContent: inUtc(now) });
   $("#changes").prepend(element("li", {}, time, text));
-  while ($("#changes").children.length > CHANGES_MAX) $("#changes").lastChild.remove();
+  while ($("#changes").children.length > CHANGES_MAX) $("#changes").lastChild?.remove();
   $("#no-changes").hidden = true;
 }
 
+/**
+ * @param {string} className
+ * @param {string} message
+ */
 function showHealth(className, message) {
   // A node words its problems for a terminal, with names in backticks.
   const text = message.replace(/`([^`]+)`/g, "“$1”");
@@ -138,20 +186,25 @@ function showHealth(className, message) {
 
 /** Shows what is known now. What a node has said before it fell silent is not. */
 function showCluster() {
-  const probed = (it) => ({ ...it, reachable: !outage.reasons.has(it.id), reason: outage.reasons.get(it.id) });
+  /** @param {Member} it */
+  const probed = (it) => ({ ...it, reachable: !outage?.reasons.has(it.id), reason: outage?.reasons.get(it.id) });
   const members = (cluster?.members ?? []).map((it) => outage ? probed(it) : it);
+  /** @param {Member} member */
   const link = ({ url }) => element("li", {}, element("a", { href: url, textContent: url }));
-  update($("#members"), answers ? members.map(memberCard) : lastMembers.filter(({ id, url }) => url && id !== ownId()).map(link));
+  update($("#members"), answers ? members.map(memberCard)
+    : lastMembers.filter(({ id, url }) => url && id !== ownId()).map(link));
   $("#backup").hidden = isAlone || isStateClosed();
   if (!answers) {
     showLive("bad", "No connection");
-    showHealth("bad", `${isBalanced() ? "No node answers at this URL" : "This node does not answer"}, so the state of the cluster is unknown`);
+    showHealth("bad", `${isBalanced() ? "No node answers at this URL" : "This node does not answer"}, `
+      + "so the state of the cluster is unknown");
   } else if (isAlone) {
     showLive("good", "Connected");
     showHealth("warn", "One server without replication");
   } else if (cluster === null && isOriginRefused) {
     showLive("bad", "Refused");
-    showHealth("warn", `The node refuses calls from ${location.origin}. Let the proxy pass the Host header on, or start the nodes with --allow-origin`);
+    showHealth("warn", `The node refuses calls from ${location.origin}. `
+      + "Let the proxy pass the Host header on, or start the nodes with --allow-origin");
   } else if (cluster === null) {
     showLive(needsToken ? "bad" : "", needsToken ? "A token is needed" : "Connecting");
     showHealth("warn", needsToken ? "Log in with a token to see the cluster" : "The state of the cluster is unknown");
@@ -162,6 +215,10 @@ function showCluster() {
   }
 }
 
+/**
+ * @param {string} className
+ * @param {string} text
+ */
 function showLive(className, text) {
   announce($("#live"), `live ${className}`, text);
 }
@@ -169,7 +226,8 @@ function showLive(className, text) {
 /** Notes the status of whichever node answers, and returns whether one has. */
 async function readStatus() {
   // A server without replication has no status.
-  const response = await fetch(isAlone ? "livez" : "status", { signal: AbortSignal.timeout(STATUS_MS) }).catch(() => null);
+  const response = await fetch(isAlone ? "livez" : "status", { signal: AbortSignal.timeout(STATUS_MS) })
+    .catch(() => null);
   const status = await response?.json().catch(() => null);
   if (response?.ok && status?.id) seen.set(status.id, { problem: status.problem, at: performance.now() });
   // A proxy in front of the node answers with these.
@@ -179,7 +237,8 @@ async function readStatus() {
 async function followStatus() {
   for (;;) {
     let hasAnswered = false;
-    for (let tries = isBalanced() ? BALANCED_TRIES : 1; tries > 0 && !hasAnswered; tries--) hasAnswered = await readStatus();
+    for (let tries = isBalanced() ? BALANCED_TRIES : 1; tries > 0 && !hasAnswered; tries--)
+      hasAnswered = await readStatus();
     if (answers !== hasAnswered) report(hasAnswered ? "The connection is back" : "The connection is lost");
     answers = hasAnswered;
     showCluster();
@@ -191,6 +250,7 @@ async function followStatus() {
 async function followOutage() {
   for (;;) {
     if (cluster?.leader === null) {
+      /** @type {{status: {id: number}, unreachable: {id: number, reason: string}[]} | null} */
       const found = await call("rsm.overview", { id: cluster.node, probe_ms: PROBE_MS }).catch(() => null);
       if (found && cluster?.leader === null) {
         outage = { node: found.status.id, reasons: new Map(found.unreachable.map(({ id, reason }) => [id, reason])) };
@@ -202,6 +262,7 @@ async function followOutage() {
 }
 
 async function followCluster() {
+  /** @type {MemberList | null} */
   let last = null;
   while (!isAlone) {
     try {
@@ -213,7 +274,8 @@ async function followCluster() {
         needsToken = false;
         showCluster();
       });
-    } catch (error) {
+    } catch (thrown) {
+      const error = /** @type {Failure} */ (thrown);
       // A server without replication has no members.
       isAlone = error.code === "unimplemented";
       isOriginRefused = isRefusal(error) && /pages of (the origin|other origins)/.test(error.message);

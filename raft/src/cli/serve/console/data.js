@@ -17,7 +17,7 @@ const hasRows = ({ kind }) => kind !== "value";
  * @returns {Field | undefined}
  */
 function openTable() {
-  const tables = outline.fields.filter(hasRows);
+  const tables = knownOutline().fields.filter(hasRows);
   const name = address().get("table");
   if (name === null) return tables[0];
   const withPath = tables.filter((table) => table.name.slice(table.name.indexOf(".") + 1) === name);
@@ -25,18 +25,28 @@ function openTable() {
   return tables.find((table) => table.name === name) ?? (withPath.length === 1 ? withPath[0] : { name, kind: "table" });
 }
 
+/** The same for the parts of the page that are shown only with a table. */
+const shownTable = () => /** @type {Field} */ (openTable());
+
 /** @typedef {{table: string, from?: string, prefix?: string, reverse: boolean}} RowRange */
 
 /** @returns {RowRange} The rows that the address names, apart from its filter and its page. */
 function selection() {
   const { from, prefix, reverse } = Object.fromEntries(address());
-  return { table: openTable().name, from, prefix, reverse: reverse !== undefined };
+  return { table: shownTable().name, from, prefix, reverse: reverse !== undefined };
 }
 
 /** @param {Changes} changes Shows other rows of the open table, from their first page. */
-const select = (changes) => go(linkTo({ page: null, table: openTable().name, cursor: null, ...changes }));
+const select = (changes) => go(linkTo({ page: null, table: shownTable().name, cursor: null, ...changes }));
 
 function showFields() {
+  const outline = knownOutline();
+  /**
+   * @param {string} href
+   * @param {string} name
+   * @param {string} fact
+   * @param {boolean} isOpen
+   */
   const item = (href, name, fact, isOpen) => {
     const link = element(
       "a",
@@ -46,11 +56,17 @@ function showFields() {
     );
     return element("li", {}, link);
   };
+  /**
+   * @param {string} title
+   * @param {Element[]} items
+   */
   const group = (title, items) =>
     items.length === 0 ? [] : [element("h2", { textContent: title }), element("ul", {}, ...items)];
   const openName = isFindingKey() ? undefined : openTable()?.name;
+  /** @param {Field} field */
   const tableItem = ({ name, rows }) =>
     item(newLink({ table: name }), name, rows?.toLocaleString("en") ?? "", name === openName);
+  /** @param {Field} field */
   const valueItem = ({ name, preview = "" }) => item(linkTo({ field: name }), name, preview, false);
   const keys = item(
     newLink({ idempotency: "" }),
@@ -159,12 +175,20 @@ const openOverList = (link) => go(link, { ...history.state, isOverList: true });
 function showRows(rows) {
   const cutRecords = rows.map(cutRecordOf);
   // The fields of a cut row count too, since a page may have no other rows.
+  /**
+   * @param {Row} row
+   * @param {number} place
+   */
   const withFields = (row, place) => (cutRecords[place] ? { key: row.key, value: cutRecords[place].fields } : row);
   const columns = columnsOf(rows.map(withFields));
+  /**
+   * @param {Row} row
+   * @param {number} place
+   */
   const line = (row, place) => {
     const cells = [brief(row.key), ...valueCells(row, cutRecords[place], columns)];
     if (row.key === null && row.error !== undefined) return { cells };
-    const href = linkTo({ page: null, table: openTable().name, row: JSON.stringify(row.key) });
+    const href = linkTo({ page: null, table: shownTable().name, row: JSON.stringify(row.key) });
     return { cells, href, open: () => openOverList(href) };
   };
   showGrid($("#rows"), ["Key", ...(columns ?? ["Value"])], rows.map(line));
@@ -196,7 +220,7 @@ async function showTable() {
     return explainEmpty(
       "rows",
       undefined,
-      outline.fields.length === 0 ? "The state has no fields that serde saves." : "The state has no tables.",
+      knownOutline().fields.length === 0 ? "The state has no fields that serde saves." : "The state has no tables.",
     );
   }
   showTableHead(table);
@@ -238,6 +262,7 @@ async function showOpenedRow() {
   const found = key === undefined ? {} : await readAddressed("timers", { key: timerKey });
   // An answer that was on its way must not open the dialog again.
   if (found === null || (wasOpen && !$("#row-dialog").open)) return;
+  /** @param {Timer} timer */
   const timerFact = (timer) =>
     element(
       "p",
@@ -274,6 +299,7 @@ function setUpData() {
   setUpFilter();
   setUpSaving();
   setUpIdempotency();
+  /** @param {Event} event */
   const jump = (event) => {
     event.preventDefault();
     const key = { [$("#jump-mode").value]: $("#jump-key").value || null };
@@ -282,7 +308,7 @@ function setUpData() {
   $("#jump").addEventListener("submit", jump);
   $("#reverse input").addEventListener("change", jump);
   $("#fields").addEventListener("click", (event) => {
-    const link = event.target.closest("a");
+    const link = /** @type {Element} */ (event.target).closest("a");
     const isField = link !== null && new URLSearchParams(link.hash.slice(1)).has("field");
     if (!isField || event.ctrlKey || event.metaKey || event.shiftKey) return;
     event.preventDefault();
@@ -301,6 +327,7 @@ const dataPage = {
   name: "data",
   title: "Data",
   claims(parameters) {
+    /** @param {string[]} names */
     const has = (...names) => names.some((name) => parameters.has(name));
     // A released address may name both a table and a timer. Choosing a table has dropped the timer, so that came last.
     return has("row", "field") || (has("table", "from", "prefix", "reverse", "where", "idempotency") && !has("timer"));

@@ -10,7 +10,7 @@ const OPENED_BYTES = 256 * 1024;
  * @property {unknown} [value]
  * @property {string} [cut] The beginning of the JSON, in place of a value that is too long.
  * @property {string} [mistake] Why there is no value.
- * @property {Node[]} [facts] Paragraphs above the value.
+ * @property {Element[]} [facts] Paragraphs above the value.
  */
 
 /** @type {Details | null} */
@@ -40,7 +40,8 @@ function showDetails(wanted) {
     if (cut !== undefined || value === undefined) $("#row-value").textContent = escapeHidden(cut ?? "");
     else $("#row-value").replaceChildren(formatted(value, { unfoldsTexts }));
   }
-  $("#row-unfold").parentElement.hidden = unfoldsTexts && $("#row-value .embedded") === null;
+  const unfoldLabel = /** @type {HTMLElement} */ ($("#row-unfold").parentElement);
+  unfoldLabel.hidden = unfoldsTexts && $("#row-value .embedded") === null;
   // Browsers offer the clipboard only with TLS, or on the local machine.
   $("#row-copy").hidden = !navigator.clipboard || value === undefined || cut !== undefined;
   if ($("#row-dialog").open) return;
@@ -51,9 +52,9 @@ function showDetails(wanted) {
 const closeDetails = () => $("#row-dialog").close();
 
 function setUpDetails() {
-  $("#row-unfold").addEventListener("change", () => showDetails(details));
+  $("#row-unfold").addEventListener("change", () => details && showDetails(details));
   $("#row-copy").addEventListener("click", async () => {
-    const copied = navigator.clipboard.writeText(JSON.stringify(details.value));
+    const copied = navigator.clipboard.writeText(JSON.stringify(details?.value));
     $("#row-copy").textContent = await copied.then(
       () => "Copied",
       () => "Not copied",

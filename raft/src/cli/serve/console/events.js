@@ -8,7 +8,7 @@
 const STEP_COMMANDS = 1000;
 
 /** The methods that stream events. */
-const STREAMS = document.body.dataset.streams.split(" ").filter((name) => name !== "");
+const STREAMS = (document.body.dataset.streams ?? "").split(" ").filter((name) => name !== "");
 const EVENT_COLUMNS = ["Revision", "Date", ...(STREAMS.length > 1 ? ["Stream"] : []), "Event"];
 
 const eventPager = new Pager("events");
@@ -54,7 +54,8 @@ function commandLine({ revision, date, stream, events }) {
 function showCommands(commands) {
   const lines = commands.map(commandLine);
   // Long events need all the width that is left. Short ones would leave most of it empty, so the columns share it.
-  const areShort = lines.every(({ cells }) => cells.at(-1).textContent.length <= NARROW_CHARACTERS_MAX);
+  const areShort = lines.every(({ cells }) =>
+    /** @type {Element} */ (cells.at(-1)).textContent.length <= NARROW_CHARACTERS_MAX);
   $("#events").classList.toggle("spread", areShort);
   showGrid($("#events"), EVENT_COLUMNS, lines);
 }
@@ -87,7 +88,9 @@ function timeMistake() {
 /** @returns {(command: Command) => boolean} Whether a command has the address's text, and is not after its time. */
 function wantedCommands() {
   const text = (address().get("text") ?? "").toLowerCase();
-  const untilMs = address().has("until") ? parseTime(address().get("until")) : Infinity;
+  const until = address().get("until");
+  const untilMs = until === null ? Infinity : parseTime(until);
+  /** @param {unknown} value */
   const hasText = (value) => (typeof value === "string" ? value : JSON.stringify(value)).toLowerCase().includes(text);
   return ({ date, stream, events }) => {
     // An event without a date may be from any time, so it stays.
@@ -176,7 +179,9 @@ async function showEvents() {
 
 /** @param {string} stream */
 async function followEvents(stream) {
+  /** @type {number | undefined} */
   let after;
+  /** @param {Pick<Command, "revision" | "events">} item */
   const take = ({ revision, events }) => {
     after = revision;
     streamMistake = undefined;

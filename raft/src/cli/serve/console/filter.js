@@ -25,7 +25,7 @@ function dropScan() {
 function pathsIn(value, depth = 0) {
   const record = embeddedIn(value) ?? value;
   if (kindOf(record) !== "record" || depth === SUGGESTION_DEPTH_MAX) return [];
-  const entries = Object.entries(record).slice(0, SUGGESTIONS_MAX);
+  const entries = Object.entries(/** @type {object} */ (record)).slice(0, SUGGESTIONS_MAX);
   return entries.flatMap(([name, inner]) => {
     // Without quotes, these characters would end the name, or make it a special one.
     const step = /^$|^["$]|[\s.=!<>]/.test(name) ? JSON.stringify(name) : name;
@@ -47,11 +47,15 @@ function suggestFields(table, rows) {
   );
 }
 
-/** A sentence about a field that may be misspelt. Such a field matches nothing, which would look like an answer. */
-function unknownFieldHint() {
+/**
+ * A sentence about a field that may be misspelt. Such a field matches nothing, which would look like an answer.
+ * @param {Scan} scan
+ */
+function unknownFieldHint(scan) {
   if (suggested.table !== scan.wanted.table || suggested.paths.size === 0) return "";
   const fields = scan.wanted.where.map((condition) => condition.trim().split(/[\s=!<>]/)[0]);
   // The suggestions have neither the items of lists nor what lies deeper.
+  /** @param {string} field */
   const known = (field) =>
     field
       .split(/\.\d+(?:\.|$)/)[0]
@@ -64,10 +68,14 @@ function unknownFieldHint() {
 }
 
 function showConditions() {
+  /**
+   * @param {string} condition
+   * @param {number} place
+   */
   const chip = (condition, place) => {
     const href = linkTo({
       page: null,
-      table: openTable().name,
+      table: shownTable().name,
       where: conditions().toSpliced(place, 1),
       cursor: null,
       row: null,
@@ -80,8 +88,11 @@ function showConditions() {
   $("#scan").hidden = conditions().length === 0;
 }
 
-/** @param {number | undefined} total How many rows the scan examines in all, if that is known. */
-function scanSentence(total) {
+/**
+ * @param {Scan} scan
+ * @param {number | undefined} total How many rows the scan examines in all, if that is known.
+ */
+function scanSentence(scan, total) {
   const { state, found, dropped, examined, failure } = scan;
   const unreadable = found.filter(({ error }) => error !== undefined).length;
   const matches = `${(found.length - unreadable).toLocaleString("en")} ${dropped > 0 ? "more " : ""}found`;
@@ -95,7 +106,7 @@ function scanSentence(total) {
   if (state === "running") return `${progress}…`;
   if (state === "full") return `${progress}. The page keeps no more: save these, or add a condition.${others}`;
   if (state === "stopped") return `Stopped: ${progress}.${others}`;
-  return `${examined > 0 ? `Interrupted: ${progress}. ` : ""}${escapeHidden(failure.message)}`;
+  return `${examined > 0 ? `Interrupted: ${progress}. ` : ""}${escapeHidden(failure?.message ?? "")}`;
 }
 
 const SCAN_ACTIONS = {
@@ -112,7 +123,7 @@ let shownFound = "";
 function showScan() {
   if (scan === null || outline === null || openPage !== dataPage || conditions().length === 0) return;
   const { state, found, wanted } = scan;
-  const total = wanted.from === undefined && wanted.prefix === undefined ? openTable().rows : undefined;
+  const total = wanted.from === undefined && wanted.prefix === undefined ? shownTable().rows : undefined;
   const progress = $("#scan-progress");
   if (state === "done") progress.value = 1;
   else if (total !== undefined) progress.value = scan.examined / Math.max(1, total);
@@ -120,7 +131,7 @@ function showScan() {
   else progress.value = 0;
   // A screen reader says the result, not each step.
   $("#scan-state").ariaBusy = String(state === "running");
-  announce($("#scan-state"), state === "failed" ? "bad" : "", scanSentence(total));
+  announce($("#scan-state"), state === "failed" ? "bad" : "", scanSentence(scan, total));
   announce($("#scan-action"), "", SCAN_ACTIONS[state]);
   $("#save-found").hidden = state === "running" || found.length === 0;
 
@@ -134,7 +145,7 @@ function showScan() {
   explainEmpty(
     "rows",
     undefined,
-    state === "done" && found.length + scan.dropped === 0 ? `No row matches.${unknownFieldHint()}` : "",
+    state === "done" && found.length + scan.dropped === 0 ? `No row matches.${unknownFieldHint(scan)}` : "",
   );
 }
 

@@ -24,13 +24,18 @@ const shownLines = new WeakMap();
  * @param {Line[]} lines
  */
 function showGrid(table, names, lines) {
-  const lengthOf = (content) => (content.textContent ?? content).length;
+  /** @param {Node | string} content */
+  const lengthOf = (content) => (typeof content === "string" ? content : (content.textContent ?? "")).length;
   const fullLines = lines.filter(({ cells }) => cells.length === names.length);
   const isLong = names.map((_, place) => fullLines.some(({ cells }) => lengthOf(cells[place]) > NARROW_CHARACTERS_MAX));
   // Some column must take the rest of the width.
   if (!isLong.includes(true)) isLong[names.length - 1] = true;
   table.style.setProperty("--long-columns", String(isLong.filter(Boolean).length));
 
+  /**
+   * @param {Line} line
+   * @param {number} place
+   */
   const cellOf = (line, place) => {
     const { cells, href } = line;
     const cell = element("td", {}, place === 0 && href ? element("a", { href }, cells[0]) : cells[place]);
@@ -38,9 +43,13 @@ function showGrid(table, names, lines) {
     if (isLong[place] || cell.colSpan > 1) cell.className = "long";
     return cell;
   };
+  /**
+   * @param {string} name
+   * @param {number} place
+   */
   const heading = (name, place) =>
     element("th", { scope: "col", className: isLong[place] ? "long" : "", textContent: oneLine(name) });
-  update(table.tHead.rows[0], names.map(heading));
+  update(/** @type {HTMLTableSectionElement} */ (table.tHead).rows[0], names.map(heading));
   update(
     table.tBodies[0],
     lines.map((line) => element("tr", {}, ...line.cells.map((_, place) => cellOf(line, place)))),
@@ -56,21 +65,24 @@ function showGrid(table, names, lines) {
 function setUpGrid(table) {
   table.createTHead().insertRow();
   const body = table.createTBody();
-  const lineAt = (event) => event.target.closest("tr");
+  /** @param {Event} event */
+  const lineAt = (event) => /** @type {HTMLTableRowElement} */ (/** @type {Element} */ (event.target).closest("tr"));
   body.addEventListener("click", (event) => {
     const wantsNewTab = event.ctrlKey || event.metaKey || event.shiftKey;
-    const isSelecting = event.detail > 0 && !getSelection().isCollapsed && body.contains(getSelection().anchorNode);
+    const selected = /** @type {Selection} */ (getSelection());
+    const isSelecting = event.detail > 0 && !selected.isCollapsed && body.contains(selected.anchorNode);
     if (wantsNewTab || isSelecting) return;
     event.preventDefault();
     // The dialog gives the focus back to this link.
     lineAt(event).querySelector("a")?.focus({ preventScroll: true });
-    shownLines.get(table)[lineAt(event).sectionRowIndex].open?.();
+    shownLines.get(table)?.[lineAt(event).sectionRowIndex].open?.();
   });
   body.addEventListener("keydown", (event) => {
+    /** @type {Record<string, Element | null>} */
     const neighbours = { ArrowDown: lineAt(event).nextElementSibling, ArrowUp: lineAt(event).previousElementSibling };
     if (!neighbours[event.key]) return;
     event.preventDefault();
-    neighbours[event.key].querySelector("a")?.focus();
+    neighbours[event.key]?.querySelector("a")?.focus();
   });
 }
 
@@ -81,6 +93,10 @@ class Pager {
 
   /** @param {string} list The id of the table. The buttons go into `#LIST-pager`. */
   constructor(list) {
+    /**
+     * @param {string} textContent
+     * @param {() => void} onClick
+     */
     const button = (textContent, onClick) => {
       const made = element("button", { type: "button", id: `${list}-${textContent.toLowerCase()}`, textContent });
       made.addEventListener("click", onClick);
@@ -107,7 +123,7 @@ class Pager {
     // Until the page has arrived, another click would repeat this one.
     this.#next = null;
     await go(linkTo({ cursor: cursors.at(-1) ?? null }), { earlier: cursors.slice(0, -1).slice(-EARLIER_PAGES_MAX) });
-    this.table.parentElement.scrollTop = 0;
+    /** @type {HTMLElement} */ (this.table.parentElement).scrollTop = 0;
   }
 
   /** @param {string | null} next The cursor of the page after the one that is shown. */

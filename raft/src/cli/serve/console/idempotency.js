@@ -27,6 +27,7 @@ function useLine({ caller, expires, method, reply, error }) {
 
 async function showUses() {
   const { idempotency: key, caller } = Object.fromEntries(address());
+  const outline = knownOutline();
   $("#uses-facts").textContent = `${counted(outline.idempotency_keys, "key")}, ${size(outline.idempotency_key_bytes)}`;
   if (searchInForm !== JSON.stringify([key, caller])) {
     searchInForm = JSON.stringify([key, caller]);

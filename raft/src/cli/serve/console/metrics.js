@@ -1,26 +1,45 @@
 
 // The metrics of one node.
 
-/** The samples of a text in the OpenMetrics format: name, labels, value. */
+/**
+ * The samples of a text in the OpenMetrics format: name, labels, value.
+ * @param {string} text
+ * @returns {Sample[]}
+ */
 function parseMetrics(text) {
   const samples = [];
   for (const line of text.split("\n")) {
     const match = line.match(/^(\w+)(?:\{(.*)\})? (\S+)/);
     if (!match) continue;
-    const labels = Object.fromEntries([...(match[2] ?? "").matchAll(/(\w+)="((?:[^"\\]|\\.)*)"/g)].map((it) => it.slice(1)));
+    const labels = Object.fromEntries([...(match[2] ?? "").matchAll(/(\w+)="((?:[^"\\]|\\.)*)"/g)]
+      .map((it) => it.slice(1)));
     samples.push({ name: match[1], labels, value: Number(match[3]) });
   }
   return samples;
 }
 
-/** The calls of clients, not those of the other nodes, nor those by which this page reads the state. */
+/**
+ * The calls of clients, not those of the other nodes, nor those by which this page reads the state.
+ * @param {Sample} sample
+ */
 const isClients = ({ labels }) => labels.service !== "Raft" && labels.service !== "StateReader";
 
+/**
+ * @param {Sample[]} samples
+ * @param {string} name
+ * @param {(sample: Sample) => boolean} wanted
+ */
 function sum(samples, name, wanted = () => true) {
   return samples.filter((it) => it.name === name && wanted(it)).reduce((total, { value }) => total + value, 0);
 }
 
-/** How many observations each bucket of a histogram has, with all smaller ones. */
+/**
+ * How many observations each bucket of a histogram has, with all smaller ones.
+ * @param {Sample[]} samples
+ * @param {string} name
+ * @param {(sample: Sample) => boolean} wanted
+ * @returns {Map<number, number>}
+ */
 function buckets(samples, name, wanted = () => true) {
   const found = new Map();
   for (const { labels, value } of samples.filter((it) => it.name === `${name}_bucket` && wanted(it))) {
@@ -30,18 +49,28 @@ function buckets(samples, name, wanted = () => true) {
   return found;
 }
 
-/** The bound in seconds under which 99 of 100 observations between two looks are; null without observations. */
+/**
+ * The bound in seconds under which 99 of 100 observations between two looks are; null without observations.
+ * @param {Map<number, number>} before
+ * @param {Map<number, number>} now
+ */
 function percentile99(before, now) {
   const grown = [...now].map(([bound, count]) => [bound, count - (before.get(bound) ?? 0)]).sort(([a], [b]) => a - b);
   const total = grown.at(-1)?.[1] ?? 0;
-  return total === 0 ? null : grown.find(([, count]) => count >= 0.99 * total)[0];
+  return total === 0 ? null : grown.find(([, count]) => count >= 0.99 * total)?.[0] ?? null;
 }
 
+/** @param {number} value */
 const number = (value) => value.toLocaleString("en", { maximumFractionDigits: value < 10 ? 1 : 0 });
+/** @param {number} value */
 const rate = (value) => `${number(value)}/s`;
+/** @param {number | null} value */
 const time = (value) => value === null ? "–" : value === Infinity ? "> 3 s" : `≤ ${number(value * 1000)} ms`;
 
-/** A number of bytes, as `status` writes it. */
+/**
+ * A number of bytes, as `status` writes it.
+ * @param {number} bytes
+ */
 function size(bytes) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   const power = Math.max(0, units.findLastIndex((_, power) => bytes >= 1024 ** power));
@@ -50,20 +79,28 @@ function size(bytes) {
 
 const handling = "traitwire_rpc_handling_seconds";
 const syncs = "traitwire_disk_wal_fsync_duration_seconds";
-/** Each tile: its name, its value from two looks and the seconds between them, and how it is written. */
+/**
+ * A tile: its name, its value from two looks and the seconds between them, and how it is written.
+ * @template Value
+ * @typedef {[string, (now: Sample[], before: Sample[], seconds: number) => Value, (value: Value) => string]} Tile
+ */
+/** @type {Tile<any>[]} The values are numbers. Only a percentile may be `null`, and `time` writes that. */
 const TILES = [
   ["Calls", (now, before, s) => (sum(now, "traitwire_rpc_handled_total", isClients)
     - sum(before, "traitwire_rpc_handled_total", isClients)) / s, rate],
-  ["Call latency (p99)", (now, before) => percentile99(buckets(before, handling, isClients), buckets(now, handling, isClients)), time],
+  ["Call latency (p99)", (now, before) =>
+    percentile99(buckets(before, handling, isClients), buckets(now, handling, isClients)), time],
   ["Entries applied", (now, before, s) => (sum(now, "traitwire_server_proposals_applied_total")
     - sum(before, "traitwire_server_proposals_applied_total")) / s, rate],
   ["Disk sync (p99)", (now, before) => percentile99(buckets(before, syncs), buckets(now, syncs)), time],
   ["Memory", (now) => sum(now, "process_resident_memory_bytes"), (bytes) => size(bytes).replace(/(?<=\d\d)\.\d+/, "")],
-  ["CPU", (now, before, s) => 100 * (sum(now, "process_cpu_seconds_total") - sum(before, "process_cpu_seconds_total")) / s,
+  ["CPU", (now, before, s) => 100 * (sum(now, "process_cpu_seconds_total")
+    - sum(before, "process_cpu_seconds_total")) / s,
     (value) => `${number(value)} %`],
   ["Connections", (now) => sum(now, "traitwire_rpc_connections"), number],
 ];
 
+/** @param {(number | null)[]} points */
 function curve(points) {
   const shown = points.map((value) => value === null || value === Infinity ? 0 : value);
   const top = Math.max(...shown, 1e-9);
@@ -92,8 +129,11 @@ function showMethods(now, before, seconds) {
   const errors = "traitwire_service_errors_total";
   // Behind a balancer, the chosen node may run an earlier release. It counts no errors, which is not the same as 0.
   const countsErrors = now.some(({ name }) => name === errors);
+  /** @param {Sample} sample */
   const row = ({ labels: { method } }) => {
+    /** @param {Sample} sample */
     const isOwn = ({ labels }) => labels.method === method;
+    /** @param {string} name */
     const perSecond = (name) => (sum(now, name, isOwn) - sum(before, name, isOwn)) / seconds;
     const errorRate = perSecond(errors);
     // A rate shows a single error for only two seconds, so the total stands beside it.
@@ -113,38 +153,65 @@ function showMethods(now, before, seconds) {
   $("#methods tbody").replaceChildren(...used.map(row));
 }
 
-/** Shows the last value and the curve of each tile. One without values takes the same room. */
+/**
+ * Shows the last value and the curve of each tile. One without values takes the same room.
+ * @param {(number | null)[][]} history
+ */
 function showTiles(history) {
   $("#tiles").replaceChildren(...TILES.map(([name, , write], place) => {
     const values = history[place];
     return element("li", {}, element("span", { className: "fact", textContent: name }),
-      element("div", { className: "number", textContent: values.length > 0 ? write(values.at(-1)) : "–" }), curve(values));
+      element("div", { className: "number", textContent: values.length > 0 ? write(values.at(-1)) : "–" }),
+      curve(values));
   }));
 }
 
-/** The last two looks at each node, and its curves. Counters of different nodes cannot be compared. */
+/**
+ * @typedef {object} Look
+ * @property {Sample[]} now
+ * @property {Sample[]} [before]
+ * @property {number} [seconds] The time between the two.
+ * @property {(number | null)[][]} history
+ * @property {number} at
+ * @property {Date} date
+ */
+
+/**
+ * The last two looks at each node, and its curves. Counters of different nodes cannot be compared.
+ * @type {Map<number, Look>}
+ */
 const looks = new Map();
 
+/** @param {Sample[]} now */
 function noteLook(now) {
   const id = sum(now, "traitwire_server_id");
   // A server without replication has no id. Neither has a node of an earlier release, behind the same balancer.
   if (id === 0 && !isAlone) return;
   if (id > 0 && !seen.has(id)) seen.set(id, {});
-  if (!looks.has(id)) $("#node").add(new Option(`Node ${id}`, id), [...looks.keys()].filter((other) => other < id).length);
-  const { now: before, at, history = TILES.map(() => []) } = looks.get(id) ?? {};
+  if (!looks.has(id)) $("#node").add(new Option(`Node ${id}`, String(id)),
+    [...looks.keys()].filter((other) => other < id).length);
+  const { now: before, at = 0, history = TILES.map(() => []) } = looks.get(id) ?? {};
+  /** @type {Look} */
   const look = { now, history, at: performance.now(), date: new Date() };
   const started = "process_start_time_seconds";
   // The counters of a node that has started again begin with 0.
   if (before && sum(before, started) === sum(now, started)) {
-    Object.assign(look, { before, seconds: (look.at - at) / 1000 });
-    TILES.forEach(([, read], place) => { history[place] = [...history[place], read(now, before, look.seconds)].slice(-POINTS); });
+    const seconds = (look.at - at) / 1000;
+    Object.assign(look, { before, seconds });
+    TILES.forEach(([, read], place) => {
+      history[place] = [...history[place], read(now, before, seconds)].slice(-POINTS);
+    });
   }
   looks.set(id, look);
 }
 
 const chosenId = () => Number($("#node").value);
 
-/** Whether the last look at a node no longer says how it is. Behind a balancer, the looks at one node are rare. */
+/**
+ * Whether the last look at a node no longer says how it is. Behind a balancer, the looks at one node are rare.
+ * @param {number} id
+ * @param {Look} look
+ */
 function isOld(id, look) {
   const isKnownDown = !answers || cluster?.members.some((member) => member.id === id && isDown(member));
   return Boolean(isKnownDown) || performance.now() - look.at > SILENT_MS * looks.size;
@@ -159,10 +226,11 @@ function showNode() {
   $("#node-title").textContent = isBalanced() ? "Behind this URL" : "This node";
   $(".figures").classList.toggle("old", hasOldFigures);
   $("#figures-age").hidden = !hasOldFigures;
-  if (hasOldFigures) announce($("#figures-age"), "quiet bad", `These figures are old: the node last answered at ${inUtc(look.date)}.`);
+  if (hasOldFigures)
+    announce($("#figures-age"), "quiet bad", `These figures are old: the node last answered at ${inUtc(look.date)}.`);
   showTiles(hasFigures ? look.history : TILES.map(() => []));
   const isCurrent = hasFigures && !hasOldFigures;
-  showMethods(isCurrent ? look.now : [], look?.before, look?.seconds);
+  showMethods(isCurrent ? look.now : [], look?.before ?? [], look?.seconds ?? 0);
   return isCurrent;
 }
 
@@ -193,6 +261,7 @@ async function followMetrics() {
     } catch { /* The state of the connection is shown at the top. */ }
     const isCurrent = showNode();
     await showSpace();
-    await pauseAbout(Math.max(FIRST_LOOK_MS, isCurrent || !answers || looks.size > 1 ? LOOK_EVERY_MS / Math.max(1, looks.size) : 0));
+    await pauseAbout(Math.max(FIRST_LOOK_MS,
+      isCurrent || !answers || looks.size > 1 ? LOOK_EVERY_MS / Math.max(1, looks.size) : 0));
   }
 }

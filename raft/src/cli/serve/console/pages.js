@@ -70,7 +70,8 @@ async function followAddress(change) {
   const page = named ?? pages.find(({ claims }) => claims(parameters)) ?? pages[0];
   if (page !== openPage) {
     // A tab leads back to where its page was left.
-    if (change) $(`#${openPage.name}-tab`).href = new URL(change.oldURL).hash || newLink({ page: openPage.name });
+    if (change && openPage)
+      $(`#${openPage.name}-tab`).href = new URL(change.oldURL).hash || newLink({ page: openPage.name });
     $(`#${page.name}-tab`).href = newLink({ page: page.name });
     openPage?.leave?.();
     openPage = page;
@@ -88,6 +89,7 @@ async function followAddress(change) {
  */
 async function start(all) {
   pages = all;
+  /** @param {Page} page */
   const tab = ({ name, title }) =>
     element("a", { id: `${name}-tab`, href: newLink({ page: name }), textContent: title });
   $("#tabs").append(...pages.map(tab));
@@ -98,7 +100,7 @@ async function start(all) {
     for (const page of pages) page.onToken?.();
     // Opening the page again would close its dialog, with all that has been typed there.
     if ($("dialog[open]") === null) followAddress();
-    else openPage.refresh?.();
+    else openPage?.refresh?.();
   });
   for (const page of pages) page.setUp();
   addEventListener("hashchange", followAddress);
@@ -107,6 +109,6 @@ async function start(all) {
   for (;;) {
     await pauseAbout(LOOK_EVERY_MS);
     // A page that nobody looks at costs the node nothing.
-    if (!document.hidden) await openPage.refresh?.();
+    if (!document.hidden) await openPage?.refresh?.();
   }
 }

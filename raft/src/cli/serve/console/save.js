@@ -31,7 +31,9 @@ function csvCell(value) {
 /** @param {Row[]} rows */
 function csvLines(rows) {
   const columns = columnsOf(rows);
+  /** @param {Row} row */
   const problemOf = ({ cut, error }) => error ?? (cut === undefined ? undefined : "The value is too large to be read.");
+  /** @param {Row} row */
   const valuesOf = (row) =>
     columns?.map((name) => (isWhole(row) && Object.hasOwn(row.value, name) ? row.value[name] : null)) ?? [row.value];
   const hasProblems = !rows.every(isWhole);
@@ -51,6 +53,11 @@ function jsonLines(rows, table) {
 }
 
 function setUpSaving() {
+  /**
+   * @param {string} extension
+   * @param {string} type
+   * @param {(rows: Row[], table: string) => string[]} linesOf
+   */
   const offer = (extension, type, linesOf) => {
     const button = $(`#save-${extension}`);
     button.addEventListener("click", () => {
@@ -59,7 +66,7 @@ function setUpSaving() {
         found,
         dropped,
         wanted: { table },
-      } = scan;
+      } = /** @type {Scan} */ (scan);
       // Whoever gets the file does not see the page, so its name says that there may be more.
       const isComplete = state === "done" && dropped === 0;
       const part = isComplete ? "" : `-part-${dropped + 1}-${dropped + found.length}`;

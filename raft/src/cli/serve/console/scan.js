@@ -49,7 +49,7 @@ class Scan {
         if (run === this.#runs) this.#take(json);
       } catch (error) {
         if (run !== this.#runs) return;
-        this.failure = error;
+        this.failure = /** @type {Failure} */ (error);
         this.#become("failed");
       }
     }

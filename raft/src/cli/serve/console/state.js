@@ -5,7 +5,17 @@
 /** @typedef {{name: string, kind: string, rows?: number, bytes?: number, preview?: string}} Field */
 /** @typedef {Error & {code?: string}} Failure */
 
-/** @type {any} The last reply of `backup.state.tables`. */
+/**
+ * @typedef {object} Outline
+ * @property {unknown} revision
+ * @property {Field[]} fields
+ * @property {boolean} more
+ * @property {{method: string, pending: number, failed: number}[]} timers
+ * @property {number} idempotency_keys
+ * @property {number} idempotency_key_bytes
+ */
+
+/** @type {Outline | null} The last reply of `backup.state.tables`. */
 let outline = null;
 /** @type {Date | null} When it was read. */
 let outlineReadAt = null;
@@ -22,6 +32,7 @@ const isLeaderless = () => cluster?.leader === null;
  * @param {string} method
  */
 async function readStateText(method, body = {}) {
+  /** @type {Record<string, string>} */
   const headers = isLeaderless() ? { "x-traitwire-consistency": "stale" } : {};
   return (await request(`backup.state.${method}`, body, { headers })).text();
 }
@@ -34,13 +45,17 @@ async function readOutline() {
   try {
     outline = await readState("tables");
     outlineReadAt = new Date();
-  } catch (error) {
+  } catch (thrown) {
+    const error = /** @type {Failure} */ (thrown);
     if (sent === token && (isRefusal(error) || error.code === "unimplemented")) lockout = error;
     throw error;
   } finally {
     showTabs();
   }
 }
+
+/** The outline, for what `showState` calls once it has read one. */
+const knownOutline = () => /** @type {Outline} */ (outline);
 
 function forgetState() {
   outline = null;
@@ -65,7 +80,7 @@ function stateFailure(error) {
     return "This server keeps its state in memory, or runs an earlier release, and so shows no data.";
   if (isRefusal(error)) return "Only admins and viewers see the data.";
   const cause = error.name === "TimeoutError" ? "The node does not answer." : error.message;
-  if (outline === null) return cause;
+  if (outline === null || outlineReadAt === null) return cause;
   return `This is the data of ${inUtc(outlineReadAt)}, and cannot be read now: ${cause}`;
 }
 
@@ -74,13 +89,13 @@ function stateFailure(error) {
  * @param {() => Promise<unknown>} show
  */
 async function showState(show) {
-  const page = openPage;
+  const page = /** @type {Page} */ (openPage);
   let failure = lockout;
   try {
     if (lockout === null) await readOutline();
     if (lockout === null && page === openPage) await show();
   } catch (error) {
-    failure = error;
+    failure = /** @type {Failure} */ (error);
   }
   if (page !== openPage) return;
   $(`#${page.name}-page`).hidden = outline === null || lockout !== null;

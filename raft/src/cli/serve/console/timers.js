@@ -35,9 +35,10 @@ function timerLine(timer, now) {
 }
 
 async function showTimers() {
+  /** @param {Outline["timers"][number]} counts */
   const count = ({ method, pending, failed }) =>
     `${method}: ${number(pending)} pending${failed > 0 ? `, ${number(failed)} failed` : ""}`;
-  $("#timers-facts").textContent = oneLine(outline.timers.map(count).join(" · "));
+  $("#timers-facts").textContent = oneLine(knownOutline().timers.map(count).join(" · "));
   const wanted = { key: address().get("timer"), failed: address().has("failed"), cursor: address().get("cursor") };
   const page = await readAddressed("timers", { ...wanted, limit: PAGE_ITEMS });
   if (page === null) return;
@@ -45,7 +46,7 @@ async function showTimers() {
   showGrid(
     $("#timers"),
     ["Key", "Due", "State", "Method", "Arguments"],
-    timers.map((timer) => timerLine(timer, now)),
+    timers.map((/** @type {Timer} */ timer) => timerLine(timer, now)),
   );
   timerPager.show(next);
   const kind = wanted.failed ? "failed timer" : "timer";
@@ -59,6 +60,7 @@ const timersPage = {
   claims: (parameters) => parameters.has("timer"),
   setUp() {
     setUpGrid($("#timers"));
+    /** @param {Event} event */
     const find = (event) => {
       event.preventDefault();
       go(

@@ -29,7 +29,7 @@ function kindOf(value) {
   if (value === null) return "null";
   if (KEEPS_DIGITS && JSON.isRawJSON(value)) return "number";
   if (Array.isArray(value)) return "list";
-  return typeof value === "object" ? "record" : /** @type {any} */ (typeof value);
+  return typeof value === "object" ? "record" : /** @type {"boolean" | "number" | "string"} */ (typeof value);
 }
 
 /**
@@ -112,7 +112,7 @@ function formatted(value, options, depth = 0) {
  */
 function roughly(ms) {
   const units = Object.entries({ d: 86400000, h: 3600000, min: 60000, s: 1000 });
-  const [name, length] = units.find(([, length]) => ms >= 2 * length) ?? units.at(-1);
+  const [name, length] = units.find(([, length]) => ms >= 2 * length) ?? units[units.length - 1];
   return `${Math.round(ms / length).toLocaleString("en")} ${name}`;
 }
 
