@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
 
-FULL=(licences workflows simulator seeds slow errors upgrade soak attack user light ruff documentation crates
-    semver targets foreign descriptions python callers browser mcp names balancers package kubernetes bench)
+FULL=(licences workflows simulator seeds slow errors upgrade soak attack user light ruff console documentation
+    crates semver targets foreign descriptions python callers browser mcp names balancers package kubernetes bench)
 
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
@@ -103,6 +103,14 @@ step_ruff() {
     [ -x "$cache/linters/bin/python" ] || python3 -m venv "$cache/linters"
     "$cache/linters/bin/pip" install --quiet ruff==0.17.8
     "$cache/linters/bin/ruff" check --no-cache "${PYTHON_SCRIPTS[@]}" "${PYTHON_TESTS[@]}"
+}
+
+# The scripts of a console share one scope, so each of the two consoles is a project of its own.
+step_console() {
+    need npm
+    install_typescript tests/foreign/typescript "$cache/typescript"
+    "$cache/typescript/node_modules/.bin/tsc" --project raft/src/cli/serve/console
+    "$cache/typescript/node_modules/.bin/tsc" --project src/cli/node
 }
 
 step_documentation() {
