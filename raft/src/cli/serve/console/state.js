@@ -105,7 +105,8 @@ async function showState(show) {
 }
 
 /**
- * Reads what the address names. Returns `null` if the address has changed meanwhile, and a refusal as `mistake`.
+ * Reads what the address names. Returns `null` if the address or the token has changed meanwhile, and a refusal as
+ * `mistake`.
  * @param {string} method
  * @param {object} body
  */
@@ -116,5 +117,6 @@ async function readAddressed(method, body) {
     if (error.code === undefined || error.code === "unavailable") throw error;
     return { mistake: escapeHidden(error.message) };
   });
-  return asked === location.hash ? reply : null;
+  // A new token drops the outline, without which the reply cannot be shown.
+  return asked === location.hash && outline !== null ? reply : null;
 }
