@@ -118,6 +118,7 @@ mod call;
 pub mod check;
 #[cfg(feature = "cli")]
 pub mod cli;
+mod client;
 #[doc(hidden)]
 pub mod codegen;
 mod deprecated;
@@ -132,7 +133,6 @@ mod idempotency;
 mod json;
 #[cfg(any(feature = "client", feature = "server"))]
 mod jsonrpc;
-mod kv_client;
 mod layer;
 pub mod log;
 mod mount;
@@ -169,6 +169,7 @@ pub use call::{CLIENT_ID, Call, CallContext, PEER, TIMEOUT_MS, TRACEPARENT};
 #[cfg(feature = "testing")]
 #[doc(inline)]
 pub use check::{Check, CheckSummary, Invariants, check_server};
+pub use client::{KVError, KvClient, Version};
 #[doc(inline)]
 pub use codegen::mock::clone_mock;
 #[allow(deprecated)]
@@ -178,7 +179,6 @@ pub use error::foreign::Refusal;
 pub use error::{Code, Executed, OrInternal, RpcError, RpcResult, ServiceError};
 pub use http;
 pub use idempotency::{IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED};
-pub use kv_client::{KVError, KvClient, Version};
 pub use layer::{Layer, Next};
 pub use mount::Services;
 #[cfg(all(any(test, feature = "testing"), feature = "client", feature = "server"))]

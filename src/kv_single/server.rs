@@ -1,4 +1,7 @@
 //! The single server: a store in memory, without any state per client.
+//!
+//! It is the server that the macro generates from the trait in `src/services/kv.rs`. `get` and `put` are in
+//! `src/state.rs`, and the keys in `src/store.rs`. A cluster runs the same code.
 
 use std::sync::Arc;
 
