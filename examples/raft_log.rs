@@ -30,7 +30,7 @@ use traitwire::{HttpServer, RpcError, RpcResult, Services};
 use traitwire_raft_core::core::{ClientRefusal, Committed, RaftConfig, RaftRole};
 use traitwire_raft_core::services::raft::{Command, Entry, Index, Membership, NodeId, Payload, Term};
 use traitwire_raft_core::storage::wal::{Wal, WalConfig};
-use traitwire_raft_core::storage::{Identity, RealDisk};
+use traitwire_raft_core::storage::{Identity, PersisterStorage, RealDisk};
 use traitwire_raft_core::{ApplyStream, RaftError, RaftHandle, RpcTransport};
 
 /// The name of the cluster that all nodes of this example belong to.
@@ -209,6 +209,9 @@ struct Arguments {
     /// Where the log lives.
     #[arg(long)]
     data: PathBuf,
+    /// Keep the log in the one file `state.json`, which is easy to read and slow to write.
+    #[arg(long)]
+    persister: bool,
     /// After how many entries a snapshot takes their place; none without it.
     #[arg(long, default_value_t = u64::MAX)]
     snapshot_every: u64,
@@ -243,8 +246,11 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
     let nodes = peers.keys().copied().chain([id]);
 
     let identity = Identity { cluster: CLUSTER.to_owned(), node: id };
-    let disk = Arc::new(RealDisk::new(&arguments.data)?);
-    let opened = Wal::open(disk, identity, WalConfig::default())?;
+    let opened = if arguments.persister {
+        PersisterStorage::open(&arguments.data, identity)?
+    } else {
+        Wal::open(Arc::new(RealDisk::new(&arguments.data)?), identity, WalConfig::default())?
+    };
     let config = RaftConfig::new(id, Membership::from_voters(nodes), fastrand::u64(..))
         .election_timeout(Duration::from_millis(arguments.election_timeout_ms))
         .trailing_entries(arguments.trailing_entries);

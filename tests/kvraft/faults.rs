@@ -132,6 +132,26 @@ async fn half_of_everything_is_lost() {
     cluster.finish().await;
 }
 
+/// The same while leaders crash under the puts of several clients. The check of the history judges the answers.
+#[tokio::test]
+async fn leaders_crash_while_half_of_everything_is_lost() {
+    let mut cluster = Cluster::for_elections(3, NetworkConfig::unreliable(), &[]).await;
+    let is_over = Arc::new(AtomicBool::new(false));
+    let seen_by_clients = is_over.clone();
+    let clients = (0..3).map(|_| cluster.client()).collect();
+    let loading = tokio::spawn(load_at(Duration::ZERO, clients, 3, move || seen_by_clients.load(Ordering::Relaxed)));
+    for _ in 0..2 {
+        cluster.recorder.wait_for_puts(1).await;
+        let leader = cluster.leader().await;
+        cluster.restart(leader).await;
+    }
+    cluster.recorder.wait_for_puts(1).await;
+    is_over.store(true, Ordering::Relaxed);
+    cluster.set_network(&NetworkConfig::reliable());
+    soon(loading).await.unwrap();
+    cluster.finish().await;
+}
+
 /// A leader is stopped until another one is elected, which then overwrites the key. The reads that wait in the old
 /// leader when it continues began after that, so the old value would be a wrong answer.
 #[tokio::test]

@@ -8,7 +8,8 @@ use tokio::task::JoinSet;
 use traitwire::{KVError, KvClient};
 
 use crate::common::network::{Fate, NetworkConfig};
-use crate::kvsrv::{Setting, soon};
+use crate::common::wait::until;
+use crate::kvsrv::{PATIENCE, Setting, soon};
 use traitwire_testkit::usage::thread_cpu_time;
 
 /// Puts one version of a key after the other, each until it is certain that it was applied. Returns how often the first
@@ -49,6 +50,26 @@ async fn a_lonely_client_is_in_doubt_but_never_wrong() {
     }
     half.recorder.check();
     tenth.recorder.check();
+}
+
+/// A client that cannot reach the server holds up nobody. Once it can, its put finds what the others have done.
+#[tokio::test]
+async fn a_blocked_client_waits_while_another_goes_on() {
+    let setting = Setting::start(NetworkConfig::reliable()).await;
+    let blocked = setting.client();
+    let other = setting.client();
+    setting.proxy.block_client(1);
+    let rival = async {
+        let has_tried = async || (setting.proxy.counts().exchanges > 0).then_some(());
+        until(PATIENCE, "an attempt of the blocked client", has_tried).await;
+        assert_eq!(other.put("k", "other", 0).await, Ok(()));
+        setting.proxy.unblock_client(1);
+    };
+    let (answer, ()) = soon(async { tokio::join!(blocked.put("k", "blocked", 0), rival) }).await;
+    // The client cannot know that its first attempt was lost on the way there.
+    assert_eq!(answer, Err(KVError::Maybe));
+    assert_eq!(blocked.get("k").await, Ok(("other".to_owned(), 1)));
+    setting.recorder.check();
 }
 
 /// Another writer of the key of a scripted put.

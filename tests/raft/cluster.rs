@@ -21,6 +21,13 @@ pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader may keep its role without a majority.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Where nodes keep their log.
+#[derive(Clone, Copy)]
+pub(crate) enum Storage {
+    Wal,
+    Persister,
+}
+
 /// A cluster, of nodes 1 to n. A test ends with [`Cluster::finish`].
 pub(crate) struct Cluster {
     machines: Machines,
@@ -43,8 +50,17 @@ impl Cluster {
 
     /// Starts nodes with the default election timeout, for a test with many elections.
     pub(crate) async fn for_elections(nodes: usize, config: NetworkConfig) -> Self {
+        Self::for_elections_on(Storage::Wal, nodes, config).await
+    }
+
+    /// The same on either storage.
+    pub(crate) async fn for_elections_on(storage: Storage, nodes: usize, config: NetworkConfig) -> Self {
+        let arguments: &[&str] = match storage {
+            Storage::Wal => &[],
+            Storage::Persister => &["--persister"],
+        };
         let machines = Machines::with_program(nodes as u64, Program::RaftLog).await;
-        Self::start_on(machines.with_default_election_timeout(), config, &[]).await
+        Self::start_on(machines.with_default_election_timeout(), config, arguments).await
     }
 
     async fn start_on(mut machines: Machines, config: NetworkConfig, arguments: &[&str]) -> Self {

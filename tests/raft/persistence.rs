@@ -8,13 +8,38 @@ use traitwire_kv::services::raft::{Index, NodeId};
 
 use crate::common::network::NetworkConfig;
 use crate::raft::client::{AGREEMENT_TIMEOUT, Client};
-use crate::raft::cluster::Cluster;
+use crate::raft::cluster::{Cluster, Storage};
 use crate::raft::witness::View;
 
+/// Makes two tests of each function, one for each storage.
+macro_rules! on_each_storage {
+    ($($name:ident,)*) => {$(
+        mod $name {
+            #[tokio::test]
+            async fn on_the_wal() {
+                super::$name(super::Storage::Wal).await;
+            }
+
+            #[tokio::test]
+            async fn on_a_persister() {
+                super::$name(super::Storage::Persister).await;
+            }
+        }
+    )*};
+}
+
+on_each_storage! {
+    nodes_that_crash_know_what_they_knew,
+    nodes_that_crash_one_after_the_other_catch_up,
+    a_leader_that_crashes_brings_its_log_back,
+    leaders_crash_with_records_that_may_be_lost,
+    records_are_there_after_a_crash_of_all_without_a_new_one,
+    what_is_acknowledged_survives_a_kill_at_any_moment,
+}
+
 /// All nodes crash, then a leader, then a follower. Each time all nodes end up with all records.
-#[tokio::test]
-async fn nodes_that_crash_know_what_they_knew() {
-    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
+async fn nodes_that_crash_know_what_they_knew(storage: Storage) {
+    let mut cluster = Cluster::for_elections_on(storage, 3, NetworkConfig::reliable()).await;
     assert_eq!(cluster.agree("first", 3).await, 1);
     cluster.restart_all().await;
     cluster.agree("after all have crashed", 3).await;
@@ -39,9 +64,8 @@ async fn nodes_that_crash_know_what_they_knew() {
 }
 
 /// Of five nodes, two and then three crash. Those that return have missed different records.
-#[tokio::test]
-async fn nodes_that_crash_one_after_the_other_catch_up() {
-    let mut cluster = Cluster::for_elections(5, NetworkConfig::reliable()).await;
+async fn nodes_that_crash_one_after_the_other_catch_up(storage: Storage) {
+    let mut cluster = Cluster::for_elections_on(storage, 5, NetworkConfig::reliable()).await;
     for round in 0..2 {
         cluster.agree(format!("{round}, all"), 5).await;
         let (leader, _) = cluster.leader().await;
@@ -65,9 +89,8 @@ async fn nodes_that_crash_one_after_the_other_catch_up() {
 }
 
 /// A leader and a follower crash while the other follower is cut off; the leader alone comes back to it.
-#[tokio::test]
-async fn a_leader_that_crashes_brings_its_log_back() {
-    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
+async fn a_leader_that_crashes_brings_its_log_back(storage: Storage) {
+    let mut cluster = Cluster::for_elections_on(storage, 3, NetworkConfig::reliable()).await;
     cluster.agree("all", 3).await;
     let (leader, _) = cluster.leader().await;
     let [b, c] = cluster.others(&[leader])[..] else { unreachable!() };
@@ -84,10 +107,18 @@ async fn a_leader_that_crashes_brings_its_log_back() {
 }
 
 /// Leaders crash one after the other, each right after it has appended a record.
+async fn leaders_crash_with_records_that_may_be_lost(storage: Storage) {
+    crash_leaders(Cluster::for_elections_on(storage, 5, NetworkConfig::reliable()).await, 4).await;
+}
+
+/// The same while half of all messages are lost, so that leaders also change by themselves (Raft, figure 8).
 #[tokio::test]
-async fn leaders_crash_with_records_that_may_be_lost() {
-    let mut cluster = Cluster::for_elections(5, NetworkConfig::reliable()).await;
-    for round in 0..4 {
+async fn leaders_crash_on_an_unreliable_network() {
+    crash_leaders(Cluster::for_elections(5, NetworkConfig::unreliable()).await, 2).await;
+}
+
+async fn crash_leaders(mut cluster: Cluster, rounds: u32) {
+    for round in 0..rounds {
         let (leader, _) = cluster.leader().await;
         cluster.submit_to(leader, format!("{round}, perhaps")).await;
         cluster.kill(leader).await;
@@ -100,9 +131,8 @@ async fn leaders_crash_with_records_that_may_be_lost() {
 
 /// After a crash of all nodes, the records are committed again without a new one: a leader that does not know whether
 /// its entries are committed appends a blank entry.
-#[tokio::test]
-async fn records_are_there_after_a_crash_of_all_without_a_new_one() {
-    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
+async fn records_are_there_after_a_crash_of_all_without_a_new_one(storage: Storage) {
+    let mut cluster = Cluster::for_elections_on(storage, 3, NetworkConfig::reliable()).await;
     let mut last = 0;
     for number in 0..5 {
         last = cluster.agree(number, 3).await;
@@ -117,12 +147,11 @@ async fn records_are_there_after_a_crash_of_all_without_a_new_one() {
 
 /// Nodes are killed at random moments under load, and committed records stay. Each start reads a file whose last write
 /// may be incomplete.
-#[tokio::test]
-async fn what_is_acknowledged_survives_a_kill_at_any_moment() {
+async fn what_is_acknowledged_survives_a_kill_at_any_moment(storage: Storage) {
     const KILLS: u32 = 12;
     const LIFE_MAX_MS: u64 = 400;
     const SUBMITTERS: usize = 4;
-    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
+    let mut cluster = Cluster::for_elections_on(storage, 3, NetworkConfig::reliable()).await;
     let mut random = crate::common::random();
     cluster.leader().await;
     let mut submitting = JoinSet::new();
