@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::panic::resume_unwind;
 
+use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire::RpcResult;
 use traitwire::check::{Rule, Sums, Violation};
@@ -37,8 +38,8 @@ pub(super) struct Saved(Vec<Vec<u8>>);
 pub(super) struct PendingTimer {
     pub(super) key: String,
     due_ms: u64,
-    /// The bytes of its call are sorted, because a hash set in its arguments has another order each time it is made.
-    sorted_call: Vec<u8>,
+    /// Its call by [`sorted`], because a hash set in its arguments has another order each time it is made.
+    sorted_call: String,
 }
 
 impl StateCopy {
@@ -137,8 +138,7 @@ impl Answer {
 
 impl PendingTimer {
     fn new(key: &str, due_ms: u64, call: &str) -> Self {
-        let mut sorted_call = call.as_bytes().to_vec();
-        sorted_call.sort_unstable();
+        let sorted_call = serde_json::from_str(call).map_or_else(|_| call.to_owned(), |call| sorted(&call));
         Self { key: key.to_owned(), due_ms, sorted_call }
     }
 
@@ -152,6 +152,22 @@ impl PendingTimer {
     }
 }
 
+/// The text of a value, with the items of each list and the members of each object in the order of their texts.
+fn sorted(value: &Value) -> String {
+    let joined = |mut parts: Vec<String>| {
+        parts.sort_unstable();
+        parts.join(",")
+    };
+    match value {
+        Value::Array(items) => format!("[{}]", joined(items.iter().map(sorted).collect())),
+        Value::Object(members) => {
+            let members = members.iter().map(|(name, value)| format!("{name:?}:{}", sorted(value)));
+            format!("{{{}}}", joined(members.collect()))
+        }
+        scalar => scalar.to_string(),
+    }
+}
+
 pub(super) fn pending_timers(effects: &Effects) -> BTreeSet<PendingTimer> {
     let mut pending = BTreeSet::new();
     for timer in effects.timers() {
@@ -161,4 +177,20 @@ pub(super) fn pending_timers(effects: &Effects) -> BTreeSet<PendingTimer> {
         pending.extend(tasks.iter().map(|task| PendingTimer::new(&task.id, task.due_ms, &task.call)));
     });
     pending
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_of_timers_may_differ_only_in_the_order_of_their_collections() {
+        for (first, second, are_equal) in [
+            (r#"{"remind":{"ids":[1,2],"by":{"a":1,"b":2}}}"#, r#"{"remind":{"ids":[2,1],"by":{"b":2,"a":1}}}"#, true),
+            (r#"{"remind":{"id":12}}"#, r#"{"remind":{"id":21}}"#, false),
+            (r#"{"remind":{"from":1,"to":2}}"#, r#"{"remind":{"from":2,"to":1}}"#, false),
+        ] {
+            assert_eq!(PendingTimer::new("", 0, first) == PendingTimer::new("", 0, second), are_equal, "{first}");
+        }
+    }
 }
