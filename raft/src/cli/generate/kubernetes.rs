@@ -185,10 +185,13 @@ impl Kubernetes {
         if self.only_secrets {
             return Ok(secrets);
         }
+        let program = program_name();
         if cluster.nodes < 3 {
-            note("traitwire: with fewer than three nodes, the cluster is unavailable whenever a pod restarts");
+            note(format_args!(
+                "{program}: with fewer than three nodes, the cluster is unavailable whenever a pod restarts"
+            ));
         } else if cluster.settings.machines.is_none() {
-            note("traitwire: without --machines, a drain can leave two nodes on one machine");
+            note(format_args!("{program}: without --machines, a drain can leave two nodes on one machine"));
         }
         let has_archive = cluster.settings.archive.is_some();
         let backups = if has_archive { include_str!("archive.yaml") } else { include_str!("backup.yaml") };

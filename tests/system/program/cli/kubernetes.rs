@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{command, traitwire};
 use crate::common::exit;
+use crate::common::machines::binary;
 use crate::common::process::new_command;
 use crate::common::wait::soon;
 
@@ -120,5 +121,15 @@ async fn a_file_of_settings_that_is_not_passed_gets_a_warning() {
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{error}");
         assert_eq!(error.contains("traitwire.json is not read"), is_warned, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn the_binary_of_a_service_warns_under_its_own_name() {
+    for nodes in ["--nodes=1", "--nodes=3"] {
+        let mut generate = new_command(binary("counter"));
+        let output = soon(generate.args(["generate", "kubernetes", "--image=shop:1", nodes]).output()).await.unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.starts_with("counter: with"), "{error}");
     }
 }
