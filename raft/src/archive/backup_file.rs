@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::error::{Flaw, Unreadable};
-use super::moment::{Moment, date_ms};
+use super::moment::{Moment, SKEW_MS_MAX, date_ms};
 use super::progress::{Counted, Progress, Unwatched};
 use super::store::Store;
 use crate::backup::Reader;
@@ -118,6 +118,12 @@ impl BackupFile {
 
     pub(crate) fn moment(&self) -> Moment {
         Moment { revision: self.revision(), date_ms: self.dates().last_ms }
+    }
+
+    /// Whether both the node and the machine that has named the file say that it was taken after another one.
+    pub(super) fn is_clearly_later_than(&self, other: &Self) -> bool {
+        let is_named_later = self.path.file_name() > other.path.file_name();
+        self.header.time_ms > other.header.time_ms.saturating_add(SKEW_MS_MAX) && is_named_later
     }
 
     /// Whether both the node and the machine that has named the file say that it was taken by this date.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::reflect::json::is_same_json;
 use crate::rsm::playback::Outcome;
 use crate::rsm::rerun::Difference;
+use crate::services::raft::Index;
 
 /// Why a call is in the list of a rerun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,6 +82,8 @@ pub(crate) struct Tally {
     pub(crate) by_method: BTreeMap<String, BTreeMap<Change, u64>>,
     /// The calls that their service has refused, and that have not run again. They are not in the list.
     pub(crate) left_refused: u64,
+    /// The skipped retries of calls that are not skipped.
+    pub(crate) skipped_retries: Vec<Index>,
     /// How many timers of a method are left at the end of the old history and of the new one, if that differs.
     pub(crate) unequal_timers: BTreeMap<String, [u64; 2]>,
 }

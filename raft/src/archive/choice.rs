@@ -42,6 +42,7 @@ impl Archive {
             }
             warnings.push(Warning::Unreadable(unreadable));
         }
+        warnings.extend(history.backups_out_of_order());
         Ok((history, warnings))
     }
 

@@ -9,9 +9,9 @@ use traitwire::sync::Mutex;
 
 use super::backup_file::BackupFile;
 use super::chain::{BackupEnd, Fit, TAIL_ENTRIES, checksum};
-use super::error::Unreadable;
-use super::history::History;
-use super::moment::Revisions;
+use super::error::{Unreadable, Warning};
+use super::history::{History, last_after};
+use super::moment::{Revisions, date_ms, joined};
 use super::seam::Seam;
 use super::store::Stamp;
 use crate::backup::records::read_record;
@@ -139,6 +139,24 @@ impl History {
     /// `base` are left out: they would take the whole log to read, and only one history goes on after each.
     pub(super) fn contradiction(&self, base: Index, last: Index) -> Option<Unreadable> {
         Agreements::default().contradiction(self, base, last)
+    }
+
+    /// Whether a backup was taken after one with a higher revision, and no log leads from it to that one. Then a
+    /// clock was wrong, or the cluster has gone back in between, and no file says which. A date that has yet to come
+    /// is wrong in any case.
+    pub(super) fn is_out_of_order(&self, lower: &BackupFile, higher: &BackupFile) -> bool {
+        let is_joined = || last_after(&joined(self.log_files.iter().copied()), lower.revision()) >= higher.revision();
+        lower.is_clearly_later_than(higher) && lower.is_older_than(date_ms(self.archive.store.now())) && !is_joined()
+    }
+
+    /// The last two backups that are out of order, if any are.
+    pub(super) fn backups_out_of_order(&self) -> Option<Warning> {
+        for (place, lower) in self.backups.iter().enumerate().rev() {
+            if let Some(higher) = self.backups[place + 1..].iter().rfind(|higher| self.is_out_of_order(lower, higher)) {
+                return Some(Warning::OutOfOrder { lower: lower.path.clone(), higher: higher.path.clone() });
+            }
+        }
+        None
     }
 
     /// Whether a backup has another term or log time than the entries before it give. `file` has its revision.

@@ -84,9 +84,9 @@ impl<'a> Series<'a> {
 
     /// Whether a later intact backup of its history, which `can_replace` it, makes a backup dispensable.
     fn is_superseded(&self, place: usize, can_replace: impl Fn(&Backup<'_>) -> bool) -> bool {
-        let id = self.backups[place].history.id;
-        let mut later = self.backups[place + 1..].iter().rev().filter(|other| other.history.id == id);
-        later.any(|other| can_replace(other) && other.is_intact())
+        let Backup { history, file, .. } = &self.backups[place];
+        let mut later = self.backups[place + 1..].iter().rev().filter(|other| other.history.id == history.id);
+        later.any(|other| can_replace(other) && !history.is_out_of_order(file, other.file) && other.is_intact())
     }
 
     /// Whether a backup is this much older than the newest intact one of the current history: by their dates, and by

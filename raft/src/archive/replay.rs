@@ -20,6 +20,8 @@ pub struct Replayed {
     pub backups: u64,
     /// The revisions between the first and the last that the archive lacks, or has no backup for.
     pub missing: u64,
+    /// The revision of the first backup, if the calls that were asked for begin before it.
+    pub begins_after: Option<Index>,
 }
 
 impl History {
@@ -47,6 +49,9 @@ impl History {
         let mut segments = self.segments();
         segments.retain(|segment| segment.after >= start && self.backup_at(segment.after).is_some());
         let mut replayed = Replayed::default();
+        if since.is_some() && start == 0 {
+            replayed.begins_after = self.backups.first().map(BackupFile::revision);
+        }
         let mut played_up_to = None;
         for (place, segment) in segments.iter().enumerate() {
             let Some(base) = self.backup_at(segment.after) else { continue };

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use super::changes::{Change, Tally};
 use super::error::ArchiveError;
 use super::history::History;
-use super::lines::CallLine;
+use super::lines::{CallLine, describe};
 use super::moment::{Moment, Point};
 use super::progress::{Progress, Unwatched};
 use super::restore::{Past, load_file};
 use super::route::Route;
+use crate::rsm::inspect::entries::Repeats;
 use crate::rsm::inspect::facts::Facts;
-use crate::rsm::playback::Playback;
+use crate::rsm::playback::{Outcome, Playback, Played};
 use crate::rsm::rerun::{Plan, Refused, Rerun};
 use crate::services::raft::Index;
 
@@ -54,6 +55,13 @@ pub(crate) struct NewHistory {
 impl Departures {
     fn revisions(&self) -> impl Iterator<Item = Index> {
         self.skipped.keys().copied().chain(self.upgrade_at)
+    }
+
+    /// Whether the list has a retry, and not the copy of that call which has had the effect.
+    fn skips_only_retry(&self, revision: Index, played: Option<&Played>, first_copy: Option<Index>) -> bool {
+        let is_retry = played.is_some_and(|played| played.outcome == Outcome::Repeat);
+        let is_skipped = |revision| self.skipped.contains_key(&revision);
+        is_retry && is_skipped(revision) && !first_copy.is_some_and(is_skipped)
     }
 
     /// Fails if the list skips this revision, and means another call.
@@ -126,6 +134,7 @@ impl History {
         let plan = Plan { skipped: skipped.keys().copied().collect(), upgrade_at: *upgrade_at, refused: *refused };
         let mut rerun = Rerun::new(original, new, plan);
         let mut tally = Tally::default();
+        let mut repeats = Repeats::default();
         let mut steps = self.steps(&route.survey, progress);
         let mut add = |tally: &mut Tally, line: CallLine| {
             if let Some(change) = line.change() {
@@ -136,6 +145,10 @@ impl History {
         while let Some((step, date_ms)) = steps.next_up_to(route.target().revision).map_err(ArchiveError::from)? {
             let compared = rerun.apply(step, Facts::of(step.entry()).at_ms).map_err(ArchiveError::from)?;
             departures.check(step.index, compared.before.is_some(), date_ms)?;
+            let first_copy = describe(step.entry()).and_then(|call| repeats.note(step.index, &call));
+            if departures.skips_only_retry(step.index, compared.before.as_ref(), first_copy) {
+                tally.skipped_retries.push(step.index);
+            }
             tally.left_refused += u64::from(compared.stays_refused);
             for line in CallLine::changes(step.index, date_ms, step.entry(), compared) {
                 add(&mut tally, line)?;
@@ -167,6 +180,21 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_skipped_retry_is_noticed_unless_its_first_copy_is_skipped_too() {
+        let departures = Departures { skipped: [(5, None), (7, None)].into(), ..Departures::default() };
+        for (revision, outcome, first_copy, expected) in [
+            (7, Outcome::Repeat, Some(4), true),
+            (7, Outcome::Repeat, None, true),
+            (7, Outcome::Repeat, Some(5), false),
+            (8, Outcome::Repeat, Some(4), false),
+            (7, Outcome::Ran(String::new()), None, false),
+        ] {
+            let played = Played { timer: None, outcome };
+            assert_eq!(departures.skips_only_retry(revision, Some(&played), first_copy), expected, "{first_copy:?}");
+        }
+    }
 
     #[test]
     fn a_line_of_another_archive_is_refused_by_its_date() {

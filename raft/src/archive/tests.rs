@@ -9,7 +9,7 @@ use traitwire::sync::Mutex;
 
 use super::backup_file::name;
 use super::choice::Wanted;
-use super::error::{ArchiveError, Doubt, Obstacle};
+use super::error::{ArchiveError, Doubt, Obstacle, Warning};
 use super::history::{Archive, History};
 use super::memory::MemoryStore;
 use super::merge::COPY_TIME_MAX;
@@ -218,7 +218,9 @@ fn a_backup_goes_only_if_a_later_intact_one_of_its_history_covers_what_is_kept()
     for (case, series, keep, expected) in [
         ("the oldest go", "a1@1 a2@2 a3@3", count(2), "a2@2 a3@3"),
         ("a clock was ahead", "a8@400 a9@2 a18@3", count(2), "a9@2 a18@3"),
-        ("a clock is behind", "a1@5 a2@6 a3@1", count(1), "a3@1"),
+        ("a clock is behind", "a1@15 a2@16 a3@10", count(1), "a3@10"),
+        ("it was behind", "a1@5 a2@6 a3@1 a4@7", count(1), "a4@7"),
+        ("a copy has collected two histories", "a1@1 a2@5 a3@6 a9@2", count(1), "a3@6 a9@2"),
         ("the last of a lost cluster stays", "a8@1 a9@2 b1@3 b2@4", count(1), "a9@2 b2@4"),
         ("unless it is damaged", "a8@1 a9@2! b1@3", count(1), "a8@1 a9@2! b1@3"),
         ("a fork replaces nothing before it", "a8@1 a9@2 A12@3 A13@4", count(1), "a9@2 A13@4"),
@@ -290,6 +292,25 @@ fn files_that_the_archiver_has_recorded_are_missed() {
     let Err(ArchiveError::OutOfReach(error)) = history.route(None, &Unwatched) else { panic!("it has a route") };
     assert_eq!((error.obstacle, error.before.unwrap().revision), (Obstacle::Missing(missing), 9));
     assert!(history.route(Some(Point::Revision(9)), &Unwatched).is_ok());
+}
+
+#[test]
+fn backups_whose_dates_contradict_their_revisions_get_a_warning_unless_a_log_joins_them() {
+    for (series, has_log, is_warned) in [
+        ("a1@1 a3@6 a9@2", false, true),
+        ("a1@1 a3@6 a9@2", true, false),
+        ("a1@1 a3@400 a9@2", false, false),
+        ("a1@1 a3@2 a9@6", false, false),
+    ] {
+        let files = Files::new();
+        let paths = files.add_backups(series);
+        if has_log {
+            files.add_log(2, 9);
+        }
+        let (_, warnings) = files.archive().choose(Wanted::default()).unwrap();
+        let warning = Warning::OutOfOrder { lower: paths[1].clone(), higher: paths[2].clone() };
+        assert_eq!(warnings.contains(&warning), is_warned, "{series}");
+    }
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl Replay {
 
     fn replay(&self, mut playback: Playback) -> Result<(), Failure> {
         let history = self.history.open(&self.archive, None)?;
-        let Replayed { calls, checks, backups, missing } =
+        let Replayed { calls, checks, backups, missing, begins_after } =
             history.replay(self.since, &mut playback, &Bars::new()).map_err(explain)?;
         let revision = playback.revision();
         let upgrades =
@@ -57,6 +57,9 @@ impl Replay {
                 "nothing could be compared (calls: {calls}), since the first check after a backup does not count: let \
                  `backup --follow` run while the cluster takes commands"
             )));
+        }
+        if let Some(first) = begins_after {
+            note(format_args!("warning: no backup comes before --since, so no call up to revision {first} has run"));
         }
         if missing > 0 {
             note(format_args!(

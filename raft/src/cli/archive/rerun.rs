@@ -44,6 +44,13 @@ pub(in crate::cli) fn rerun(
         let count = new.tally.left_refused;
         note(format_args!("calls that the service had refused, and that stay out: {count}. --run-refused runs them"));
     }
+    if let Some(revision) = new.tally.skipped_retries.first() {
+        let count = new.tally.skipped_retries.len();
+        note(format_args!(
+            "warning: skipped calls that are only retries: {count}, from revision {revision} on. Their first copies \
+             are not skipped, and keep their effects. `log` names those in \"repeats\""
+        ));
+    }
     if let Some(revision) = new.fields_uncompared_from {
         note(format_args!(
             "warning: the fields outside of tables are too large to compare after each call. From revision {revision} \

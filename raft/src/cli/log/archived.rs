@@ -34,7 +34,7 @@ pub(super) fn print(history: &History, playback: Playback, printer: &mut Printer
             Listed::ClockSetBack(revision) => printer.note_clock_set_back(revision),
             Listed::Hole(obstacle) => printer.note_hole(obstacle.to_string()),
             Listed::BeforeBackup(revisions) => {
-                say(format!("{revisions} come before their backup, so have no outcomes"));
+                say(format!("warning: {revisions} come before their backup, so have no outcomes and no timers"));
             }
             Listed::LostStep(revision, error) => say(format!(
                 "warning: from revision {revision} to the next backup, outcomes and timers are unknown: {error}"

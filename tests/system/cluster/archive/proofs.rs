@@ -330,6 +330,8 @@ async fn a_gap_after_the_first_backup_and_a_backup_without_a_header_are_named() 
     stop(archiver).await;
     assert_eq!(site.archived_jobs(&format!(" --until {name}")).await, 2);
 
+    assert!(site.run("replay archive --since 1").await.error.contains("warning: no backup comes before --since"));
+
     first_files.iter().for_each(|file| fs::remove_file(file).unwrap());
     assert!(site.run("replay archive").await.error.contains("revisions have not run"));
     assert!(site.run("log archive").await.error.contains("warning: the log of the archive begins after"));
@@ -351,6 +353,7 @@ async fn calls_before_the_first_backup_do_not_spoil_a_list_by_time() {
     let listed = site.run("log archive --since 2001-01-01T00:00Z").await;
     assert_eq!((listed.code, listed.out.lines().count()), (exit::SUCCESS, 2), "{listed:?}");
     assert!(listed.error.contains("begins after revision"), "{listed:?}");
+    assert!(site.run("log archive").await.error.contains("so have no outcomes and no timers"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
