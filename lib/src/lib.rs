@@ -129,6 +129,7 @@ mod error;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 mod handler;
+mod headers;
 mod idempotency;
 mod json;
 #[cfg(any(feature = "client", feature = "server"))]
@@ -177,6 +178,8 @@ pub use deprecated::InProcess;
 #[doc(hidden)]
 pub use error::foreign::Refusal;
 pub use error::{Code, Executed, OrInternal, RpcError, RpcResult, ServiceError};
+#[doc(hidden)]
+pub use headers::find_header;
 pub use http;
 pub use idempotency::{IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED};
 pub use layer::{Layer, Next};

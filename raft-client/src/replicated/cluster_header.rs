@@ -8,8 +8,10 @@
 //!
 //! A cluster from the first release has no id, and so lacks this check, until all its nodes are upgraded.
 
+use std::sync::OnceLock;
+
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
-use traitwire::{CallOptions, RpcError, RpcResult};
+use traitwire::{CallOptions, RpcError, RpcResult, find_header};
 
 use crate::services::raft::ClusterId;
 
@@ -21,6 +23,18 @@ pub fn value(cluster_id: ClusterId) -> HeaderValue {
     HeaderValue::from_str(&cluster_id.to_string()).expect("hexadecimal digits can be sent in a header")
 }
 
+/// Keeps that value for the responses of a node, whose cluster hardly ever changes.
+#[derive(Debug, Default)]
+pub struct OwnValue(OnceLock<(ClusterId, HeaderValue)>);
+
+impl OwnValue {
+    /// As [`value`].
+    pub fn of(&self, cluster_id: ClusterId) -> HeaderValue {
+        let (first_id, first_value) = self.0.get_or_init(|| (cluster_id, value(cluster_id)));
+        if *first_id == cluster_id { first_value.clone() } else { value(cluster_id) }
+    }
+}
+
 /// The options of calls that belong to this cluster.
 pub fn options(cluster_id: ClusterId) -> CallOptions {
     CallOptions::new().header(CLUSTER_ID.clone(), value(cluster_id))
@@ -29,7 +43,7 @@ pub fn options(cluster_id: ClusterId) -> CallOptions {
 /// Refuses a request to a node of the cluster `own` if it belongs to another one. `own` is `None` while the node
 /// belongs to no cluster.
 pub fn check(headers: &HeaderMap, own: impl FnOnce() -> Option<ClusterId>) -> RpcResult<()> {
-    let Some(wanted) = headers.get(&CLUSTER_ID) else { return Ok(()) };
+    let Some(wanted) = find_header(headers, &CLUSTER_ID) else { return Ok(()) };
     let wanted = wanted.to_str().unwrap_or_default().parse::<ClusterId>();
     let wanted = wanted
         .map_err(|error| RpcError::invalid_argument(format!("the header `{CLUSTER_ID}` names no cluster: {error}")))?;
@@ -54,6 +68,14 @@ mod tests {
     use traitwire::{Code, Executed};
 
     use super::*;
+
+    #[test]
+    fn a_kept_value_does_not_outlast_its_cluster() {
+        let own = OwnValue::default();
+        for cluster_id in [7, 7, 8].map(ClusterId) {
+            assert_eq!(own.of(cluster_id), value(cluster_id));
+        }
+    }
 
     #[test]
     fn only_requests_of_the_own_cluster_pass() {

@@ -1,7 +1,7 @@
 //! How current the answers to queries are.
 
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
-use traitwire::{CallOptions, RpcError, RpcResult};
+use traitwire::{CallOptions, RpcError, RpcResult, find_header};
 
 /// The header with the [`Consistency`] of a query: `linearizable` or `stale`.
 pub static CONSISTENCY: HeaderName = HeaderName::from_static("x-traitwire-consistency");
@@ -41,7 +41,7 @@ impl Consistency {
     /// # Errors
     /// If the header is neither `linearizable` nor `stale`.
     pub fn from_headers(headers: &HeaderMap) -> RpcResult<Self> {
-        match headers.get(&CONSISTENCY).map(HeaderValue::as_bytes) {
+        match find_header(headers, &CONSISTENCY).map(HeaderValue::as_bytes) {
             None | Some(b"linearizable") => Ok(Self::Linearizable),
             Some(b"stale") => Ok(Self::Stale),
             Some(other) => {

@@ -4,7 +4,7 @@
 //! same request id on both ways, the command runs once.
 
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
-use traitwire::{CallOptions, RpcError, RpcResult};
+use traitwire::{CallOptions, RpcError, RpcResult, find_header};
 
 use crate::services::rsm::{NO_SESSION, ReplyErr, Ticket};
 
@@ -21,7 +21,7 @@ pub fn write(Ticket { session, number, answered_below }: Ticket) -> CallOptions 
 
 /// The request id in these headers, if there is one.
 pub fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
-    let Some(value) = headers.get(&TICKET) else { return Ok(None) };
+    let Some(value) = find_header(headers, &TICKET) else { return Ok(None) };
     let mut numbers = value.to_str().unwrap_or_default().split('.').map(str::parse);
     // A fourth part is read to see that there is none.
     match std::array::from_fn(|_| numbers.next()) {

@@ -45,7 +45,8 @@ impl DynNode {
             // The generated clients learn their cluster from this header.
             let named = own_cluster_id.clone();
             let header = cluster_header::CLUSTER_ID.clone();
-            server = server.identify_with(header, move || named().map(cluster_header::value));
+            let value = cluster_header::OwnValue::default();
+            server = server.identify_with(header, move || named().map(|cluster_id| value.of(cluster_id)));
             // This refuses a request whose header names another cluster.
             server = server.check_requests(move |headers| cluster_header::check(headers, &own_cluster_id));
         }

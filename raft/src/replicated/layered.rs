@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use serde_json::value::RawValue;
 use traitwire::codegen::WrappedLayers;
 use traitwire::sync::Mutex;
-use traitwire::{Bytes, Call, CallContext, IDEMPOTENCY_KEY, RpcError, RpcResult};
+use traitwire::{Bytes, Call, CallContext, IDEMPOTENCY_KEY, RpcError, RpcResult, find_header};
 use traitwire_raft_client::replicated::call::{
     LoggedCall, bytes_of, mark_replayed_error, read_outcome, read_replay, write_outcome, write_replay,
 };
@@ -254,7 +254,8 @@ async fn run_layers<F: Future<Output = Result<RpcResult<Bytes>, ReplyErr>> + Sen
 
 /// Refuses a batch that has an idempotency key in its headers, because a key belongs to a single command.
 fn refuse_shared_key() -> RpcResult<()> {
-    let has_key = CallContext::current().is_some_and(|context| context.headers.contains_key(&IDEMPOTENCY_KEY));
+    let has_key =
+        CallContext::current().is_some_and(|context| find_header(&context.headers, &IDEMPOTENCY_KEY).is_some());
     if has_key { Err(key_header::covers_many()) } else { Ok(()) }
 }
 
@@ -290,7 +291,7 @@ impl<S: Rsm> Rsm for Layered<S> {
         let context = CallContext::current().unwrap_or_default();
         let key = KeyHeader::read(&context)?;
         // The first two futures are boxed, so that they do not enlarge the future of a call that needs neither.
-        let outcome = if context.headers.contains_key(&FORWARD) {
+        let outcome = if find_header(&context.headers, &FORWARD).is_some() {
             Box::pin(self.submit_at_leader(args, key.as_ref(), &context)).await?
         } else if key.is_some() || self.layers().is_some() {
             Box::pin(self.submit_here(args, key.as_ref())).await?
@@ -365,7 +366,8 @@ impl<S: Rsm> Rsm for Layered<S> {
     }
 
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
-        let asks_to_forward = CallContext::current().is_some_and(|context| context.headers.contains_key(&FORWARD));
+        let asks_to_forward =
+            CallContext::current().is_some_and(|context| find_header(&context.headers, &FORWARD).is_some());
         if !asks_to_forward {
             return self.inner.open_session().await;
         }

@@ -12,6 +12,7 @@ use traitwire_schema::text::{BYTE_ORDER_MARK, is_utf16};
 
 use crate::call::{TIMEOUT_MS, deadline_after};
 use crate::error::{RpcError, RpcResult};
+use crate::headers::find_header;
 use crate::log::Excerpt;
 use crate::server::response::Rejection;
 
@@ -91,7 +92,7 @@ pub(in crate::server) fn lists_gzip(headers: &HeaderMap, name: &HeaderName) -> b
 
 /// When the caller stops waiting, according to its `Connect-Timeout-Ms`.
 pub(in crate::server) fn deadline(headers: &HeaderMap) -> RpcResult<Option<Instant>> {
-    let Some(value) = headers.get(&TIMEOUT_MS) else { return Ok(None) };
+    let Some(value) = find_header(headers, &TIMEOUT_MS) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if !is_number || text.len() > 10 {

@@ -25,6 +25,7 @@ use super::text::{self, BodyKind};
 use super::websocket;
 use crate::call::{Call, PEER, ReplyHeaders};
 use crate::error::{Code, RpcError};
+use crate::headers::find_header;
 use crate::jsonrpc::{self, ErrorObject, is_array};
 use crate::log::Excerpt;
 use crate::server::admission::access;
@@ -56,7 +57,7 @@ pub(in crate::server) async fn respond(
     let mut response = match access {
         Ok(cors) => {
             let accepts_gzip = content::lists_gzip(&head.headers, &header::ACCEPT_ENCODING);
-            let is_peer = head.headers.contains_key(&PEER);
+            let is_peer = find_header(&head.headers, &PEER).is_some();
             // A preflight request has no credentials to check.
             let mut response = if let Some(response) = access::preflight(&head) {
                 response

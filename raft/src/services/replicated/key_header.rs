@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::log::LogThrottle;
-use traitwire::{CallContext, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED, RpcError, RpcResult};
+use traitwire::{
+    CallContext, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED, RpcError, RpcResult, find_header,
+};
 
 use crate::services::rsm::ReplyErr;
 
@@ -48,9 +50,8 @@ impl KeyHeader {
 
     /// The key in these headers with its lifetime, if there is one. A malformed key or lifetime is an error.
     pub(crate) fn parse(headers: &HeaderMap) -> RpcResult<Option<Self>> {
-        let mut keys = headers.get_all(&IDEMPOTENCY_KEY).iter();
-        let Some(key) = keys.next() else { return Ok(None) };
-        if keys.any(|other| other != key) {
+        let Some(key) = find_header(headers, &IDEMPOTENCY_KEY) else { return Ok(None) };
+        if headers.get_all(&IDEMPOTENCY_KEY).iter().any(|other| other != key) {
             return Err(invalid("the call has several different idempotency keys: send one".to_owned()));
         }
         Self::new(key.as_bytes(), headers).map(Some)
