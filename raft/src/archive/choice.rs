@@ -43,6 +43,10 @@ impl Archive {
             warnings.push(Warning::Unreadable(unreadable));
         }
         warnings.extend(history.backups_out_of_order());
+        let followed = self.record().ok().flatten().and_then(|record| record.followed);
+        if history.log_files.is_empty() && followed.is_some_and(|followed| followed.history == history.id) {
+            warnings.push(Warning::NoLogFiles);
+        }
         Ok((history, warnings))
     }
 

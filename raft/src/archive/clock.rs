@@ -155,9 +155,12 @@ impl History {
         Ok(if is_before_first_backup { Place::BeforeAll } else { place })
     }
 
-    /// Whether its first backup was taken after a time.
+    /// Whether its first backup was taken after a time, which is not the name of that backup.
     pub(super) fn begins_after(&self, date_ms: u64) -> bool {
-        self.backups.first().is_some_and(|first| date_ms.saturating_add(SKEW_MS_MAX) < first.header.time_ms)
+        let Some(first) = self.backups.first() else { return false };
+        // Just before a fork, the cluster has still had the calls that the fork lacks.
+        let skew_ms = if self.id.fork == 0 { SKEW_MS_MAX } else { 0 };
+        date_ms.saturating_add(skew_ms) < first.header.time_ms && !first.path.ends_with(backup_file::name_at(date_ms))
     }
 
     /// The first revision that a point includes. `None` if the history has no date from that time on.

@@ -186,6 +186,10 @@ pub enum Warning {
         higher.display()
     )]
     OutOfOrder { lower: PathBuf, higher: PathBuf },
+    #[error("an archiver has followed this history, and there is no log file: a copy may lack the subdirectory `log`")]
+    NoLogFiles,
+    #[error("the calls up to revision {0} do not run again: no intact log leads there from an earlier backup")]
+    RerunBeginsAfter(Index),
     /// The work has done without this file.
     #[error(transparent)]
     Unreadable(Unreadable),

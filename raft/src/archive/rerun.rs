@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::changes::{Change, Tally};
-use super::error::ArchiveError;
+use super::error::{ArchiveError, Warning};
 use super::history::History;
 use super::lines::{CallLine, describe};
 use super::moment::{Moment, Point};
@@ -101,14 +101,12 @@ impl History {
             return Err(RerunError::AfterTarget { revision, target });
         }
         let Some(first) = departures.revisions().min() else {
-            let earlier = self.backups.iter().filter(|backup| backup.revision() < plain.base.revision());
-            for base in earlier.filter(|backup| backup.check(&Unwatched).is_ok()) {
-                let survey = self.survey(base.revision(), base.dates(), target.revision);
-                if survey.obstacle.is_none() {
-                    return Ok(Route { base: base.clone(), survey, ..plain });
-                }
+            let mut route = self.with_earliest_base(plain);
+            let base = route.base.revision();
+            if self.backups.first().is_some_and(|first| first.revision() < base) {
+                route.warnings.push(Warning::RerunBeginsAfter(base));
             }
-            return Ok(plain);
+            return Ok(route);
         };
         let base = self.backups.iter().rfind(|backup| backup.revision() < first && backup.check(&Unwatched).is_ok());
         let base = base.ok_or(RerunError::NoBase(first))?;
@@ -117,6 +115,17 @@ impl History {
             return Err(RerunError::Gap { first, reached: survey.reached, obstacle: obstacle.to_string() });
         }
         Ok(Route { base: base.clone(), survey, ..plain })
+    }
+
+    fn with_earliest_base(&self, plain: Route) -> Route {
+        let earlier = self.backups.iter().filter(|backup| backup.revision() < plain.base.revision());
+        for base in earlier.filter(|backup| backup.check(&Unwatched).is_ok()) {
+            let survey = self.survey(base.revision(), base.dates(), plain.target().revision);
+            if survey.obstacle.is_none() {
+                return Route { base: base.clone(), survey, ..plain };
+            }
+        }
+        plain
     }
 
     /// Follows a route, and passes each call that goes differently to `report`.

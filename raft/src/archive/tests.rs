@@ -16,6 +16,7 @@ use super::merge::COPY_TIME_MAX;
 use super::moment::{HistoryId, Point, Revisions};
 use super::progress::Unwatched;
 use super::record::{Followed, Keep, Record};
+use super::rerun::Departures;
 use super::store::Store as _;
 use crate::backup::Writer;
 use crate::backup::records::write_record;
@@ -311,6 +312,34 @@ fn backups_whose_dates_contradict_their_revisions_get_a_warning_unless_a_log_joi
         let warning = Warning::OutOfOrder { lower: paths[1].clone(), higher: paths[2].clone() };
         assert_eq!(warnings.contains(&warning), is_warned, "{series}");
     }
+}
+
+#[test]
+fn a_copy_without_its_log_does_not_pass_for_a_series() {
+    let files = Files::new();
+    files.add_backups("a5@1 a9@2");
+    let warnings = || files.archive().choose(Wanted::default()).unwrap().1;
+    assert_eq!(warnings(), []);
+    let followed = Followed { history: FIRST, revision: 0 };
+    Record::new(WEEK, Some(followed)).write(&files.store, Path::new("archive")).unwrap();
+    assert_eq!(warnings(), [Warning::NoLogFiles]);
+}
+
+#[test]
+fn a_rerun_says_so_if_it_cannot_begin_at_the_first_backup() {
+    let files = Files::new();
+    files.add_backups("a5@1 a9@2");
+    let route = files.history().route_for_rerun(None, &Departures::default(), &Unwatched).unwrap();
+    assert_eq!(route.warnings, [Warning::RerunBeginsAfter(9)]);
+}
+
+#[test]
+fn a_time_just_before_a_fork_is_not_one_of_that_fork() {
+    let files = Files::new();
+    files.add_backups("a9@1 A5@2");
+    let fork = files.archive().history(HistoryId { fork: 1, ..FIRST }).unwrap();
+    let begin_ms = (2 * DAY).as_millis() as u64;
+    assert_eq!([begin_ms - 1, begin_ms].map(|date_ms| fork.begins_after(date_ms)), [true, false]);
 }
 
 #[test]
