@@ -17,7 +17,7 @@ use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
 use crate::json::decode::{self, Checks, Rewrite, UnknownFields};
-use crate::json::slot;
+use crate::json::{encode, slot};
 use crate::rpc::RpcClient;
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
@@ -116,7 +116,7 @@ pub fn state_schema<S: DescribedState>(generator: &mut SchemaGenerator) -> Schem
 /// The schema of a method's arguments.
 pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
     if const { M::IS_REWRITTEN } {
-        slot::offer::<Rewrite>(generator, decode::rewrite::<M::Arguments>);
+        slot::offer::<Rewrite>(generator, encode::rewrite::<M::Arguments>);
     }
     M::Arguments::describe(generator)
 }
@@ -126,7 +126,7 @@ pub fn reply_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Schema
     #[cfg(feature = "testing")]
     super::decoder::offer::<M::Reply>(generator);
     if const { M::IS_REWRITTEN } {
-        slot::offer::<Rewrite>(generator, decode::rewrite::<M::Reply>);
+        slot::offer::<Rewrite>(generator, encode::rewrite::<M::Reply>);
     }
     M::Reply::describe(generator)
 }
@@ -136,7 +136,7 @@ pub fn error_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut Schema
     #[cfg(feature = "testing")]
     super::decoder::offer::<M::Error>(generator);
     if const { M::IS_REWRITTEN } {
-        slot::offer::<Rewrite>(generator, decode::rewrite::<M::Error>);
+        slot::offer::<Rewrite>(generator, encode::rewrite::<M::Error>);
     }
     M::Error::describe(generator)
 }

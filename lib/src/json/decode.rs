@@ -19,7 +19,6 @@ pub(crate) mod unknown;
 
 use std::borrow::Cow;
 
-use serde::Serialize;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -31,7 +30,6 @@ use self::slot::Slot;
 use self::strict::{Fast, Seen, Strict};
 use self::unknown::Search;
 pub use self::unknown::UnknownFields;
-use super::encode;
 use crate::error::{Cause, RpcError, RpcResult};
 use crate::log::brief;
 
@@ -42,8 +40,8 @@ pub(crate) struct Checks {
     pub(crate) validates: bool,
 }
 
-/// Decodes the arguments of a method into `slot`. Returns whether they may have unknown fields, which only the fast path
-/// can rule out.
+/// Decodes the arguments of a method into `slot`. Returns whether they may have unknown fields, which only the fast
+/// path can rule out.
 pub(crate) fn arguments(method: &'static MethodDescriptor, json: &str, slot: &mut dyn Slot) -> RpcResult<bool> {
     let json = message(method, json);
     let seen = Seen::default();
@@ -226,12 +224,6 @@ pub fn variants_in(method: &'static MethodDescriptor, json: &str) -> RpcResult<V
     let rules = rules(method);
     let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
     Ok(rules.schema.variants_in(&arguments).into_iter().collect())
-}
-
-/// The [`Rewrite`] of a type. A value that cannot be encoded again gives an empty text.
-pub(crate) fn rewrite<T: DeserializeOwned + Serialize>(json: &str) -> Option<String> {
-    let decoded: T = quietly(json)?;
-    Some(encode::typed(&decoded).unwrap_or_default())
 }
 
 /// The error for arguments that are wrong as a whole, or whose mistake `why` locates itself.

@@ -57,6 +57,12 @@ pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: S
     unless_lost(writer::write(message, buffer), message, tally_of::<T>)
 }
 
+/// The [`Rewrite`](decode::Rewrite) of a type. A value that cannot be encoded again gives an empty text.
+pub(crate) fn rewrite<T: DeserializeOwned + Serialize>(json: &str) -> Option<String> {
+    let decoded: T = decode::quietly(json)?;
+    Some(typed(&decoded).unwrap_or_default())
+}
+
 /// Fails with the first value of `message` that seems to be lost, unless decoding restores all of those.
 #[inline]
 fn unless_lost(

@@ -15,7 +15,7 @@ use super::backup_file::BackupFile;
 use super::batches::{Batch, Batches};
 use super::history::History;
 use super::moment::joined;
-use super::seam::Seam;
+use super::seam::{Seam, TAIL_ENTRIES};
 use crate::backup::records::write_record;
 use crate::bugs::archive::ArchiveBug;
 use crate::rsm::inspect::facts::Facts;
@@ -23,9 +23,6 @@ use crate::services::backup::{Backup as _, BackupStub, LogPosition, ReadLogArgs}
 use crate::services::raft::{ClusterId, Entry, Index, Term};
 use crate::services::rsm::{NodeRole, OverviewReply, RsmStub};
 use crate::services::state::{StateReader as _, StateReaderStub};
-
-/// How many entries are compared. One alone may be equal by chance, as the first entry of a term is.
-pub(super) const TAIL_ENTRIES: u64 = 16;
 
 /// How far back a tail reaches for its witness.
 const WITNESS_DISTANCE_MAX: u64 = 1_024;

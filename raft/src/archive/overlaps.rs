@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use traitwire::sync::Mutex;
 
 use super::backup_file::BackupFile;
-use super::chain::{BackupEnd, Fit, TAIL_ENTRIES, checksum};
+use super::chain::{BackupEnd, Fit, checksum};
 use super::error::{Unreadable, Warning};
 use super::history::{History, last_after};
 use super::moment::{Revisions, date_ms, joined};
-use super::seam::Seam;
+use super::seam::{Seam, TAIL_ENTRIES};
 use super::store::Stamp;
 use crate::backup::records::read_record;
 use crate::rsm::inspect::facts::Facts;
@@ -176,7 +176,7 @@ impl History {
         self.log_time_at(after, backup).is_some_and(|earlier_ms| end.time_ms > Some(earlier_ms))
     }
 
-    /// A log time that no entry up to this revision has passed, by the files before a backup. `None` if they do not say.
+    /// A log time that no entry up to this revision has passed, if the files before a backup say.
     fn log_time_at(&self, revision: Index, backup: &BackupFile) -> Option<u64> {
         let previous = self.backups.iter().rfind(|other| other.revision() < backup.revision())?;
         let previous_ms = BackupEnd::of(previous).time_ms?;

@@ -5,10 +5,12 @@
 
 use std::collections::VecDeque;
 
-use super::chain::TAIL_ENTRIES;
 use crate::backup::records::write_record;
 use crate::rsm::inspect::facts::Facts;
 use crate::services::raft::Entry;
+
+/// How many entries are compared. One alone may be equal by chance, as the first entry of a term is.
+pub(super) const TAIL_ENTRIES: u64 = 16;
 
 /// The last entries of a log, back to one with a log time. Blank entries are equal in any history.
 #[derive(Clone, Default)]

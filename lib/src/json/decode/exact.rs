@@ -3,8 +3,8 @@
 use serde::de::{DeserializeOwned, IgnoredAny};
 use traitwire_schema::MethodDescriptor;
 
-use super::slot::Slot;
-use super::strict::{Exact, Seen, Strict};
+use super::slot::{Mismatch, Slot, fill};
+use super::strict::Seen;
 use super::{integers, misfit, round_trip};
 use crate::error::{Cause, RpcError, RpcResult};
 use crate::log::brief;
@@ -13,35 +13,6 @@ use crate::log::brief;
 pub(super) enum Refusal {
     NotJson,
     Mismatch(Mismatch),
-}
-
-/// Why valid JSON does not match a type.
-pub(crate) struct Mismatch {
-    /// The path to the mistake; `None` if it is in the message as a whole.
-    path: Option<String>,
-    error: serde_json::Error,
-}
-
-impl Mismatch {
-    fn new(error: serde_path_to_error::Error<serde_json::Error>) -> Self {
-        // The empty path is displayed as a dot.
-        let path = Some(error.path().to_string()).filter(|path| path != ".");
-        Self { path, error: error.into_inner() }
-    }
-
-    pub(super) fn is_missing_field(&self) -> bool {
-        self.error.to_string().starts_with("missing field")
-    }
-}
-
-/// Decodes once. This is the only place where the decoder of a type meets this pass.
-pub(super) fn fill<A: DeserializeOwned>(slot: &mut Option<A>, json: &str, seen: &Seen) -> Result<(), Mismatch> {
-    let mut deserializer = serde_json::Deserializer::from_str(json);
-    match serde_path_to_error::deserialize(Strict::<_, Exact>::new(&mut deserializer, seen)) {
-        Ok(value) => *slot = Some(value),
-        Err(error) => return Err(Mismatch::new(error)),
-    }
-    Ok(())
 }
 
 #[cold]
