@@ -80,7 +80,15 @@ impl Archive {
         let (mut outlines, mut summaries): (Vec<_>, Vec<_>) =
             histories.iter().map(|history| history.outline(wanted.until)).unzip();
         outlines.retain(|outline| is_named(outline.id));
+        let is_interrupted = |id: HistoryId| {
+            let history = histories.iter().find(|history| history.id == id).expect("it is one of them");
+            outlines.iter().any(|other| history.has_given_way_to(other, wanted.until))
+        };
         let id = match choose(&outlines, followed) {
+            Ok(id) if is_interrupted(id) => Err(Doubt::FitsSeveral),
+            chosen => chosen,
+        };
+        let id = match id {
             Ok(id) => id,
             Err(doubt) => {
                 return Err(ArchiveError::WhichHistory { directory: self.root.clone(), doubt, histories: summaries });
@@ -105,6 +113,15 @@ impl Archive {
 }
 
 impl History {
+    /// Whether another history has run since this one's last entry before a time, as while a restore was being tried.
+    /// That one has the latest calls up to then.
+    fn has_given_way_to(&self, other: &Outline, until: Option<Point>) -> bool {
+        let Some(Point::Date(until_ms)) = until else { return false };
+        let has_begun = self.backups.first().is_some_and(|first| first.header.time_ms < other.seen_ms);
+        let is_between = other.id != self.id && other.has_backup && has_begun && other.seen_ms <= until_ms;
+        is_between && !self.has_moment_in(other.seen_ms..=until_ms)
+    }
+
     fn outline(&self, until: Option<Point>) -> (Outline, Summary) {
         let end = self.end();
         let newest = self.backups.last();

@@ -4,6 +4,7 @@
 //! order with all others. Log time does not jump, so it shows a clock that has gone back where entries are missing.
 
 use std::iter::once;
+use std::ops::RangeInclusive;
 
 use super::backup_file::{self, BackupFile};
 use super::error::{ArchiveError, Unreadable};
@@ -123,6 +124,10 @@ impl History {
 
     fn moments(&self) -> impl Iterator<Item = Moment> {
         self.readings().map(|reading| reading.moment)
+    }
+
+    pub(super) fn has_moment_in(&self, dates_ms: RangeInclusive<u64>) -> bool {
+        self.moments().any(|moment| moment.date_ms.is_some_and(|date_ms| dates_ms.contains(&date_ms)))
     }
 
     /// What dates the entries after a backup. If that is damaged, the log from an earlier one may tell.

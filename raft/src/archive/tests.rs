@@ -343,6 +343,18 @@ fn a_time_just_before_a_fork_is_not_one_of_that_fork() {
 }
 
 #[test]
+fn a_time_at_which_another_cluster_had_the_latest_calls_is_refused() {
+    let files = Files::new();
+    // Cluster `a` has rested from day 2 to day 6, and `b` has run meanwhile.
+    files.add_backups("a1@1 a2@2 b3@3 a6@6 a8@8");
+    for (day, is_refused) in [(2, false), (4, true), (7, false)] {
+        let until = Some(Point::Date((day * DAY).as_millis() as u64));
+        let chosen = files.archive().choose(Wanted { until, ..Wanted::default() });
+        assert_eq!(chosen.is_err(), is_refused, "day {day}");
+    }
+}
+
+#[test]
 fn a_copy_that_lacks_all_of_a_young_fork_does_not_pass_for_the_archive() {
     let files = Files::new();
     files.add_backups("a5@1");
