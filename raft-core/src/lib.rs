@@ -7,6 +7,7 @@
 //!
 //! ```no_run
 //! use std::collections::BTreeMap;
+//! use std::path::Path;
 //! use std::sync::Arc;
 //!
 //! use traitwire::{HttpServer, Services};
@@ -18,7 +19,8 @@
 //!
 //! async fn run(id: NodeId, urls: BTreeMap<NodeId, String>) -> Result<(), Box<dyn std::error::Error>> {
 //!     let identity = Identity { cluster: "log".to_owned(), node: id };
-//!     let opened = Wal::open(Arc::new(RealDisk::new("data")?), identity, WalConfig::default())?;
+//!     let disk = Arc::new(RealDisk::new(Path::new("data"))?);
+//!     let opened = Wal::open(disk, identity, WalConfig::default())?;
 //!     let config = RaftConfig::new(id, Membership::from_voters(urls.keys().copied()), fastrand::u64(..));
 //!     let transport = Arc::new(RpcTransport::new("log", id, &urls));
 //!     let (raft, mut committed) = RaftHandle::start("log", config, opened, transport)?;

@@ -1,5 +1,7 @@
 //! Pruning, merging and reading, on files in memory whose entries and states mean nothing.
 
+mod doubts;
+
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,14 +11,13 @@ use traitwire::sync::Mutex;
 
 use super::backup_file::name;
 use super::choice::Wanted;
-use super::error::{ArchiveError, Doubt, Obstacle, Warning};
+use super::error::{ArchiveError, Obstacle};
 use super::history::{Archive, History};
 use super::memory::MemoryStore;
 use super::merge::COPY_TIME_MAX;
 use super::moment::{HistoryId, Point, Revisions};
 use super::progress::Unwatched;
 use super::record::{Followed, Keep, Record};
-use super::rerun::Departures;
 use super::store::Store as _;
 use crate::backup::Writer;
 use crate::backup::records::write_record;
@@ -293,77 +294,6 @@ fn files_that_the_archiver_has_recorded_are_missed() {
     let Err(ArchiveError::OutOfReach(error)) = history.route(None, &Unwatched) else { panic!("it has a route") };
     assert_eq!((error.obstacle, error.before.unwrap().revision), (Obstacle::Missing(missing), 9));
     assert!(history.route(Some(Point::Revision(9)), &Unwatched).is_ok());
-}
-
-#[test]
-fn backups_whose_dates_contradict_their_revisions_get_a_warning_unless_a_log_joins_them() {
-    for (series, has_log, is_warned) in [
-        ("a1@1 a3@6 a9@2", false, true),
-        ("a1@1 a3@6 a9@2", true, false),
-        ("a1@1 a3@400 a9@2", false, false),
-        ("a1@1 a3@2 a9@6", false, false),
-    ] {
-        let files = Files::new();
-        let paths = files.add_backups(series);
-        if has_log {
-            files.add_log(2, 9);
-        }
-        let (_, warnings) = files.archive().choose(Wanted::default()).unwrap();
-        let warning = Warning::OutOfOrder { lower: paths[1].clone(), higher: paths[2].clone() };
-        assert_eq!(warnings.contains(&warning), is_warned, "{series}");
-    }
-}
-
-#[test]
-fn a_copy_without_its_log_does_not_pass_for_a_series() {
-    let files = Files::new();
-    files.add_backups("a5@1 a9@2");
-    let warnings = || files.archive().choose(Wanted::default()).unwrap().1;
-    assert_eq!(warnings(), []);
-    let followed = Followed { history: FIRST, revision: 0 };
-    Record::new(WEEK, Some(followed)).write(&files.store, Path::new("archive")).unwrap();
-    assert_eq!(warnings(), [Warning::NoLogFiles]);
-}
-
-#[test]
-fn a_rerun_says_so_if_it_cannot_begin_at_the_first_backup() {
-    let files = Files::new();
-    files.add_backups("a5@1 a9@2");
-    let route = files.history().route_for_rerun(None, &Departures::default(), &Unwatched).unwrap();
-    assert_eq!(route.warnings, [Warning::RerunBeginsAfter(9)]);
-}
-
-#[test]
-fn a_time_just_before_a_fork_is_not_one_of_that_fork() {
-    let files = Files::new();
-    files.add_backups("a9@1 A5@2");
-    let fork = files.archive().history(HistoryId { fork: 1, ..FIRST }).unwrap();
-    let begin_ms = (2 * DAY).as_millis() as u64;
-    assert_eq!([begin_ms - 1, begin_ms].map(|date_ms| fork.begins_after(date_ms)), [true, false]);
-}
-
-#[test]
-fn a_time_at_which_another_cluster_had_the_latest_calls_is_refused() {
-    let files = Files::new();
-    // Cluster `a` has rested from day 2 to day 6, and `b` has run meanwhile.
-    files.add_backups("a1@1 a2@2 b3@3 a6@6 a8@8");
-    for (day, is_refused) in [(2, false), (4, true), (7, false)] {
-        let until = Some(Point::Date((day * DAY).as_millis() as u64));
-        let chosen = files.archive().choose(Wanted { until, ..Wanted::default() });
-        assert_eq!(chosen.is_err(), is_refused, "day {day}");
-    }
-}
-
-#[test]
-fn a_copy_that_lacks_all_of_a_young_fork_does_not_pass_for_the_archive() {
-    let files = Files::new();
-    files.add_backups("a5@1");
-    let followed = Followed { history: HistoryId { fork: 1, ..FIRST }, revision: 0 };
-    Record::new(WEEK, Some(followed)).write(&files.store, Path::new("archive")).unwrap();
-    let refusal = files.archive().choose(Wanted::default()).err();
-    assert!(matches!(refusal, Some(ArchiveError::WhichHistory { doubt: Doubt::LacksLatestCall, .. })), "{refusal:?}");
-    let (history, _) = files.archive().choose(Wanted { fork: Some(0), ..Wanted::default() }).unwrap();
-    assert_eq!(history.id, FIRST);
 }
 
 /// Three backups, and the log up to revision 60 in small files. A second archiver has cut it elsewhere.
