@@ -22,6 +22,8 @@ pub(super) struct Backups {
     pub(super) readable: Vec<BackupFile>,
     /// Those whose headers cannot be read, so that their cluster is unknown. By their names.
     pub(super) unreadable: Vec<Unreadable>,
+    /// The files that may be backups, and do not have the names of a series.
+    pub(super) renamed: Vec<PathBuf>,
 }
 
 #[derive(Clone)]
@@ -51,14 +53,17 @@ fn is_name(file: &str) -> bool {
 impl Backups {
     /// Reads the header of each backup. Files with other names are not part of the series.
     pub(super) fn list(store: &Arc<dyn Store>, directory: &Path) -> io::Result<Self> {
+        let mut backups = Self::default();
         let mut paths = Vec::new();
         store.list(directory, &mut |file| {
             if is_name(file) {
                 paths.push(directory.join(file));
+            } else if !file.starts_with('.') && !file.ends_with(".log") {
+                backups.renamed.push(directory.join(file));
             }
         })?;
         paths.sort();
-        let mut backups = Self::default();
+        backups.renamed.sort();
         for path in paths {
             match open(&**store, &path) {
                 Ok(reader) => {
@@ -75,7 +80,7 @@ impl Backups {
     }
 }
 
-fn open(store: &dyn Store, path: &Path) -> Result<Reader<Box<dyn Read + Send>>, Unreadable> {
+pub(super) fn open(store: &dyn Store, path: &Path) -> Result<Reader<Box<dyn Read + Send>>, Unreadable> {
     let file = store.open(path).map_err(|error| Unreadable::from_io(path, &error))?;
     Reader::open(file).map_err(|error| Unreadable::damaged(path, error))
 }

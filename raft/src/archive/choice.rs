@@ -1,8 +1,10 @@
 //! Which history of an archive a command means. It takes one only if that is no guess.
 
-use super::backup_file::{BackupFile, Backups};
+use std::path::Path;
+
+use super::backup_file::{self, BackupFile};
 use super::error::{ArchiveError, Doubt, Summary, Warning};
-use super::history::{Archive, History};
+use super::history::{Archive, Contents, History};
 use super::log_file;
 use super::moment::{HistoryId, Moment, Point, Revisions};
 use crate::backup::REVISION_JUMP_MIN;
@@ -15,6 +17,13 @@ pub struct Wanted {
     pub cluster_id: Option<ClusterId>,
     pub fork: Option<u32>,
     pub until: Option<Point>,
+}
+
+impl Wanted {
+    fn names(self, id: HistoryId) -> bool {
+        let is_its_cluster = self.cluster_id.is_none() || self.cluster_id == id.cluster_id;
+        is_its_cluster && self.fork.is_none_or(|fork| fork == id.fork)
+    }
 }
 
 /// What the choice needs to know about a history.
@@ -34,75 +43,65 @@ struct Outline {
 impl Archive {
     /// The history that is wanted, and what an operator should know about the rest of the directory.
     pub fn choose(&self, wanted: Wanted) -> Result<(History, Vec<Warning>), ArchiveError> {
-        let (history, mut warnings) = self.choose_among_readable(wanted)?;
-        for (fork, unreadable) in self.backups_without_header()? {
+        let Contents { histories, followed, damaged_record, mut without_header, renamed } = self.contents()?;
+        if histories.iter().all(|history| history.backups.is_empty()) {
+            let damaged = without_header.pop().map(|(_, unreadable)| ArchiveError::Unreadable(unreadable));
+            return Err(damaged.unwrap_or_else(|| ArchiveError::NoBackup(self.root.clone())));
+        }
+        let mut warnings = Vec::from_iter(log_file::find_stray(&*self.store, &self.root).map(Warning::StrayLogFile));
+        warnings.extend(damaged_record.map(Warning::Unreadable));
+        let (history, others) = self.choose_among(&histories, followed, wanted)?;
+        warnings.extend(others.into_iter().map(Warning::OtherHistory));
+        for (fork, unreadable) in without_header {
             // It may be all that shows a later history.
             if fork > history.id.fork && wanted.fork.is_none() && !history.outline(wanted.until).0.fits {
                 return Err(unreadable.into());
             }
             warnings.push(Warning::Unreadable(unreadable));
         }
+        warnings.extend(renamed.into_iter().filter(|path| history.lacks_moment_of(path)).map(Warning::RenamedBackup));
         warnings.extend(history.backups_out_of_order());
-        let followed = self.record().ok().flatten().and_then(|record| record.followed);
-        if history.log_files.is_empty() && followed.is_some_and(|followed| followed.history == history.id) {
+        if history.log_files.is_empty() && followed == Some(history.id) {
             warnings.push(Warning::NoLogFiles);
         }
-        Ok((history, warnings))
+        Ok((history.clone(), warnings))
     }
 
-    fn choose_among_readable(&self, wanted: Wanted) -> Result<(History, Vec<Warning>), ArchiveError> {
-        let mut histories = self.histories()?;
-        if histories.iter().all(|history| history.backups.is_empty()) {
-            return Err(self.no_backup());
-        }
-        let mut warnings = Vec::from_iter(log_file::find_stray(&*self.store, &self.root).map(Warning::StrayLogFile));
-        let record = self.record().unwrap_or_else(|unreadable| {
-            warnings.push(Warning::Unreadable(unreadable));
-            None
-        });
-        let followed = record.and_then(|record| record.followed).map(|followed| followed.history);
-        // A copy may lack all files of the history that has the latest calls.
-        if let Some(followed) = followed
-            && histories.iter().all(|history| history.id != followed)
+    /// Also returns the others that the operator may have meant.
+    fn choose_among<'a>(
+        &self,
+        histories: &'a [History],
+        followed: Option<HistoryId>,
+        wanted: Wanted,
+    ) -> Result<(&'a History, Vec<Summary>), ArchiveError> {
+        let mut candidates = Vec::from_iter(histories.iter().filter(|history| wanted.names(history.id)));
+        // The name of a backup means that backup, whatever else has run at its time.
+        if let Some(Point::Date(date_ms)) = wanted.until
+            && candidates.iter().any(|history| history.backup_named(date_ms).is_some())
         {
-            histories.push(self.empty_history(followed));
+            candidates.retain(|history| history.backup_named(date_ms).is_some());
         }
-        let is_named = |id: HistoryId| {
-            let is_its_cluster = wanted.cluster_id.is_none() || wanted.cluster_id == id.cluster_id;
-            is_its_cluster && wanted.fork.is_none_or(|fork| fork == id.fork)
-        };
-        let named: Vec<_> = (0..histories.len()).filter(|place| is_named(histories[*place].id)).collect();
-        if let [only] = named[..]
-            && !histories[only].backups.is_empty()
+        if let [only] = candidates[..]
+            && !only.backups.is_empty()
         {
-            return Ok((histories.swap_remove(only), warnings));
+            return Ok((only, Vec::new()));
         }
+        let is_candidate = |id: HistoryId| candidates.iter().any(|history| history.id == id);
         let (mut outlines, mut summaries): (Vec<_>, Vec<_>) =
             histories.iter().map(|history| history.outline(wanted.until)).unzip();
-        outlines.retain(|outline| is_named(outline.id));
-        let is_interrupted = |id: HistoryId| {
+        outlines.retain(|outline| is_candidate(outline.id));
+        let chosen = choose(&outlines, followed).and_then(|id| {
             let history = histories.iter().find(|history| history.id == id).expect("it is one of them");
-            outlines.iter().any(|other| history.has_given_way_to(other, wanted.until))
-        };
-        let id = match choose(&outlines, followed) {
-            Ok(id) if is_interrupted(id) => Err(Doubt::FitsSeveral),
-            chosen => chosen,
-        };
-        let id = match id {
-            Ok(id) => id,
-            Err(doubt) => {
-                return Err(ArchiveError::WhichHistory { directory: self.root.clone(), doubt, histories: summaries });
+            let is_interrupted = outlines.iter().any(|other| history.has_given_way_to(other, wanted.until));
+            if is_interrupted { Err(Doubt::FitsSeveral) } else { Ok(history) }
+        });
+        match chosen {
+            Ok(history) => {
+                summaries.retain(|summary| summary.id != history.id && is_candidate(summary.id));
+                Ok((history, summaries))
             }
-        };
-        summaries.retain(|summary| summary.id != id && is_named(summary.id));
-        warnings.extend(summaries.into_iter().map(Warning::OtherHistory));
-        let chosen = histories.into_iter().find(|history| history.id == id).expect("it is one of them");
-        Ok((chosen, warnings))
-    }
-
-    fn no_backup(&self) -> ArchiveError {
-        let unreadable = Backups::list(&self.store, &self.root).ok().and_then(|mut backups| backups.unreadable.pop());
-        unreadable.map_or_else(|| ArchiveError::NoBackup(self.root.clone()), ArchiveError::Unreadable)
+            Err(doubt) => Err(ArchiveError::WhichHistory { directory: self.root.clone(), doubt, histories: summaries }),
+        }
     }
 
     /// The last entry of a cluster's log in the directory itself, if it has one.
@@ -113,6 +112,14 @@ impl Archive {
 }
 
 impl History {
+    /// Whether a file is a backup of a moment that this history lacks.
+    fn lacks_moment_of(&self, path: &Path) -> bool {
+        let Ok(backup) = backup_file::open(&*self.archive.store, path) else { return false };
+        let header = backup.header();
+        let is_restorable = self.segments().iter().any(|it| (it.after..=it.last).contains(&header.revision));
+        header.membership.cluster_id != self.id.cluster_id || !is_restorable
+    }
+
     /// Whether another history has run since this one's last entry before a time, as while a restore was being tried.
     /// That one has the latest calls up to then.
     fn has_given_way_to(&self, other: &Outline, until: Option<Point>) -> bool {

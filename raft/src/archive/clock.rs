@@ -146,10 +146,14 @@ impl History {
         Err(damage)
     }
 
+    /// A backup is named a moment after its last entry, and its name means that backup.
+    pub(super) fn backup_named(&self, date_ms: u64) -> Option<&BackupFile> {
+        let name = backup_file::name_at(date_ms);
+        self.backups.iter().find(|backup| backup.path.ends_with(&name))
+    }
+
     pub(super) fn place_of(&self, until_ms: u64) -> Result<Place, ArchiveError> {
-        // A backup is named a moment after its last entry, and its name means that backup.
-        let name = backup_file::name_at(until_ms);
-        if let Some(named) = self.backups.iter().find(|backup| backup.path.ends_with(&name)) {
+        if let Some(named) = self.backup_named(until_ms) {
             return Ok(Place::At(named.revision()));
         }
         let mut search = Search::new(until_ms);

@@ -31,7 +31,11 @@ impl Store for DiskStore {
     }
 
     fn stamp(&self, path: &Path) -> io::Result<Stamp> {
-        let metadata = fs::metadata(path)?;
+        let metadata = match fs::metadata(path) {
+            // Unlike a file that has been pruned, this one is still listed.
+            Err(_) if path.is_symlink() => return Err(io::Error::other("it is a link that leads nowhere")),
+            metadata => metadata?,
+        };
         if !metadata.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
         }
@@ -127,6 +131,15 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use super::*;
+
+    #[test]
+    fn a_link_that_leads_nowhere_does_not_pass_for_a_deleted_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let [link, deleted] = ["link", "deleted"].map(|name| directory.path().join(name));
+        std::os::unix::fs::symlink(&deleted, &link).unwrap();
+        let kinds = [&link, &deleted].map(|path| DiskStore.open(path).err().map(|error| error.kind()));
+        assert_eq!(kinds, [Some(io::ErrorKind::Other), Some(io::ErrorKind::NotFound)]);
+    }
 
     #[test]
     fn an_unfinished_file_goes_as_soon_as_its_writer_is_gone() {

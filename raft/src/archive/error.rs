@@ -179,6 +179,8 @@ pub enum Warning {
     OtherHistory(Summary),
     #[error("{} and others like it are ignored: move them to the subdirectory `log`", .0.display())]
     StrayLogFile(PathBuf),
+    #[error("{} is ignored, since its name is not a date. To use that backup, name the file", .0.display())]
+    RenamedBackup(PathBuf),
     #[error(
         "{} was taken after {}, and has a lower revision. Unless a clock was wrong or a backup stale, the cluster has \
          gone back, and the higher revisions are those that it has lost. To get the later data, name the file",

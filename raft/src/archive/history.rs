@@ -38,6 +38,19 @@ pub struct History {
     recorded: Index,
 }
 
+/// All that one reading of an archive's directories has found.
+pub(super) struct Contents {
+    /// Each that has a file or that the archiver has followed last, in the order of their ids.
+    pub(super) histories: Vec<History>,
+    /// The history that the archiver has followed last.
+    pub(super) followed: Option<HistoryId>,
+    pub(super) damaged_record: Option<Unreadable>,
+    /// The backups whose headers cannot be read, each with the number of its fork.
+    pub(super) without_header: Vec<(u32, Unreadable)>,
+    /// The files that may be backups under other names.
+    pub(super) renamed: Vec<PathBuf>,
+}
+
 /// The entries after one revision, up to the next backup or to a gap.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Segment {
@@ -72,32 +85,48 @@ impl Archive {
 
     /// Each history that has a file or that the archiver has recorded, in the order of their ids.
     pub fn histories(&self) -> Result<Vec<History>, ArchiveError> {
+        let mut histories = self.contents()?.histories;
+        // One that has not begun yet matters only for the choice between them.
+        histories.retain(|history| !history.backups.is_empty() || history.end() > 0);
+        Ok(histories)
+    }
+
+    pub(super) fn contents(&self) -> Result<Contents, ArchiveError> {
         // The record comes first, so that the files which it speaks of are listed.
-        let record = self.record().ok().flatten();
+        let (record, damaged_record) = match self.record() {
+            Ok(record) => (record, None),
+            Err(unreadable) => (None, Some(unreadable)),
+        };
         let (followed, earlier) = record.map(|record| (record.followed, record.earlier)).unwrap_or_default();
         let mut histories = Vec::new();
+        let mut without_header = Vec::new();
+        let mut renamed = Vec::new();
         for fork in self.forks()? {
-            histories.extend(self.histories_of_fork(fork)?);
+            let directory = self.directory(fork);
+            let mut backups = Backups::list(&self.store, &directory).map_err(ArchiveError::reading(&directory))?;
+            without_header.extend(backups.unreadable.iter().map(|unreadable| (fork, unreadable.clone())));
+            renamed.append(&mut backups.renamed);
+            histories.extend(self.histories_of_fork(fork, backups)?);
         }
         // An earlier history that has no files has been deleted on purpose.
         for history in &mut histories {
             history.recorded =
                 earlier.iter().find(|known| known.history == history.id).map_or(0, |known| known.revision);
         }
-        if let Some(followed) = followed.filter(|followed| followed.revision > 0) {
+        // A copy may lack all files of the history that has the latest calls.
+        if let Some(followed) = followed {
             match histories.iter_mut().find(|history| history.id == followed.history) {
                 Some(history) => history.recorded = followed.revision,
                 None => histories.push(History { recorded: followed.revision, ..self.empty_history(followed.history) }),
             }
         }
         histories.sort_by_key(|history| history.id);
-        Ok(histories)
+        let followed = followed.map(|followed| followed.history);
+        Ok(Contents { histories, followed, damaged_record, without_header, renamed })
     }
 
-    fn histories_of_fork(&self, fork: u32) -> Result<Vec<History>, ArchiveError> {
-        let directory = self.directory(fork);
-        let backups = Backups::list(&self.store, &directory).map_err(ArchiveError::reading(&directory))?;
-        let Backups { readable, unreadable } = backups;
+    fn histories_of_fork(&self, fork: u32, backups: Backups) -> Result<Vec<History>, ArchiveError> {
+        let Backups { readable, unreadable, .. } = backups;
         let empty = |cluster_id| History {
             unreadable: unreadable.clone(),
             ..self.empty_history(HistoryId { cluster_id, fork })
@@ -106,24 +135,13 @@ impl Archive {
         for backup in readable {
             histories.entry(backup.cluster_id()).or_insert_with(|| empty(backup.cluster_id())).backups.push(backup);
         }
-        let log_directory = directory.join(log_file::DIRECTORY);
+        let log_directory = self.directory(fork).join(log_file::DIRECTORY);
         let listed = log_file::list(&*self.store, &log_directory, |cluster_id, file| {
             histories.entry(Some(cluster_id)).or_insert_with(|| empty(Some(cluster_id))).log_files.push(file);
         });
         listed.map_err(ArchiveError::reading(&log_directory))?;
         histories.values_mut().for_each(|history| history.log_files.sort_unstable());
         Ok(histories.into_values().collect())
-    }
-
-    /// Those of all directories, each with the number of its fork.
-    pub(super) fn backups_without_header(&self) -> Result<Vec<(u32, Unreadable)>, ArchiveError> {
-        let mut found = Vec::new();
-        for fork in self.forks()? {
-            let directory = self.directory(fork);
-            let backups = Backups::list(&self.store, &directory).map_err(ArchiveError::reading(&directory))?;
-            found.extend(backups.unreadable.into_iter().map(|unreadable| (fork, unreadable)));
-        }
-        Ok(found)
     }
 
     pub(super) fn empty_history(&self, id: HistoryId) -> History {

@@ -22,6 +22,8 @@ pub struct Replayed {
     pub missing: u64,
     /// The revision of the first backup, if the calls that were asked for begin before it.
     pub begins_after: Option<Index>,
+    /// The revision after which calls have run that nothing has compared.
+    pub uncompared_after: Option<Index>,
 }
 
 impl History {
@@ -77,6 +79,7 @@ impl History {
             played_up_to = Some(playback.revision());
         }
         replayed.missing += played_up_to.map_or(0, |played| self.end().saturating_sub(played));
+        replayed.uncompared_after = playback.comparisons().uncompared_after();
         // A gap may also come before the first entry that has run.
         let first_played = segments.iter().find(|segment| segment.last > segment.after).map_or(0, |first| first.after);
         let gaps = Inventory::default().coverage(self, Scope::All, Reading::Changed, &Unwatched)?.gaps;

@@ -4,7 +4,7 @@ use super::backup_file::{self, BackupFile};
 use super::clock::Place;
 use super::coverage::{Coverage, Inventory, Reading, Scope};
 use super::error::{ArchiveError, Obstacle, OutOfReach, Unreadable, Warning};
-use super::history::History;
+use super::history::{Contents, History};
 use super::moment::{Moment, Point, Revisions};
 use super::progress::{Progress, Unwatched, Work};
 use super::steps::Survey;
@@ -114,10 +114,10 @@ impl History {
 
     /// Reads the files of all other histories of the archive, and lists the damaged ones.
     pub(crate) fn damage_elsewhere(&self, progress: &dyn Progress) -> Result<Vec<Unreadable>, ArchiveError> {
-        let without_header = self.archive.backups_without_header()?.into_iter();
-        let mut damaged =
-            Vec::from_iter(without_header.filter(|(fork, _)| *fork != self.id.fork).map(|(_, file)| file));
-        for other in self.archive.histories()?.iter().filter(|other| other.id != self.id) {
+        let Contents { histories, without_header, .. } = self.archive.contents()?;
+        let of_other_forks = without_header.into_iter().filter(|(fork, _)| *fork != self.id.fork);
+        let mut damaged = Vec::from_iter(of_other_forks.map(|(_, file)| file));
+        for other in histories.iter().filter(|other| other.id != self.id) {
             damaged.extend(Inventory::default().coverage(other, Scope::All, Reading::Changed, progress)?.damaged);
             damaged.extend(other.contradiction(0, other.end()));
         }

@@ -28,6 +28,7 @@ use crate::archive::moment::Point;
 use crate::archive::restore::{IfUnproven, Past};
 use crate::archive::route::Route;
 use crate::rsm::playback::Playback;
+use crate::services::backup::BackupHeader;
 use crate::services::raft::ClusterId;
 
 /// Which history of an archive a command reads.
@@ -65,6 +66,19 @@ pub(super) fn on_disk(directory: &Path) -> Archive {
 impl FromHistory {
     pub(super) fn is_given(self) -> bool {
         self.from_cluster.is_some() || self.from_fork.is_some()
+    }
+
+    /// Fails unless a single backup is known to be of this history. No backup says of which fork it is.
+    pub(super) fn check_single(self, name: &str, header: &BackupHeader) -> Result<(), Failure> {
+        if self.from_fork.is_some() {
+            return Err(Failure::usage(format!("--from-fork needs the directory of an archive, and {name} is none")));
+        }
+        match self.from_cluster {
+            Some(wanted) if header.membership.cluster_id != Some(wanted) => {
+                Err(Failure::new(format!("{name} is not a backup of cluster {wanted}")))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Opens the history that has a moment, or by default the newest one.

@@ -8,10 +8,11 @@ use super::application::Service;
 use super::archive::FromHistory;
 use super::archive::point::point;
 use super::archive::scratch::{Scratch, new_playback};
+use super::archive::wording::warn;
 use super::failure::Failure;
 use super::output::{note, print_line};
 use super::progress::Bars;
-use crate::archive::error::ArchiveError;
+use crate::archive::error::{ArchiveError, Warning};
 use crate::archive::moment::Point;
 use crate::archive::replay::Replayed;
 use crate::rsm::playback::Playback;
@@ -47,7 +48,7 @@ impl Replay {
 
     fn replay(&self, mut playback: Playback) -> Result<(), Failure> {
         let history = self.history.open(&self.archive, None)?;
-        let Replayed { calls, checks, backups, missing, begins_after } =
+        let Replayed { calls, checks, backups, missing, begins_after, uncompared_after } =
             history.replay(self.since, &mut playback, &Bars::new()).map_err(explain)?;
         let revision = playback.revision();
         let upgrades =
@@ -61,6 +62,7 @@ impl Replay {
         if let Some(first) = begins_after {
             note(format_args!("warning: no backup comes before --since, so no call up to revision {first} has run"));
         }
+        warn(uncompared_after.map(Warning::Uncompared).as_slice());
         if missing > 0 {
             note(format_args!(
                 "warning: {missing} revisions have not run: `backup verify` lists the gaps of the archive"

@@ -9,6 +9,7 @@ use crate::archive::moment::{HistoryId, Point};
 use crate::archive::progress::Unwatched;
 use crate::archive::record::{Followed, Record};
 use crate::archive::rerun::Departures;
+use crate::archive::store::Store as _;
 
 #[test]
 fn backups_whose_dates_contradict_their_revisions_get_a_warning_unless_a_log_joins_them() {
@@ -79,4 +80,30 @@ fn a_copy_that_lacks_all_of_a_young_fork_does_not_pass_for_the_archive() {
     assert!(matches!(refusal, Some(ArchiveError::WhichHistory { doubt: Doubt::LacksLatestCall, .. })), "{refusal:?}");
     let (history, _) = files.archive().choose(Wanted { fork: Some(0), ..Wanted::default() }).unwrap();
     assert_eq!(history.id, FIRST);
+}
+
+#[test]
+fn a_backup_with_another_name_gets_a_warning_if_the_archive_lacks_its_moment() {
+    for (backup, is_warned) in [("a7@3", false), ("a12@3", true), ("b7@3", true)] {
+        let files = Files::new();
+        files.add_backups("a5@1");
+        files.add_log(6, 9);
+        let path = files.add_backups(backup).remove(0);
+        let renamed = path.with_file_name("before-upgrade");
+        files.store.write(&renamed, files.store.read(&path).unwrap());
+        files.store.remove(&path).unwrap();
+        files.store.write(&path.with_file_name("notes.txt"), b"no backup".to_vec());
+        let (_, warnings) = files.archive().choose(Wanted::default()).unwrap();
+        let expected = if is_warned { vec![Warning::RenamedBackup(renamed)] } else { Vec::new() };
+        assert_eq!(warnings, expected, "{backup}");
+    }
+}
+
+#[test]
+fn the_name_of_a_backup_means_its_history_although_another_has_run_then() {
+    let files = Files::new();
+    files.add_backups("a1@1 b3@3 a6@6");
+    let until = Some(Point::Date((3 * DAY).as_millis() as u64));
+    let (history, _) = files.archive().choose(Wanted { until, ..Wanted::default() }).unwrap();
+    assert_eq!(history.end(), 3);
 }

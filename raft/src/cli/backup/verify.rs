@@ -42,7 +42,7 @@ impl Verify {
         let report = if self.path.is_dir() {
             self.check_archive()?
         } else {
-            check_backup(Input::open(&self.path, "checking")?)?
+            check_backup(Input::open(&self.path, "checking")?, self.history)?
         };
         if self.json { print_line(as_json(&report)) } else { print_line(as_text(&report)) }?;
         if !report.damaged.is_empty() || report.spans.is_empty() {
@@ -62,10 +62,11 @@ impl Verify {
     }
 }
 
-fn check_backup(input: Input) -> Result<Report, Failure> {
+fn check_backup(input: Input, wanted: FromHistory) -> Result<Report, Failure> {
     let progress = progress(input.bytes());
     let damaged = |error| unreadable(&input.name, &error);
     let mut backup = Reader::open(BufReader::new(progress.wrap_read(input.reader))).map_err(damaged)?;
+    wanted.check_single(&input.name, backup.header())?;
     let date_ms = SavedClocks::read(&mut backup).ok().and_then(|clocks| clocks.dates().last_ms);
     let moment = Moment { revision: backup.header().revision, date_ms: date_ms.or(Some(backup.header().time_ms)) };
     backup.finish().map_err(damaged)?;

@@ -29,6 +29,8 @@ async fn the_backups_of_an_empty_cluster_spare_the_last_one_of_the_lost_cluster(
     // Only the operator knows which of the two is meant.
     let (code, _, error) = desk.traitwire(&["restore", ".", "--data", "restored"]).await;
     assert!(code == exit::FAILED && error.contains("--from-cluster") && error.contains(&last_real), "{error}");
+    let (code, _, error) = desk.traitwire(&["backup", "verify", &last_real, "--from-cluster", &"1".repeat(32)]).await;
+    assert!(code == exit::FAILED && error.contains("is not a backup of cluster"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
