@@ -49,6 +49,7 @@ pub mod kv_raft;
 pub mod kv_single;
 pub mod lock;
 pub mod rights;
+mod rules;
 pub mod services;
 pub mod state;
 pub mod store;

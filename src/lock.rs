@@ -32,7 +32,7 @@ pub use self::guard::LockGuard;
 pub use self::lease::Lease;
 pub use self::leased::LeasedLock;
 pub use self::list::{LockInfo, list_locks};
-use crate::bugs::ServiceBug;
+use crate::rules;
 use crate::store::KEY_BYTES_MAX;
 
 /// The number of hexadecimal digits in the id of an acquisition.
@@ -238,16 +238,7 @@ impl Lock {
             return Released::Lost;
         }
         let version = holding.version;
-        // One put suffices: it cannot take effect after somebody else has written the key. A second put could free a
-        // lock that somebody else has taken meanwhile.
-        let freed = self.kv.put(&self.name, "", version).await;
-        if ServiceBug::LockFreedByForce.is_seeded()
-            && freed == Err(KVError::Maybe)
-            && let Ok((_, version)) = self.kv.get(&self.name).await
-        {
-            let _ = self.kv.put(&self.name, "", version).await;
-        }
-        match freed {
+        match rules::free_lock(&*self.kv, &self.name, version).await {
             Ok(()) => Released::Freed,
             Err(KVError::Maybe) => {
                 // The put may have been applied without an answer. A higher version may also come from `break_lock`,

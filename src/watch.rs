@@ -10,7 +10,7 @@ use traitwire::stream::{ItemSender, RpcStream};
 use traitwire::{RpcError, RpcResult};
 pub use traitwire_raft::WatchPermit;
 
-use crate::bugs::ServiceBug;
+use crate::rules;
 use crate::services::kv::KeyRange;
 use crate::services::watch::{Change, ChangeKind, Changes, KvWatch, check_ranges, future_revision};
 use crate::state::{Events, KvState, Page, View, Watcher};
@@ -168,8 +168,7 @@ impl<S: ReadState> Watching<S> {
                 revision
             }
         };
-        // Changes are reported from the revision at which the current keys were read, so that none is missed.
-        let revision = if ServiceBug::WatchBeginsLate.is_seeded() { self.node.revision() } else { revision };
+        let revision = rules::watch_begins_after(revision, || self.node.revision());
         self.follow(&self.events.watch(view, revision)?, &items).await
     }
 

@@ -27,7 +27,7 @@ pub enum RsmBug {
 }
 
 impl RsmBug {
-    /// All of them.
+    /// Those that the key-value store can have. [`Self::OF_SERVICES`] has the others.
     pub const ALL: [Self; 8] = [
         Self::IdsCollide,
         Self::DeposedMeansNever,

@@ -23,6 +23,7 @@ pub mod client;
 #[doc(hidden)]
 pub mod program_name;
 pub mod replicated;
+mod rules;
 pub mod services;
 pub mod url;
 

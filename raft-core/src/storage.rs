@@ -30,6 +30,7 @@ mod memory;
 mod paced;
 mod persister;
 mod readable;
+mod rules;
 mod saved_state;
 mod snapshot_file;
 mod snapshot_view;

@@ -210,6 +210,7 @@ pub mod bounds {
             Self::RefusedCommandRuns,
             Self::SpillLosesTombstones,
             Self::SpillOutlivesRestore,
+            Self::OwnSizesApply,
         ];
     }
 

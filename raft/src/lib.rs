@@ -60,6 +60,7 @@ pub mod replicated;
 #[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "without tables, it only refuses their data"))]
 mod rows;
 pub mod rsm;
+mod rules;
 pub mod services;
 #[cfg(feature = "tables")]
 pub mod table;

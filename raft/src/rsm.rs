@@ -81,9 +81,10 @@ use self::state::{AppliedState, StateHandles};
 use self::status::ApplyStatus;
 use self::status::reporter::Reporter;
 use self::waiters::Waiters;
-use crate::bugs::RsmBug;
 use crate::bugs::bounds::tiny_limits;
 use crate::core::{ClientRefusal, RaftRole};
+use crate::rules;
+use crate::rules::calls::entry_id;
 use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, VersionsReply};
@@ -491,14 +492,6 @@ pub(crate) fn undecodable(error: &serde_json::Error, submitted: bool) -> ReplyEr
     }
 }
 
-/// A reply finds its caller by this id, so two pending entries must never have the same. 64 random bits ensure that.
-fn entry_id() -> u64 {
-    if RsmBug::IdsCollide.is_seeded() {
-        return fastrand::u64(..4);
-    }
-    fastrand::u64(..)
-}
-
 /// A hash that is the same in every run, so that a simulated run can be repeated.
 fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -520,12 +513,9 @@ fn refused(error: RaftError) -> ReplyErr {
     }
 }
 
-/// The error for callers that wait when this node stops leading. The next leader may still commit their commands.
+/// The error for callers that wait when this node stops leading.
 fn deposed(leader: Option<NodeId>) -> ReplyErr {
-    if RsmBug::DeposedMeansNever.is_seeded() {
-        return ReplyErr::WrongLeader { leader, submitted: false };
-    }
-    ReplyErr::WrongLeader { leader, submitted: true }
+    ReplyErr::WrongLeader { leader, submitted: rules::calls::may_commit_after_deposal() }
 }
 
 /// The error for a caller whose command may be in the log of a node that stops.

@@ -9,7 +9,7 @@ use traitwire::{Executed, KVError, RpcError, Version};
 use traitwire_raft::client::command_id::{CommandId, CopyRefusal};
 
 use super::Failure;
-use crate::bugs::ServiceBug;
+use crate::rules;
 use crate::services::kv::{Fence, PutReply};
 
 /// What is known of a put after some attempts.
@@ -40,9 +40,7 @@ impl PutAttempts {
     /// definite.
     pub(crate) fn result(self, answer: Result<(), KVError>) -> Result<(), KVError> {
         match answer {
-            Err(_) if ServiceBug::MaybeAsVersion.is_seeded() => answer,
-            // A refused put is `Maybe` if an earlier copy may have been executed: that copy may be why it was refused.
-            Err(_) if self.maybe_executed => Err(KVError::Maybe),
+            Err(_) if rules::refusal_is_in_doubt(self.maybe_executed) => Err(KVError::Maybe),
             definite => definite,
         }
     }
@@ -63,11 +61,7 @@ impl PutAttempts {
     /// The error of a put whose last attempt has failed with `last`. It says "may have been executed" if any attempt
     /// may have been.
     pub(crate) fn final_error(self, last: RpcError) -> RpcError {
-        if ServiceBug::LastErrorCounts.is_seeded() {
-            return last;
-        }
-        // Even if the last copy was certainly not executed, an earlier one may have been.
-        if self.maybe_executed { last.maybe_executed() } else { last }
+        if rules::failure_is_in_doubt(self.maybe_executed) { last.maybe_executed() } else { last }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use traitwire::{Backoff, KVError, KvClient, Version};
 
-use crate::bugs::ServiceBug;
+use crate::rules;
 
 /// The prefix of the value while the lock is held.
 pub(super) const HELD_MARKER: &str = "traitwire-lock:";
@@ -83,10 +83,9 @@ impl Attempt {
         }
         let is_repeated = self.pending.is_some();
         self.pending = Some(version);
-        match self.kv.put(&self.name, &self.value, version).await {
+        match rules::takes_lock(self.kv.put(&self.name, &self.value, version).await) {
             Ok(()) => self.won(version + 1),
-            Err(KVError::Maybe) if ServiceBug::LockBelievesMaybe.is_seeded() => self.won(version + 1),
-            // `Maybe` is not a win, because a rival may have been first. The next look shows who was.
+            // The next look shows who has won.
             Err(KVError::Maybe) if !is_repeated => Step::Again,
             // Somebody else was faster, or the puts do not get through.
             Err(KVError::Maybe | KVError::Version | KVError::NoKey) => Step::Occupied { value, version },

@@ -9,8 +9,8 @@ use traitwire::{Code, Executed, RpcError, RpcResult};
 use super::attempt::RETRY_PAUSE;
 use super::guard::{Held, Seen};
 use super::{FencingToken, KeyState, LockError, NotALock};
-use crate::bugs::health::LockBug;
 use crate::kv_raft::client::ClusterKvClient;
+use crate::rules;
 use crate::services::kv::{Condition, KeyEntry, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
 use crate::services::watch::{Change, KvWatch as _};
 
@@ -196,8 +196,7 @@ impl Waiter<'_> {
     async fn change_of(&self, key: &str, revision: u64) -> Option<Seen> {
         // The watch asks neither for the current keys nor for previous values.
         let watched = async {
-            // A waiter watches from the revision that it has read. The lock may be free before the watch begins.
-            let after = if LockBug::WaiterWatchesFromNow.is_seeded() { None } else { Some(revision) };
+            let after = rules::waiter_watches_after(revision);
             let mut reports = self.kv.watcher().watch(vec![KeyRange::only(key)], after, false, false).await?;
             while let Some(report) = reports.next().await {
                 if let Some(Change { revision, value, version, .. }) = report?.changes.last().cloned() {

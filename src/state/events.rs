@@ -16,7 +16,7 @@ use traitwire_raft::rsm::{EventLog, events_gone};
 use super::change::{Event, Head};
 use super::scans::{Scan, Scans};
 use super::watchers::{Inbox, Watchers};
-use crate::bugs::ServiceBug;
+use crate::rules;
 use crate::services::kv::KeyRange;
 use crate::services::watch::Change;
 use crate::store::Store;
@@ -142,9 +142,7 @@ impl Events {
     /// have missed changes fail, and ends the scans of earlier revisions.
     pub(crate) fn restart(&self, revision: u64) {
         let mut ring = self.ring.lock();
-        // The changes before a snapshot are unknown. A watch from before it must fail, or it would silently miss them.
-        let complete_after = if ServiceBug::RestartHidesChanges.is_seeded() { 0 } else { revision };
-        ring.log = EventLog::beginning_at(complete_after);
+        ring.log = EventLog::beginning_at(rules::changes_are_complete_after(revision));
         ring.pages.clear();
         ring.watchers.wake_all();
         self.scans.end_before(revision);
@@ -258,12 +256,7 @@ impl Ring {
         let mut bytes = 0;
         let mut page = Page { revision: first, watchers, ..Page::default() };
         for event in self.since(first) {
-            // A page ends only between revisions. A watcher resumes after a revision, and would miss the rest of it.
-            let begins_revision = event.revision > page.revision;
-            page.is_full = bytes >= PAGE_BYTES && begins_revision;
-            if ServiceBug::ReportSplitsRevision.is_seeded() && bytes > 0 {
-                page.is_full = true;
-            }
+            page.is_full = rules::page_ends(bytes, PAGE_BYTES, event.revision > page.revision);
             if page.is_full {
                 break;
             }

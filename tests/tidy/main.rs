@@ -69,6 +69,15 @@ fn only_the_tuning_of_the_allocator_may_be_unsafe() {
 }
 
 #[test]
+fn seeded_bugs_stay_out_of_the_logic() {
+    check("move the branch on a seeded bug to a rule in `rules.rs`", |path, text| {
+        let is_product = CRATE_SOURCES.iter().any(|sources| shown(path).starts_with(sources));
+        let has_rules = path.ends_with("rules.rs") || path.parent().unwrap().ends_with("rules");
+        is_product && !has_rules && text.contains(".is_seeded()")
+    });
+}
+
+#[test]
 fn no_debug_assertion_stands_where_the_tests_turn_them_off() {
     // The profile `dev` in `Cargo.toml` names these crates.
     let crates = ["raft/", "raft-client/", "raft-core/", "rpc-schema/", "tests/sim/", "tests/testkit/"];

@@ -8,7 +8,7 @@ use std::sync::{Arc, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use traitwire::sync::Mutex;
 
-use crate::bugs::RsmBug;
+use crate::rules;
 use crate::services::rsm::Ticket;
 use crate::services::rsm::input::REPLIES_MAX;
 
@@ -98,9 +98,7 @@ impl Session {
         permit.forget();
         let mut numbers = self.numbers();
         let number = numbers.next;
-        // Each command gets a new number. Otherwise it would count as a copy of the previous one.
-        let step = if RsmBug::TicketUsedAgain.is_seeded() { 0 } else { 1 };
-        numbers.next += step;
+        numbers.next = rules::number_after(number);
         numbers.unanswered.insert(number);
         let answered_below = numbers.answered_below();
         drop(numbers);

@@ -24,12 +24,12 @@ use super::endpoint::Endpoint;
 use super::routing::{CLOSE, Route, Router, Tries};
 use super::session::{OpenRequestId, Session};
 use crate::COMMAND_BYTES_MAX;
-use crate::bugs::RsmBug;
 use crate::replicated::call::{LoggedCall, bytes_of, read_outcome};
 use crate::replicated::cluster_header::{self, CLUSTER_ID};
 use crate::replicated::consistency::Consistency;
 use crate::replicated::forward_header::FORWARD;
 use crate::replicated::ticket_header::{self, TICKET};
+use crate::rules;
 use crate::services::raft::ClusterId;
 use crate::services::rsm::ReplyErr;
 use crate::services::rsm::input::time_for;
@@ -425,13 +425,7 @@ impl ClusterTransport {
                 sent.insert(SentCommand { session, ticket, maybe_executed: false })
             }
         };
-        // All copies of a command have the same request id, which is how nodes recognize them. Only a seeded bug, with
-        // which the tests are tested, takes a new one.
-        let new_ticket = if RsmBug::TicketPerTry.is_seeded() { command.session.try_ticket() } else { None };
-        let ticket = match &new_ticket {
-            Some(new_ticket) => **new_ticket,
-            None => *command.ticket,
-        };
+        let ticket = rules::request_id_of_copy(*command.ticket, || command.session.try_ticket().as_deref().copied());
         let replied = {
             let asked = pin!(attempt.submit(ticket, logged, &mut command.maybe_executed));
             self.router.call(endpoint, tries, deadline, asked).await.map(read_outcome)

@@ -9,7 +9,7 @@ use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::{CallContext, CallOptions};
 
 use crate::Caller;
-use crate::bugs::effects::EffectBug;
+use crate::rules;
 
 static CALLER: HeaderName = HeaderName::from_static("x-traitwire-caller");
 
@@ -20,15 +20,13 @@ pub const CALLER_BYTES_MAX: usize = 1_024;
 /// original caller. `None` if the caller is unknown, or is a node that names none.
 pub(crate) fn current(cluster: &str) -> Option<String> {
     let context = CallContext::current()?;
-    // The header counts only if a node has sent it. Otherwise any client could act in the name of another one.
-    // The seeded bug, which only tests can switch on, breaks that rule.
-    if EffectBug::CallerIsForged.is_seeded() && context.headers.contains_key(&CALLER) {
-        return name_in_header(&context.headers);
-    }
-    match &*Caller::from_extensions(&context.extensions, cluster)? {
-        Caller::Admin(name) | Caller::Client(name) => Some(name.clone()),
-        Caller::Node(_) => name_in_header(&context.headers),
-    }
+    let proven = match Caller::from_extensions(&context.extensions, cluster).as_deref() {
+        Some(Caller::Admin(name) | Caller::Client(name)) => Some(name.clone()),
+        // A node names the caller whose call it forwards.
+        Some(Caller::Node(_)) => name_in_header(&context.headers),
+        None => None,
+    };
+    rules::calls::caller_name(proven, || name_in_header(&context.headers))
 }
 
 /// The same in a test, which has no cluster and so no certificates. Only a layer can have recognized the caller.

@@ -17,8 +17,8 @@ use super::history::History;
 use super::moment::joined;
 use super::seam::{Seam, TAIL_ENTRIES};
 use crate::backup::records::write_record;
-use crate::bugs::archive::ArchiveBug;
 use crate::rsm::inspect::facts::Facts;
+use crate::rules;
 use crate::services::backup::{Backup as _, BackupStub, LogPosition, ReadLogArgs};
 use crate::services::raft::{ClusterId, Entry, Index, Term};
 use crate::services::rsm::{NodeRole, OverviewReply, RsmStub};
@@ -173,7 +173,7 @@ impl BackupEnd {
 
     async fn compare(self, client: &RpcClient) -> RpcResult<Fit> {
         let (term, time_ms) = self.end_in_log(client, TAIL_ENTRIES).await?;
-        if ArchiveBug::TailIsNotCompared.is_seeded() {
+        if !rules::archive::compares_tail() {
             return Ok(Fit::Safe);
         }
         if !self.may_have_time_of_earlier_entry(term, time_ms) {
@@ -225,7 +225,7 @@ impl Tail {
     fn agrees_with(&self, index: Index, entry: &Entry) -> bool {
         let from_end = self.last.and_then(|last| last.checked_sub(index));
         let own = from_end.and_then(|from_end| self.checksums.iter().nth_back(usize::try_from(from_end).ok()?));
-        own.is_none_or(|own| *own == checksum(entry)) || ArchiveBug::TailIsNotCompared.is_seeded()
+        !rules::archive::compares_tail() || own.is_none_or(|own| *own == checksum(entry))
     }
 
     /// Opens the log of a node of this cluster, which has applied at least the entries up to `applied`.

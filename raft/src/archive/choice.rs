@@ -8,7 +8,7 @@ use super::history::{Archive, Contents, History};
 use super::log_file;
 use super::moment::{HistoryId, Moment, Point, Revisions};
 use crate::backup::REVISION_JUMP_MIN;
-use crate::bugs::archive::ArchiveBug;
+use crate::rules;
 use crate::services::raft::{ClusterId, Index};
 
 /// What an operator has said about the history and the moment.
@@ -184,7 +184,7 @@ fn choose(outlines: &[Outline], followed: Option<HistoryId>) -> Result<HistoryId
         followed == Some(other.id) || is_unsaved_successor || other.seen_ms > newest.used_ms
     };
     let is_given_up = outlines.iter().any(|other| other.id != newest.id && has_later_calls(other));
-    if is_given_up && !ArchiveBug::HighestRevisionWins.is_seeded() {
+    if !rules::archive::newest_history_is_meant(is_given_up) {
         return Err(Doubt::LacksLatestCall);
     }
     Ok(newest.id)

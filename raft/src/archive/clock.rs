@@ -10,8 +10,8 @@ use super::backup_file::{self, BackupFile};
 use super::error::{ArchiveError, Unreadable};
 use super::history::History;
 use super::moment::{Moment, Point, SKEW_MS_MAX};
-use crate::bugs::archive::ArchiveBug;
 use crate::rsm::inspect::facts::{Dates, Facts};
+use crate::rules;
 use crate::services::raft::Index;
 
 /// Where a time lies among the moments of a history.
@@ -85,9 +85,7 @@ impl Search {
 
     fn finish(self) -> Result<Place, ArchiveError> {
         let behind = self.latest.zip(self.before).filter(|(latest, before)| goes_back(*latest, *before));
-        if let Some((first, second)) = self.reversal.or(behind)
-            && !ArchiveBug::FirstReadingCounts.is_seeded()
-        {
+        if let Some((first, second)) = rules::archive::ambiguity_of_time(self.reversal.or(behind)) {
             return Err(ArchiveError::TwoReadings { first, second });
         }
         let Some(before) = self.before else { return Ok(Place::BeforeAll) };

@@ -14,8 +14,8 @@ use super::history::{History, last_after};
 use super::moment::{Revisions, joined};
 use super::progress::Progress;
 use super::store::{Stamp, Store};
-use crate::bugs::archive::ArchiveBug;
 use crate::rsm::inspect::facts::Facts;
+use crate::rules;
 use crate::services::raft::Index;
 
 /// How often a history is listed while its files keep vanishing. One merge or pruning takes one more.
@@ -113,14 +113,13 @@ impl Inventory {
                 })?;
                 Ok(release_change)
             };
-            match self.verdict(store, &log.path(file), reading, check) {
+            match rules::archive::verdict_on_log_file(self.verdict(store, &log.path(file), reading, check)) {
                 Ok((bytes, release_change)) => {
                     intact_files.push(file);
                     coverage.log_bytes += bytes;
                     coverage.release_change = coverage.release_change.max(release_change);
                     progress.advance(bytes);
                 }
-                Err(_) if ArchiveBug::NamesCount.is_seeded() => intact_files.push(file),
                 Err(unreadable) => coverage.damaged.push(unreadable),
             }
         }

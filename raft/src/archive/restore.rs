@@ -10,9 +10,9 @@ use super::progress::{Counted, Progress, Work};
 use super::route::Route;
 use super::steps::Steps;
 use crate::backup::{BackupError, Framed, Reader};
-use crate::bugs::archive::ArchiveBug;
 use crate::rsm::Use;
 use crate::rsm::playback::{Mode, Playback, PlaybackError};
+use crate::rules;
 use crate::services::backup::BackupHeader;
 use crate::services::raft::Index;
 
@@ -162,11 +162,9 @@ fn prove(
     let target = steps.moment.revision;
     let last_call = playback.comparisons().last_call;
     let is_in_force = playback.is_in_force();
-    if ArchiveBug::TargetIsNotProven.is_seeded() {
-        return Ok(route.survey.unchecked_after().map(Warning::Uncompared));
-    }
+    let end = rules::archive::proof_may_end_at(target, route.survey.end);
     let mut played = Ok(());
-    while played.is_ok() && playback.comparisons().agreed < last_call && steps.moment.revision < route.survey.end {
+    while played.is_ok() && playback.comparisons().agreed < last_call && steps.moment.revision < end {
         played = play(steps, steps.moment.revision + 1, playback);
     }
     let comparisons = playback.comparisons();
@@ -183,7 +181,7 @@ fn prove(
             error => return Err(error),
         }
     }
-    if is_in_force {
+    if rules::archive::is_trusted_without_check(is_in_force) {
         return Ok(route.survey.unchecked_after().map(Warning::Uncompared));
     }
     // Equal data at the first check does not show that the way there was the same.

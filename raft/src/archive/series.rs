@@ -10,7 +10,7 @@ use super::history::Archive;
 use super::moment::HistoryId;
 use super::prune::Pruned;
 use super::record::{DEFAULT_KEEP, Keep};
-use crate::bugs::archive::ArchiveBug;
+use crate::rules;
 use crate::services::backup::BackupReply;
 use crate::services::rsm::Agreement;
 
@@ -59,15 +59,13 @@ impl Archive {
 
     /// What the archiver of this directory keeps. `None` for a plain series.
     pub(crate) fn recorded_keep(&self) -> Result<Option<Keep>, ArchiveError> {
-        if ArchiveBug::RetentionIsIgnored.is_seeded() {
-            return Ok(None);
-        }
-        if let Some(record) = self.record()? {
-            return Ok(Some(record.keep));
-        }
-        // An archiver of release 0.1.5 records nothing.
-        let has_log = self.histories()?.iter().any(|history| !history.log_files.is_empty());
-        Ok(if has_log { Some(DEFAULT_KEEP) } else { None })
+        let keep = match self.record()? {
+            Some(record) => Some(record.keep),
+            // An archiver of release 0.1.5 records nothing.
+            None if self.histories()?.iter().any(|history| !history.log_files.is_empty()) => Some(DEFAULT_KEEP),
+            None => None,
+        };
+        Ok(rules::archive::binding_retention(keep))
     }
 
     /// Deletes what neither `keep` nor the archiver needs. `latest` is a backup that has just been verified.

@@ -8,8 +8,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::bugs::health::HealthBug;
 use crate::platform;
+use crate::rules;
 use crate::services::raft::Index;
 
 /// The log of a restored or recovered cluster begins at least this far after the last revision of its data.
@@ -34,7 +34,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The index of the snapshot with which a new cluster begins, if its data ends at `last`. If that data is only seconds
 /// old, this blocks until the clock has reached the index, so that any later restore begins above it.
 pub(super) fn claim_first_index(last: Index) -> Index {
-    let (first, wait) = first_index(last, platform::now());
+    let (first, wait) = rules::health::begin_after_restore(last, first_index(last, platform::now()));
     if !platform::is_simulated() {
         std::thread::sleep(wait);
     }
@@ -47,10 +47,6 @@ pub(super) fn claim_first_index(last: Index) -> Index {
 /// `last`. A clock that is before 2026, or more than `WAIT_MAX` behind that index, is taken to be wrong. Then the index
 /// is one to two times `BLIND_JUMP` above `last`, and there is no wait.
 fn first_index(last: Index, now: SystemTime) -> (Index, Duration) {
-    // A restored cluster must not reuse revisions of the old one, which others remember as fencing tokens.
-    if HealthBug::RevisionsGoOn.is_seeded() {
-        return (last + 1, Duration::ZERO);
-    }
     let passed = now.duration_since(SystemTime::UNIX_EPOCH + CLOCK_START).unwrap_or_default();
     let passed_us = u64::try_from(passed.as_micros()).unwrap_or(u64::MAX);
     let clock = passed_us.saturating_mul(INDICES_PER_US).min(CLOCK_MAX);

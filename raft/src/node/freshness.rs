@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
 use super::observations::Lag;
-use crate::bugs::health::HealthBug;
 use crate::rsm::{DynRsm, Readiness};
+use crate::rules;
 use crate::services::raft::Index;
 use crate::shared::problems::MachineProblem;
 
@@ -134,10 +134,10 @@ impl Freshness {
     /// Fails with the reason if the state is outdated.
     fn check(&self, rsm: &DynRsm) -> Result<(), String> {
         self.check_running()?;
-        // The seeded bug keeps the streams of an outdated node open, so that their callers never move on.
-        if HealthBug::OutdatedStreamsGoOn.is_seeded() {
-            return Ok(());
-        }
+        rules::health::streams_stay_open(self.check_in_step(rsm))
+    }
+
+    fn check_in_step(&self, rsm: &DynRsm) -> Result<(), String> {
         // An "own" problem keeps the node from taking part in its cluster.
         if let Some(problem) = rsm.raft().problems().own() {
             return Err(problem);

@@ -19,8 +19,8 @@ use self::reads::SharedReads;
 use super::freshness::Freshness;
 use super::others::Others;
 use crate::access::caller_name;
-use crate::bugs::RsmBug;
 use crate::rsm::{DynRsm, RawStateMachine, RsmHandle, StateMachine, commit_deadline, deadline, undecodable};
+use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 
@@ -335,11 +335,7 @@ fn headers_for_layers() -> Option<CallOptions> {
 fn is_safe_to_retry(error: &ReplyErr) -> bool {
     match error {
         ReplyErr::WrongLeader { submitted, .. } | ReplyErr::NoAnswer { submitted, .. } => {
-            // `submitted` says that the call may have run. The seeded bug repeats it anyway, so that it can run twice.
-            if RsmBug::PassOnAgain.is_seeded() {
-                return true;
-            }
-            !submitted
+            rules::calls::may_forward_again(*submitted)
         }
         ReplyErr::NoSession
         | ReplyErr::TooManyUnanswered

@@ -15,8 +15,8 @@ use super::Replicated;
 use super::live::{LiveQueries, QuerySource};
 use super::methods::Methods;
 use crate::WatchPermit;
-use crate::bugs::effects::EffectBug;
 use crate::rsm::effects::Effects;
+use crate::rules;
 
 /// A service with the option `events`.
 pub trait Emits: Replicated {
@@ -122,11 +122,7 @@ async fn start_revision(state: &dyn StreamSource, after: Option<u64>) -> RpcResu
         let message = format!("revision {after} is in the future; the latest one is {latest}");
         return Err(RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "latest": latest })));
     }
-    // The seeded bug begins one revision too early, and so repeats events that the subscriber has.
-    if after > 0 && EffectBug::EventIsRepeated.is_seeded() {
-        return Ok(after - 1);
-    }
-    Ok(after)
+    Ok(rules::effects::stream_continues_after(after))
 }
 
 /// Sends the events after a revision, and then each new one. Returns only with an error: if the subscriber is gone, or

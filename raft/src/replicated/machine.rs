@@ -14,9 +14,9 @@ use super::counts::CallCounts;
 use super::methods::{Methods, invalid};
 use super::task::worker_of;
 use super::{Replicated, RunsTasksWith, TaskType, Worker};
-use crate::bugs::RsmBug;
 use crate::rows::meter;
 use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, PartType, RawStateMachine, Snapshot, Tree};
+use crate::rules;
 
 /// The state of replicated services as Raft keeps it.
 pub struct Machine<R: Replicated> {
@@ -221,12 +221,14 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     /// Runs a command or a timer, and returns its reply or its error as JSON. Fails only if the call is invalid.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
-            // The seeded bug ignores a command that this node does not know, which makes the states differ.
-            if RsmBug::UnknownCommandIgnored.is_seeded() && R::method(name).is_none() && !R::is_timer(name) {
-                return Ok("null".to_owned());
-            }
             self.counts.add(name);
-            let result = R::run(&mut self.state, cx, name, arguments).map_err(invalid)?;
+            let result = match R::run(&mut self.state, cx, name, arguments) {
+                Ok(result) => result,
+                Err(error) => {
+                    let has_unknown_method = || R::method(name).is_none() && !R::is_timer(name);
+                    return rules::versions::reply_to_unreadable(invalid(error), has_unknown_method);
+                }
+            };
             // Nodes compare digests of their replies. For an error, only its code enters the digest, not its message.
             if let Err(error) = &result {
                 cx.add_reply(name, error.code().as_str());

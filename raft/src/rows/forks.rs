@@ -14,7 +14,7 @@ use super::backend::OpenBase;
 use super::base::TableChanges;
 use super::header::TablesHeader;
 use super::store::RowStore;
-use crate::bugs::bounds::BoundBug;
+use crate::rules;
 use crate::services::raft::Index;
 use crate::storage::directory::may_have_several_snapshots;
 
@@ -27,8 +27,7 @@ impl RowStore {
         (index, header): (Index, &TablesHeader),
         changes: TableChanges<'_>,
     ) -> io::Result<()> {
-        // Only a test of the simulator switches on the bug, which leaves no way back to the checkpoint.
-        if !current.is_named() || BoundBug::SpillOutlivesRestore.is_seeded() {
+        if rules::snapshots::may_spill_into_base(current.is_named()) {
             return current.base.write(index, header, changes);
         }
         self.remove_unused_bases();

@@ -11,8 +11,7 @@ use super::merge::merge;
 use super::store::{LowerLayers, RowStore};
 use super::stream::{TableChange, read_rows, write_rows};
 use super::totals::Totals;
-use crate::bugs::bounds::BoundBug;
-use crate::bugs::tables::TableBug;
+use crate::rules;
 use crate::services::raft::Index;
 
 /// A transfer holds the changes of a checkpoint in memory until its end. More than this are read in their file.
@@ -99,12 +98,7 @@ impl FrozenRows {
     pub(crate) fn checkpoint(&self) -> (TablesHeader, Box<dyn Read + Send>) {
         let Some(needed) = self.name_base() else { return self.full_snapshot() };
         let header = TablesHeader { base: Some(needed), ..self.header.clone() };
-        // A checkpoint must hold every change that the base lacks, because a crash may come before the flush. Only a
-        // test of the simulator switches on this bug, which leaves them out.
-        if TableBug::LogCutBeforeCheckpoint.is_seeded() {
-            return (header, Box::new(write_rows(std::iter::empty())));
-        }
-        (header, Box::new(write_rows(self.changes())))
+        (header, Box::new(write_rows(rules::snapshots::changes_in_checkpoint(self.changes()))))
     }
 
     /// Lets go of the base's files, after which only a flush or a spill may follow. Either may wait for a
@@ -125,13 +119,8 @@ impl FrozenRows {
         if let Some(opened) = &self.lower.base
             && self.has_tables()
         {
-            // Tombstones must reach the base too. Otherwise its rows would return once the frozen layers are gone.
-            let is_lost_by_seeded_bug = |change: &_| TableBug::RemovedRowReturns.is_seeded() && is_tombstone(change);
-            opened.base.write(
-                index,
-                &self.header,
-                &mut self.changes().filter(|change| !is_lost_by_seeded_bug(change)),
-            )?;
+            let mut changes = self.changes().filter(|change| rules::snapshots::is_flushed(is_tombstone(change)));
+            opened.base.write(index, &self.header, &mut changes)?;
         } else {
             // This creates the first base, or deletes the base after the last table is gone.
             self.store.replace_base(index, &self.header, &mut self.all_rows())?;
@@ -145,8 +134,7 @@ impl FrozenRows {
     pub(crate) fn spill(&self, index: Index) -> io::Result<()> {
         let _writing = self.store.begin_writing()?;
         if let Some(opened) = &self.lower.base {
-            let is_lost_by_seeded_bug = |change: &_| BoundBug::SpillLosesTombstones.is_seeded() && is_tombstone(change);
-            let mut changes = self.changes().filter(|change| !is_lost_by_seeded_bug(change));
+            let mut changes = self.changes().filter(|change| rules::snapshots::is_spilled(is_tombstone(change)));
             self.store.write_ahead(opened, (index, &self.header), &mut changes)?;
         } else {
             self.store.replace_base(index, &self.header, &mut self.all_rows())?;

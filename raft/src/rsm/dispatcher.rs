@@ -17,7 +17,7 @@ use traitwire::log::{Excerpt, LogThrottle, brief};
 use super::effects::{Effects, EndedAttempt, StoredTask, TaskNumber};
 use super::machine::task::{Attempted, Task, TaskType, Verdict, WorkedTask, Worker};
 use super::machine::task_id::StoredKey;
-use crate::bugs::tasks::TaskBug;
+use crate::rules;
 
 /// A method begins no attempt while this many of its outcomes, or this many bytes of them, are not in the log.
 const UNWRITTEN_MAX: usize = 1_024;
@@ -62,10 +62,7 @@ pub(crate) trait TaskLog: Send + Sync {
 pub(crate) async fn attempt(worked: &WorkedTask, task: &StoredTask, failure_time_min: Duration) -> EndedAttempt {
     let began = Instant::now();
     let attempt = task.attempt();
-    let mut key = StoredKey::parse(&task.id).key.to_owned();
-    if TaskBug::KeyChanges.is_seeded() && attempt > 1 {
-        key += "-again";
-    }
+    let key = rules::effects::key_of_attempt(StoredKey::parse(&task.id).key, attempt);
     let attempted = worked.attempt(Task::new(&key).with_attempt(attempt), task.arguments()).await;
     if let Attempted::Failed(error) = &attempted {
         if let Some(suppressed) = FAILURE_LOG.permit() {

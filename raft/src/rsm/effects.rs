@@ -7,6 +7,7 @@
 mod events;
 mod listing;
 mod log;
+mod rules;
 mod saved;
 mod tasks;
 mod timers;
@@ -37,7 +38,6 @@ use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
 use super::machine::task_id::TakenIds;
 use super::machine::timer_turn::TimerTurn;
-use crate::bugs::tasks::TaskBug;
 use crate::services::raft::Index;
 use crate::services::rsm::TimerCount;
 
@@ -307,19 +307,11 @@ impl Effects {
         Some(TakenIds::new(move |id| effects.0.timers.lock().is_taken(id)))
     }
 
-    /// Carries out what has become of tasks at this log time. An outcome becomes a timer with the key of its task, so
-    /// pauses, panics and reruns need no rule of their own for `then`.
+    /// Carries out what has become of tasks at this log time.
     pub(crate) fn end_attempts(&self, attempts: &[EndedAttempt], now_ms: u64) {
         self.change_timers(|timers| {
             for ended in attempts {
-                // Only a test of the simulator switches on this bug.
-                let is_left = TaskBug::OutcomeLeavesTask.is_seeded() && ended.attempt == 1;
-                let left = if is_left { timers.tasks.awaiting(ended).cloned() } else { None };
-                let Some((key, call)) = timers.tasks.end_attempt(ended, now_ms) else { continue };
-                timers.set(&key, Queue::Time, now_ms, &call);
-                if let Some(task) = left {
-                    timers.tasks.insert(StoredTask { failures: 1, ..StoredTask::clone(&task) });
-                }
+                rules::end_attempt(timers, ended, now_ms);
             }
         });
     }

@@ -28,7 +28,7 @@ use self::record::{HEADER_BYTES, INDEX_BYTES, NAME_BYTES_MAX, Record, RecordHead
 use super::effects::RecordReader;
 use super::memory::memory_limit;
 use super::outcome::REPLY_DROPPED;
-use crate::bugs::keys::KeyBug;
+use crate::rules;
 use crate::services::rsm::{KeyHolder, ReplyErr};
 
 /// How much the keys may take where the size of the memory is not known.
@@ -383,14 +383,8 @@ impl IdempotencyCache {
 
     /// Captures the records for a snapshot. Returns their size, and a reader that later commands do not change.
     pub(super) fn save(&self) -> (u64, impl Read + Send + use<>) {
-        let mut bytes = self.record_bytes;
-        let mut chunks: Vec<_> = self.chunks.values().cloned().collect();
-        // A snapshot includes the idempotency keys, because it replaces the entries that have brought them. Only a test
-        // of the simulator switches on this bug, which leaves them out.
-        if KeyBug::SnapshotForgetsKeys.is_seeded() {
-            bytes = 0;
-            chunks.clear();
-        }
+        let chunks: Vec<_> = self.chunks.values().cloned().collect();
+        let (bytes, chunks) = rules::snapshots::saved_keys((self.record_bytes, chunks));
         // The reader yields the chunks one after the other. It copies one that is still shared only when it gets there.
         (bytes, RecordReader::new(chunks.into_iter().map(Arc::unwrap_or_clone)))
     }

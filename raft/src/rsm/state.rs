@@ -19,6 +19,7 @@ pub(super) mod pauses;
 pub(crate) mod playback;
 #[cfg(feature = "cli")]
 pub(crate) mod rerun;
+mod rules;
 pub(super) mod run;
 mod saved_pauses;
 pub(super) mod sessions;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::super::{Disk, Identity, StorageError, read_all};
 use super::format::{ALIGNMENT, FrameHeader, FramePosition, NoHeader, SegmentHeader, frame_bytes, written_end};
 use super::segments::{damaged, file_name, numbers};
-use crate::bugs::health::HealthBug;
+use crate::storage::rules;
 
 /// Receives the stream while it is read. An error says what does not fit, and becomes [`StorageError::Damaged`].
 pub(super) trait Visit {
@@ -80,11 +80,7 @@ pub(super) fn walk(
         Some(tail) => (tail.number, tail.offset, tail.position),
         None => (first, 0, FramePosition::START),
     };
-    // A proof is something later on the disk that shows that this frame was once synced. The log is then damaged, and
-    // must not be cut: what follows that place was acknowledged.
-    if let Some((segment, place)) = find_proof(disk, tail.as_ref(), &unread, position)?
-        && !HealthBug::DamageCutsTheLog.is_seeded()
-    {
+    if let Some((segment, place)) = rules::proof_of_damage(find_proof(disk, tail.as_ref(), &unread, position)?) {
         let path = disk.path(&file_name(segment));
         let what = format!(
             "frame {} is not whole, and what is in {} at byte {place} was written after it had been synced",

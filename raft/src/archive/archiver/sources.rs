@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::bugs::archive::ArchiveBug;
+use crate::rules;
 use crate::services::backup::LogPosition;
 use crate::services::raft::{ClusterId, Index};
 
@@ -156,7 +156,6 @@ impl Sources {
         now: Instant,
     ) -> Option<&'static str> {
         let reason = match self.rank(url, now) {
-            _ if ArchiveBug::StaysWithLaggard.is_seeded() => return None,
             _ if self.lags(cluster_id, applied, now) => "it lags behind its cluster",
             Rank::Follower | Rank::Leader | Rank::HasFailed => return None,
             Rank::Unready => "it is not ready",
@@ -165,7 +164,7 @@ impl Sources {
         };
         let is_better =
             |other: &String| self.rank(other, now).is_fit() && self.cluster_at(other, now) == Some(cluster_id);
-        if self.answers.keys().any(is_better) { Some(reason) } else { None }
+        if rules::archive::leaves_source(self.answers.keys().any(is_better)) { Some(reason) } else { None }
     }
 }
 

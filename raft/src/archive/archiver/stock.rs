@@ -8,7 +8,7 @@ use super::sources::Mark;
 use crate::archive::coverage::{Reading, Scope};
 use crate::archive::error::{ArchiveError, Unreadable};
 use crate::archive::progress::Unwatched;
-use crate::bugs::archive::ArchiveBug;
+use crate::rules;
 use crate::services::raft::Index;
 
 /// A restore replays about as much log as its backup is large, but this much is quick whatever the state.
@@ -83,8 +83,7 @@ impl Stock {
             Ok(base) => base,
             Err(due) => return Some(due),
         };
-        // No one binary may be able to repeat the calls of both releases.
-        if base.release_change > base.revision && !ArchiveBug::ReleaseChangeIsIgnored.is_seeded() {
+        if rules::archive::release_needs_backup(base.release_change, base.revision) {
             Some(Due::Release)
         } else if base.log_bytes >= base.bytes.max(LOG_BYTES_MIN) {
             Some(Due::LongLog)

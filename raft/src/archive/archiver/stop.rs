@@ -11,7 +11,7 @@ use super::trouble::{Lack, Trouble};
 use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
 use crate::archive::record::Followed;
-use crate::bugs::archive::ArchiveBug;
+use crate::rules;
 use crate::services::backup::{ArchiveReach, ArchiveReport};
 
 /// How long the last calls may take to arrive, and then a backup if the files need one.
@@ -85,7 +85,7 @@ impl Archiver<'_> {
             let reached =
                 self.with_followed(|followed| (followed.run, followed.reached_mark(&self.nodes.sources.borrow())));
             if let Some((run, Some(mark))) = reached
-                && (mark.asked_at >= time || ArchiveBug::StopTrustsSource.is_seeded())
+                && rules::archive::covers_signal(mark.asked_at, time)
             {
                 return Ok((run, mark));
             }

@@ -17,12 +17,12 @@ use traitwire::{Backoff, CallContext, RpcError};
 
 use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_safe_to_retry, no_answer_in_time};
 use crate::access::caller_name;
-use crate::bugs::RsmBug;
 use crate::client::attempts::REFUSAL_TIME;
 use crate::client::batch::{Attempt, Batcher};
 use crate::client::session::{OpenRequestId, Session, Sessions};
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{Submission, WAIT_MAX, commit_deadline, deadline, deadline_within, time_for};
+use crate::rules;
 use crate::services::replicated::key_header;
 use crate::services::rsm::{CommandKey, CommandOrigin, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
@@ -201,10 +201,8 @@ impl DynLeaderClient {
     /// leader is gone. A request id that it issues stays in `pending` for later copies.
     async fn forward(&self, stub: RsmStub, pending: &mut Pending<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let term = self.rsm.raft().status().term;
-        // The leader recognizes a second copy by its request id. A command without one gets one from this node's
-        // session. If the leader refuses to open that session, the command is forwarded without one.
-        let omits_request_id = RsmBug::PassOnAgain.is_seeded();
-        if pending.ticket.is_none() && !omits_request_id {
+        // If the leader refuses to open this node's session, the command is forwarded without a request id.
+        if rules::calls::needs_request_id(pending.ticket.is_some()) {
             pending.own = self.try_request_id();
             if pending.own.is_none() {
                 let end = if pending.is_uncertain { pending.limits.repeat_by } else { pending.limits.submit_by };

@@ -12,11 +12,11 @@ use bytes::Bytes;
 
 use super::Applier;
 use crate::FatalError;
-use crate::bugs::versions::VersionBug;
 use crate::rsm::guard::missed_checks::LastChecks;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::state::AppliedState;
+use crate::rules;
 use crate::services::raft::{self, Index, NodeId};
 use crate::shared::problems::MachineProblem;
 
@@ -282,11 +282,7 @@ impl Applier {
         self.state.lock().lookahead.reapplied_end = applied;
 
         loop {
-            // Only a test of the simulator switches on the bug, which goes on with the half changed state.
-            let restored = match panicked_at {
-                Some(index) if VersionBug::PanicWithoutRebuild.is_seeded() => Some(index - 1),
-                Some(_) | None => self.restore().await?,
-            };
+            let restored = rules::versions::rebuild_from(panicked_at, self.restore()).await?;
             // `restore` returns the index of the snapshot, or `None` if a newer one has replaced the file while it was
             // read. The next round restores that one.
             let Some(restored) = restored else { continue };

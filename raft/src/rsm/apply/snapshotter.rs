@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use traitwire::log::LogThrottle;
 
 use super::save::{LOG_INTERVAL, SaveJob};
-use crate::bugs::tables::TableBug;
 use crate::rsm::RsmConfig;
 use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::machine::cbor::WithoutCbor;
@@ -25,6 +24,7 @@ use crate::rsm::snapshots::tables::Flush;
 use crate::rsm::state::AppliedState;
 use crate::rsm::state::snapshot::SnapshotExtras;
 use crate::rsm::status::{LeaderNeeds, SnapshotSummary};
+use crate::rules;
 use crate::services::raft::{Entry, Index};
 use crate::storage::{Check, Saving};
 use crate::{FatalError, RaftHandle};
@@ -338,11 +338,7 @@ impl Snapshotter {
             && is_confirmed
             && may_save
         {
-            // The base must get only the frozen changes, since a start applies the later entries again. Only a test of
-            // the simulator switches on this bug, which flushes the later changes too.
-            if TableBug::UnconfirmedChangeInBase.is_seeded() {
-                (_, frozen.flush) = state.checkpoint();
-            }
+            frozen.flush = rules::snapshots::changes_to_flush(frozen.flush, || state.checkpoint().1);
             self.save(frozen);
         }
     }

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use tokio::time::timeout_at;
 
-use crate::bugs::RsmBug;
-use crate::bugs::versions::VersionBug;
 use crate::rsm::log::entry::Action;
 use crate::rsm::log::known_commands::Inquiries;
 use crate::rsm::{DynRsm, deadline_within, entry_id};
+use crate::rules;
 use crate::services::raft::NodeReport;
 use crate::services::rsm::ReplyErr;
 
@@ -25,7 +24,7 @@ impl DynRsm {
             let versions = self.status.versions();
             (self.machine_type.check_command_version)(command, &|service| versions.get(service))
         };
-        if check().is_ok() || VersionBug::NewVariantPasses.is_seeded() {
+        if rules::versions::variant_may_enter_log(check().is_ok()) {
             return Ok(());
         }
         // This node may be a follower, or may not have applied the entry that has raised the version.
@@ -49,7 +48,7 @@ impl DynRsm {
             is_known = commands.has(name);
         }
         // A state machine that lists no commands decides itself which ones it understands.
-        if is_known.unwrap_or(true) || RsmBug::UnknownCommandIgnored.is_seeded() {
+        if rules::versions::method_may_enter_log(is_known.unwrap_or(true)) {
             return Ok(());
         }
         Err(ReplyErr::NotYetKnown(format!("not every voter knows `{name}` yet: {UPGRADE_THE_REST}")))
@@ -64,11 +63,7 @@ impl DynRsm {
         if first_unknown().is_some() && self.raft.is_leader() {
             let _ = timeout_at(deadline_within(ASKING_WAIT_MAX), commands.inquiries().ask()).await;
         }
-        let Some(name) = first_unknown() else { return Ok(()) };
-        // Only a test of the simulator switches on this bug.
-        if VersionBug::NewVariantPasses.is_seeded() {
-            return Ok(());
-        }
+        let Some(name) = rules::versions::variant_that_must_wait(first_unknown()) else { return Ok(()) };
         Err(ReplyErr::NotYetKnown(format!("not every voter knows the variant `{name}` yet: {UPGRADE_THE_REST}")))
     }
 

@@ -13,10 +13,10 @@ use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
 
 use super::rows::{Query, QueryTurn};
-use crate::bugs::RsmBug;
 use crate::rsm::large::{LargeAnswers, encode_answer};
 use crate::rsm::state::AppliedState;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
+use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
 
@@ -227,21 +227,11 @@ impl DynRsm {
 
     /// Confirms with a quorum that this node leads, and waits until it has applied everything that was committed before
     /// this call. Fails if it does not lead, or at `deadline`.
-    ///
-    /// Each seeded bug leaves out a step. Only tests of the simulator switch them on.
     pub(super) async fn confirm_read_by(&self, deadline: Instant) -> Result<(), ReplyErr> {
         let mut reason_for_timeout = "no quorum has answered in time";
         let confirmation = async {
-            if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.is_leader() {
-                return Ok(());
-            }
-            // This node may have been deposed without knowing it, so it asks a quorum.
-            let index = self.raft.read_index().await.map_err(refused)?;
-            if RsmBug::ReadTooEarly.is_seeded() {
-                return Ok(());
-            }
+            let index = rules::calls::read_index(&self.raft).await.map_err(refused)?;
             reason_for_timeout = "the leader is busy, and has not applied the log in time";
-            // Until it has applied that index, the state may lack acknowledged commands.
             if !self.status.applied.reach(index).await {
                 return Err(not_submitted("the node is stopping"));
             }

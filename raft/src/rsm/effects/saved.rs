@@ -19,9 +19,8 @@ use super::events::{DateMs, Events, NO_DATE};
 use super::log::EventLog;
 use super::tasks::StoredTask;
 use super::timers::{Queue, Timers, UnrunnableTimers};
-use crate::bugs::effects::EffectBug;
-use crate::bugs::tasks::TaskBug;
 use crate::rsm::InvalidInput;
+use crate::rules;
 use crate::services::raft::Index;
 
 /// About how much of the items is encoded at once.
@@ -86,14 +85,8 @@ impl Effects {
     /// counts them, and a reader of their records, which later commands do not change.
     pub(in crate::rsm) fn save(&self, saved_events: Option<SavedEvents>) -> (EffectsHeader, impl Read + Send + use<>) {
         let locked_timers = self.0.timers.lock();
-        let no_timers = Timers::default();
-        // A snapshot includes the timers, because it replaces the entries that have set them. Only a test of the
-        // simulator switches on this bug, which leaves them out.
-        let timers = if EffectBug::SnapshotForgetsTimers.is_seeded() { &no_timers } else { &*locked_timers };
-        let mut captured_tasks: Vec<_> = timers.tasks.iter().cloned().collect();
-        if TaskBug::SnapshotForgetsTasks.is_seeded() {
-            captured_tasks.clear();
-        }
+        let timers = rules::snapshots::saved_timers(&*locked_timers);
+        let captured_tasks = rules::snapshots::saved_tasks(timers.tasks.iter().cloned().collect());
         let mut header = EffectsHeader {
             timers: timers.queue(Queue::Time).len() as u64,
             dated: timers.queue(Queue::Date).len() as u64,
@@ -124,17 +117,12 @@ impl Effects {
     pub(in crate::rsm) fn restore(&self, saved: SavedEffects, index: Index) {
         // Freeing many timers takes time, so the old ones stay until this function returns, outside the lock.
         let _old_timers = self.change_timers(|timers| std::mem::replace(timers, saved.timers));
-        let mut events = match saved.events {
+        let events = match saved.events {
             Some((saved_at, events)) if saved_at == index => events,
             // The snapshot has no events, or is a restored backup, whose revisions belong to another cluster.
             Some(_) | None => Events::beginning_at(index),
         };
-        // A node takes the events from a snapshot, because subscribers of other nodes may continue here. Only a test of
-        // the simulator switches on this bug, which drops them.
-        if EffectBug::EventsAreLost.is_seeded() {
-            events = Events::default();
-        }
-        *self.0.events.lock() = events;
+        *self.0.events.lock() = rules::snapshots::restored_events(events);
         self.note_due_tasks();
         // This wakes the subscribers.
         self.0.emitted.send_replace(());

@@ -9,7 +9,7 @@ use bytes::Buf;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::bugs::keys::KeyBug;
+use crate::rules;
 use crate::services::rsm::CommandKey;
 
 /// The first half of the SHA-256 of a caller and its key.
@@ -32,14 +32,9 @@ impl LoggedKey {
 
     /// The form of a caller's key for the log. Its id is a cryptographic hash of the caller's name and the key, so that
     /// no caller can find a key that collides with another caller's.
-    pub(crate) fn new(mut caller: Option<&str>, key: &CommandKey) -> Self {
-        // Each caller has keys of its own. It would get the replies of others otherwise. Only a test of the simulator
-        // switches on this bug.
-        if KeyBug::CallersShareKeys.is_seeded() {
-            caller = None;
-        }
+    pub(crate) fn new(caller: Option<&str>, key: &CommandKey) -> Self {
         let mut hasher = Sha256::new();
-        if let Some(name) = caller {
+        if let Some(name) = rules::calls::owner_of_key(caller) {
             hasher.update(name);
             // No UTF-8 text contains this byte, so the caller `a` with the key `bc` differs from `ab` with `c`.
             hasher.update([0xff]);

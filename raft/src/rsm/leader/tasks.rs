@@ -7,12 +7,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{LeaderTasks, RETRY_PAUSE};
-use crate::bugs::versions::VersionBug;
 use crate::core::DiskSpace;
 use crate::rsm::dispatcher::{TaskLog, dispatch};
 use crate::rsm::effects::{Effects, EndedAttempt};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::task::TaskType;
+use crate::rules;
 use crate::services::raft::Term;
 
 impl LeaderTasks {
@@ -72,7 +72,7 @@ impl TaskLog for TermLog {
                 return false;
             }
         }
-        if !reporter.variants.may_be_unknown(&handles.commands) || VersionBug::NewVariantPasses.is_seeded() {
+        if rules::versions::variant_may_enter_log(!reporter.variants.may_be_unknown(&handles.commands)) {
             return true;
         }
         let is_known = |name: &String| handles.commands.has(name) != Some(false);

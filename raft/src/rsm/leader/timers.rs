@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{LeaderTasks, RETRY_PAUSE};
-use crate::bugs::effects::EffectBug;
 use crate::rsm::entry_id;
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::log::entry::{self, Stamp};
 use crate::rsm::state::footprints::TIMERS;
+use crate::rules;
 use crate::services::raft::Term;
 
 /// How many timers are in the log and not yet applied. Other commands get their turn between two such batches.
@@ -85,12 +85,7 @@ impl LeaderTasks {
     /// are applied. Returns false if they could not be written, or the node has stopped.
     async fn write_timers(&self, now_ms: u64) -> bool {
         // Such entries need a version of `rsm` in which all nodes know them.
-        if !self.status.rsm_version().runs_timers() {
-            return false;
-        }
-        // Every leader runs the timers, also those that were set in earlier terms. Only a test of the simulator
-        // switches on this bug.
-        if EffectBug::TimerNeverRuns.is_seeded() && self.raft.status().term > 1 {
+        if !self.status.rsm_version().runs_timers() || !rules::effects::leader_runs_timers(&self.raft) {
             return false;
         }
         let effects = &self.handles.effects;

@@ -7,12 +7,12 @@ use tokio::time::sleep;
 
 use super::poll::ReportPoll;
 use super::{LeaderTasks, RETRY_PAUSE};
-use crate::bugs::versions::VersionBug;
 use crate::rsm::guard::release::{Binaries, Release};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::version::{Versions, is_service};
 use crate::rsm::status::StateSummary;
 use crate::rsm::{refused, stopping};
+use crate::rules;
 use crate::services::raft::{MemoryLimits, NodeReport, Term};
 use crate::services::rsm::ReplyErr;
 
@@ -167,8 +167,7 @@ impl LeaderTasks {
         let (name, to) = supported.next(&versions, |name, to| {
             let is_ready =
                 |member| reports.get(member).is_some_and(|report| offers(report, name, to) && !has_failed(report));
-            // Only a test of the simulator switches on the bug, which ignores the members.
-            members.iter().all(is_ready) || VersionBug::RaiseWithoutAsking.is_seeded()
+            rules::versions::may_raise_version(members.iter().all(is_ready))
         })?;
         let mut binaries = BTreeSet::new();
         if is_service(name) && versions.rsm().aborts_panicked_upgrades() {

@@ -17,7 +17,7 @@ use super::task_id::TakenIds;
 use super::timer_turn::TimerTurn;
 use super::version::Versions;
 use crate::access::caller_name;
-use crate::bugs::tasks::TaskBug;
+use crate::rules;
 use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.
@@ -489,11 +489,8 @@ impl ApplyContext {
     /// Drops the timers, tasks and events of the command. They leave the digest too, so a release may check its
     /// arguments before or after it records them.
     pub(super) fn return_to_savepoint(&self) {
-        let mut effects = self.take_effects();
-        if TaskBug::UndoneCommandStartsTask.is_seeded() {
-            effects.retain(|effect| matches!(effect, Effect::Start { .. }));
-            self.recorded.effects.set(effects);
-        }
+        let starts_task = |effect: &Effect| matches!(effect, Effect::Start { .. });
+        self.recorded.effects.set(rules::effects::effects_after_undo(self.take_effects(), starts_task));
         self.recorded.started.take();
         self.recorded.is_undone.set(true);
         self.change_digest(Digest::return_to_savepoint);

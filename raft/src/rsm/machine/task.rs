@@ -16,7 +16,7 @@ use traitwire::log::{Excerpt, brief};
 use traitwire::sync::Mutex;
 use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
-use crate::bugs::tasks::TaskBug;
+use crate::rules;
 
 /// The largest outcome of a task, as JSON. A larger one becomes the error `internal`.
 pub const OUTCOME_BYTES_MAX: usize = 256 << 10;
@@ -198,11 +198,9 @@ impl TaskType {
     }
 }
 
-/// The outcome for an error of Traitwire's own. It promises nothing, since an earlier attempt or an earlier leader may
-/// have done the work.
+/// The outcome for an error of Traitwire's own.
 fn unknown_outcome(error: RpcError) -> String {
-    let error = if TaskBug::LastFailureIsCertain.is_seeded() { error.not_executed() } else { error.maybe_executed() };
-    failed_outcome(error)
+    failed_outcome(rules::effects::error_of_failed_task(error))
 }
 
 /// The function of one task, without its types. It takes the JSON of the arguments.

@@ -10,10 +10,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::pace::{MEGABYTE_PAUSE, PAUSE_FIRST, next_pause};
-use crate::bugs::health::HealthBug;
 use crate::core::{Core, EntrySpan};
 use crate::rsm::DynRsm;
 use crate::rsm::snapshots::reason::SnapshotReason;
+use crate::rules;
 use crate::services::raft::Index;
 use crate::shared::problems::MachineProblem;
 use crate::storage::directory::{SnapshotScan, evict_cold_files};
@@ -81,10 +81,7 @@ impl Scrub {
 
     /// Makes damage a problem of the node, which starts the repair.
     fn report(&self, verified: Result<(), StorageError>) {
-        let Err(error) = verified else { return };
-        if HealthBug::DamageStays.is_seeded() {
-            return;
-        }
+        let Some(error) = rules::health::damage_to_repair(verified) else { return };
         let raft = &self.rsm.raft;
         // This ignores other errors, such as a passing failure of I/O, and returns false for them.
         let is_damage = raft.problems().note_damage(raft.id(), &error);

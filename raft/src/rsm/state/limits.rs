@@ -15,9 +15,9 @@ use traitwire_raft_client::replicated::call::first_member;
 
 use super::AppliedState;
 use super::footprints::Footprint;
+use super::rules;
 use super::run::KeyedCommand;
 use super::sessions::ReplyLimit;
-use crate::bugs::bounds::BoundBug;
 use crate::rsm::ApplyContext;
 use crate::rsm::idempotency::{LoggedKey, limit_for};
 use crate::services::raft::MemoryLimits;
@@ -103,19 +103,15 @@ pub(in crate::rsm) fn method_of(command: &str) -> &str {
 /// What each node does while it applies a command.
 impl AppliedState {
     /// Applies new limits from the log. Nothing that is kept already is dropped for them.
-    pub(super) fn set_limits(&mut self, mut bytes: MemoryLimits) {
-        // Nodes would refuse different commands if each went by its own memory. Only a test of the simulator switches
-        // on this bug.
-        if BoundBug::OwnLimitsApply.is_seeded() {
-            bytes = crate::bugs::bounds::tiny_limits().unwrap_or(bytes);
-        }
+    pub(super) fn set_limits(&mut self, logged: MemoryLimits) {
+        let bytes = rules::limits_in_force(logged);
         let refused_methods = RefusedMethods::default();
         self.limits = Some(Limits { bytes, refused_methods, refused_here: RefusedMethods::default() });
     }
 
-    /// Whether the sizes in this binary decide which commands run. They did in version 5 of `rsm`.
+    /// Whether the sizes in this binary decide which commands run.
     pub(super) fn refuses_by_own_sizes(&self) -> bool {
-        !self.versions.rsm().leaves_sizes_to_leader() || BoundBug::OwnSizesApply.is_seeded()
+        rules::refuses_by_own_sizes(&self.versions)
     }
 
     pub(super) fn timer_sizes(&self) -> TimerSizes {

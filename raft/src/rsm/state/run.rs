@@ -12,17 +12,13 @@ use traitwire_raft_client::replicated::call::is_error;
 use super::AppliedState;
 use super::footprints::{Growth, TIMERS};
 use super::halt::Halt;
+use super::rules::{self, key_time_ms};
 use super::sessions::SessionCheck;
-use crate::bugs::RsmBug;
-use crate::bugs::bounds::BoundBug;
-use crate::bugs::effects::EffectBug;
-use crate::bugs::keys::KeyBug;
 use crate::rows::meter::Meter;
 use crate::rows::read_ahead::Call;
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Queue, Timer};
 use crate::rsm::idempotency::{LoggedKey, limit_for};
-use crate::rsm::log::calendar::system_ms;
 use crate::rsm::outcome::{CommandOutcome, Outcome};
 use crate::rsm::runner::{Ran, Rules, Step};
 use crate::services::raft::Index;
@@ -71,11 +67,7 @@ impl AppliedState {
         if let Err(refusal) = self.check_memory(cx, keyed, command, timers)
             && !request_id.is_some_and(|id| self.dedup.sessions.has_reply(id))
         {
-            // A refused command must not run. Only a test of the simulator switches on this bug.
-            if BoundBug::RefusedCommandRuns.is_seeded() {
-                self.run(cx, Step::Command, command)?;
-            }
-            self.digests.note_refusal(cx.revision());
+            rules::refuse_for_memory(self, cx, command)?;
             return Ok(self.answer_without_running(cx, "no memory", CommandOutcome::Error(refusal)));
         }
 
@@ -155,16 +147,14 @@ impl AppliedState {
         let Some(request_id) = request_id else { return self.run(cx, Step::Command, command) };
         // The revision is the entry's index. `reason` is the word that enters the digest if the command does not run.
         let limit = self.reply_limit();
-        let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command, limit) {
+        let check = self.dedup.sessions.check(request_id, cx.revision(), command, limit);
+        let (reason, outcome) = match rules::once_in_session(check) {
             SessionCheck::Run => {
                 let outcome = self.run(cx, Step::Command, command)?;
                 if let Some(stored) = outcome.to_stored() {
                     self.dedup.sessions.keep(request_id, command, &stored, limit);
                 }
                 return Ok(outcome);
-            }
-            SessionCheck::Done(_) if RsmBug::TicketRunsTwice.is_seeded() => {
-                return self.run(cx, Step::Command, command);
             }
             SessionCheck::Done(reply) => ("copy", CommandOutcome::from_stored(reply)),
             SessionCheck::NoSession => ("no session", CommandOutcome::Error(ReplyErr::NoSession)),
@@ -195,10 +185,8 @@ impl AppliedState {
     pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<Option<(Arc<Timer>, CommandOutcome)>, Halt> {
         let index = cx.revision();
         let now_ms = cx.time_ms();
-        // The timer for which the entry was written may have been cancelled, and the next one may not be due.
-        let due_by_ms = if EffectBug::TimerRunsEarly.is_seeded() { u64::MAX } else { now_ms };
         let timers = self.timer_sizes();
-        let Some(timer) = self.handles.effects.take_due(due_by_ms) else { return Ok(None) };
+        let Some(timer) = rules::take_due_timer(&self.handles.effects, cx) else { return Ok(None) };
         // The key enters the digest, so that a node that runs another timer here differs.
         self.digest_own_step(index, &timer.key());
 
@@ -210,9 +198,6 @@ impl AppliedState {
         if let Some(until_ms) = self.panics.refused_until(timer.call(), source, now_ms) {
             self.handles.effects.put_back(&timer, Queue::Time, until_ms);
             return Ok(None);
-        }
-        if EffectBug::TimerRunsTwice.is_seeded() && index.is_multiple_of(8) {
-            self.handles.effects.put_back(&timer, Queue::Time, timer.due_ms);
         }
 
         // This timer no longer holds the time back, even if it is aborted.
@@ -366,12 +351,6 @@ impl AppliedState {
         }
         None
     }
-}
-
-/// The time by which idempotency keys expire. It is log time, because nodes apply an entry at different times, and must
-/// agree on what it does.
-fn key_time_ms(cx: &ApplyContext) -> u64 {
-    if KeyBug::KeysExpireByNodeClock.is_seeded() { system_ms().unwrap_or(0) } else { cx.time_ms() }
 }
 
 /// Drops what this thread logs, until the guard is dropped.

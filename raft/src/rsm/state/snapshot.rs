@@ -9,16 +9,15 @@ use tokio::time::Instant;
 
 use super::dyn_machine::invalid;
 use super::header::{Reader, SnapshotBody, SnapshotHeader};
+use super::rules::saved_versions;
 use super::{AppliedState, Position};
-use crate::bugs::RsmBug;
-use crate::bugs::bounds::BoundBug;
-use crate::bugs::versions::VersionBug;
 use crate::rows::{FrozenRows, TablesHeader, serde_context};
 use crate::rsm::guard::release::SavedRelease;
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::tables::{Flush, Spill};
 use crate::rsm::{Snapshot, effects};
+use crate::rules::snapshots::{saved_limits, saved_sessions};
 use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, Term};
 use crate::services::rsm::TimerCount;
@@ -140,20 +139,10 @@ impl AppliedState {
     /// The header of a snapshot of the present state. `freeze` adds what it says about idempotency keys and tables.
     fn header(&self, effects: effects::EffectsHeader) -> SnapshotHeader {
         let calendar = self.handles.calendar.setting();
-        let mut header = SnapshotHeader::new(self.versions.clone(), self.digests.first_format_crc, calendar, effects);
-        if VersionBug::SnapshotForgetsVersions.is_seeded() {
-            for service in self.supported.services() {
-                header.versions.set(service, 1);
-            }
-        }
-        // A node that restores the snapshot must still recognize repeated commands.
-        if !RsmBug::SnapshotWithoutSessions.is_seeded() {
-            header.sessions = self.dedup.sessions.clone();
-        }
-        // It must also refuse the same commands as the others.
-        if !BoundBug::SnapshotForgetsLimits.is_seeded() {
-            header.limits.clone_from(&self.limits);
-        }
+        let versions = saved_versions(&self.versions, &self.supported);
+        let mut header = SnapshotHeader::new(versions, self.digests.first_format_crc, calendar, effects);
+        header.sessions = saved_sessions(self.dedup.sessions.clone());
+        header.limits = saved_limits(self.limits.clone());
         header.time_ms = self.handles.clock.applied_ms();
         header.held_ms = self.runner.held_time_ms(self.versions.rsm(), header.time_ms);
         header.commands = self.handles.commands.get();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::AppliedState;
-use crate::bugs::versions::VersionBug;
+use super::rules;
 use crate::rsm::ApplyContext;
 use crate::rsm::log::entry::Stamp;
 use crate::rsm::machine::version::Versions;
@@ -49,9 +49,7 @@ impl AppliedState {
 
     /// The context for a command at this index and log time. Also records its command time as the latest.
     pub(super) fn command_context(&mut self, index: Index, log_time_ms: u64, seed: u64) -> ApplyContext {
-        // A command runs by the versions in the log, because a new binary also applies old entries.
-        let versions =
-            if VersionBug::ProgramVersionApplies.is_seeded() { self.supported.newest() } else { self.versions.clone() };
+        let versions = rules::versions_of_command(&self.versions, &self.supported);
         let mut cx = self.new_context(versions, index, log_time_ms, seed);
         self.runner.set_command_time(self.versions.rsm(), &mut cx);
         cx

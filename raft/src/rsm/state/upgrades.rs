@@ -8,8 +8,8 @@ use traitwire::log::Excerpt;
 
 use super::AppliedState;
 use super::halt::Halt;
+use super::rules;
 use super::run::silence_tracing;
-use crate::bugs::versions::VersionBug;
 use crate::rsm::ApplyContext;
 use crate::rsm::machine::version::is_service;
 use crate::rsm::runner::{Ran, Step};
@@ -54,11 +54,8 @@ impl AppliedState {
         let rsm_before = self.versions.rsm();
         let is_abortable = is_service(name) && rsm_before.aborts_panicked_upgrades();
         if is_abortable && self.lookahead.aborted.contains(&index) {
-            self.digest_own_step(index, &"not upgraded");
+            rules::abort_upgrade(self, index, name, to);
             self.failed_upgrade = Some(FailedUpgrade { service: name.to_owned(), to, binaries });
-            if VersionBug::AbortedUpgradeRaises.is_seeded() {
-                self.versions.set(name, to);
-            }
             return Ok(());
         }
         // A later entry may abort this one. So the previous release, which lacks the version, waits for that too.
@@ -95,9 +92,7 @@ impl AppliedState {
         let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
         let rules = self.rules();
         let method = |cx: &ApplyContext| {
-            if !VersionBug::UpgradeLeftOut.is_seeded() {
-                self.machine.upgrade_service(cx, service, to);
-            }
+            rules::run_upgrade(&mut *self.machine, cx, service, to);
             Ok::<(), Infallible>(())
         };
         let Ran { result, meter } =

@@ -57,7 +57,8 @@ fn each_bug_of_bounds_is_found() {
         drop(AlarmsStub::new(client).set().await);
     });
     let with_panics = crate::tables::simulation(true).allowing_panics();
-    for bug in BoundBug::ALL {
+    // That one shows only between two releases, in `careless.rs`.
+    for bug in BoundBug::ALL.iter().filter(|bug| **bug != BoundBug::OwnSizesApply) {
         let is_of_spills = matches!(bug, BoundBug::SpillLosesTombstones | BoundBug::SpillOutlivesRestore);
         if is_of_spills {
             assert_found(&with_panics, *bug);
