@@ -64,7 +64,7 @@ use traitwire::CallContext;
 use self::apply::replay::{new_row_store, open_base};
 use self::apply::transfers::Transfers;
 use self::apply::{Applier, Start, StopRequest};
-use self::calls::memory::InFlightRoom;
+use self::calls::admission::Admission;
 use self::calls::rows::SlowQueries;
 use self::large::LargeAnswers;
 use self::leader::LeaderTasks;
@@ -99,7 +99,7 @@ pub(crate) use apply::replay::{inspect_state, replay};
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
 pub(crate) use calls::limits::{commit_deadline, deadline, deadline_within};
-pub(crate) use calls::submit::Submission;
+pub(crate) use calls::submission::Submission;
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
 #[doc(hidden)]
@@ -153,9 +153,7 @@ pub(crate) struct DynRsm {
     reporter: Arc<Reporter>,
     leader: Arc<LeaderTasks>,
     waiters: Waiters,
-    /// The commands that wait for changed rows to reach the disk take this in turn.
-    stalled_commands: tokio::sync::Mutex<()>,
-    in_flight_room: InFlightRoom,
+    admission: Admission,
     large: LargeAnswers,
     slow_queries: SlowQueries,
     /// Held while a page of rows is read for an operator.
@@ -235,6 +233,7 @@ impl DynRsm {
         let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
         let leading = tokio::spawn(leader.clone().run());
         tokio::spawn(supervise(applying, leading, raft.clone(), waiters.clone(), result_sender));
+        let admission = Admission::new(raft.clone(), state.clone(), handles.clone(), &reporter, waiters.clone());
         Arc::new(Self {
             machine_type,
             raft,
@@ -245,8 +244,7 @@ impl DynRsm {
             reporter,
             leader,
             waiters,
-            stalled_commands: tokio::sync::Mutex::default(),
-            in_flight_room: InFlightRoom::default(),
+            admission,
             large: LargeAnswers::default(),
             slow_queries: SlowQueries::default(),
             inspections: Arc::default(),

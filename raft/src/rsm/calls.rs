@@ -1,14 +1,14 @@
 //! What callers ask of a running state machine: commands, queries and frozen states, and the limits on them.
 
-mod admission;
+pub(super) mod admission;
 mod commands;
 mod dedup;
 pub(super) mod freeze;
 mod guard;
 pub(super) mod limits;
-pub(super) mod memory;
 mod pause;
 mod queries;
 mod reads;
 pub(super) mod rows;
-pub(super) mod submit;
+pub(super) mod submission;
+mod submit;

@@ -70,7 +70,7 @@ impl DynRsm {
         let Some(limits) = summary.state.limits else { return false };
         let is_room_short = summary.state.keys.bytes >= limits.key_bytes / RESERVE_FROM_PART;
         drop(summary);
-        is_room_short && self.frees_space(command)
+        is_room_short && self.admission.frees_space(command)
     }
 
     /// Refuses a command with an idempotency key if some member cannot keep keys yet.
@@ -92,7 +92,7 @@ impl DynRsm {
         }
         let limit = self.reporter.limits.key_bytes;
         let bytes = self.key_usage().bytes;
-        if bytes < limit || bytes < limit_for(limit, self.frees_space(command)) {
+        if bytes < limit || bytes < limit_for(limit, self.admission.frees_space(command)) {
             return Ok(());
         }
         Err(refusal(&format!("idempotency keys take their limit of {limit} bytes")))

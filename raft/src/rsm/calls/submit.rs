@@ -6,28 +6,17 @@ use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout_at;
 
+use super::admission::{Permit, Refusal};
+use super::submission::Submission;
 use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
-use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
 use crate::rsm::waiters::WaitRefused;
-use crate::rsm::{DynRsm, deadline, entry_id, not_submitted, refused, stopping};
+use crate::rsm::{DynRsm, deadline, not_submitted, refused, stopping};
+use crate::rules::calls::entry_id;
 use crate::services::raft::{Command, Index, Term};
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
 use crate::{RaftError, Status};
-
-/// A command for the log.
-#[derive(Clone, Copy)]
-pub(crate) struct Submission<'a> {
-    pub(crate) command: &'a RawValue,
-    /// The name of its method, if it was checked before. An invalid command can stop every node of the cluster.
-    pub(crate) checked: Option<&'static str>,
-    /// The request id.
-    pub(crate) ticket: Option<Ticket>,
-    pub(crate) caller: Option<&'a str>,
-    /// Only for replicated services, whose callers can tell a replay from a reply.
-    pub(crate) key: Option<LoggedKey>,
-}
 
 /// Consecutive entries of one caller.
 struct Proposal {
@@ -89,34 +78,41 @@ impl DynRsm {
         // A new leader or a new cluster may not be ready for commands yet.
         self.wait_until_begun().await?;
         self.check_against_log(submissions).await?;
-        match self.admit_to_memory(submissions).await {
-            Ok(admitted) if admitted.count == submissions.len() => self.submit_together(submissions).await,
-            Err(refusal) if submissions.len() == 1 => Err(refusal),
-            partly_admitted => {
-                drop(partly_admitted);
-                Box::pin(self.submit_in_parts(submissions)).await
-            }
+        match self.admission.admit(submissions).await {
+            Ok(permit) if permit.count() == submissions.len() => self.submit_admitted(submissions, permit).await,
+            Err(refusal) if submissions.len() == 1 => Err(refusal.into()),
+            first => Box::pin(self.submit_in_parts(submissions, first)).await,
         }
     }
 
-    /// Submits commands for which there is no memory at once. Each part waits until the one before is applied.
-    async fn submit_in_parts(&self, submissions: &[Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
+    /// Submits commands that were not admitted at once. Each part waits until the one before is applied.
+    async fn submit_in_parts(
+        &self,
+        submissions: &[Submission<'_>],
+        first: Result<Permit<'_>, Refusal>,
+    ) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let mut outcomes = Vec::with_capacity(submissions.len());
         let mut reply_bytes = 0;
+        let mut first = Some(first);
         while outcomes.len() < submissions.len() {
             let rest = &submissions[outcomes.len()..];
-            let admitted = match self.admit_to_memory(rest).await {
-                Ok(admitted) => admitted,
-                Err(refusal) => {
-                    outcomes.push(Err(refusal).into());
+            let admitted = match first.take() {
+                Some(first) => first,
+                None => self.admission.admit(rest).await,
+            };
+            let (count, submitted) = match admitted {
+                Ok(permit) => (permit.count(), self.submit_admitted(rest, permit).await),
+                Err(Refusal::Disk { count, error }) => (count, Err(error)),
+                Err(Refusal::Memory(error)) => {
+                    outcomes.push(Err(error).into());
                     continue;
                 }
             };
-            let part = match self.submit_together(&rest[..admitted.count]).await {
+            let part = match submitted {
                 Ok(part) => part,
                 Err(error) if outcomes.is_empty() => return Err(error),
                 Err(error) => {
-                    outcomes.extend((0..admitted.count).map(|_| Err(error.clone()).into()));
+                    outcomes.extend((0..count).map(|_| Err(error.clone()).into()));
                     // The others have not been tried, and their callers repeat them alone.
                     outcomes.resize(submissions.len(), BatchOutcome::Omitted);
                     break;
@@ -131,13 +127,14 @@ impl DynRsm {
         Ok(outcomes)
     }
 
-    /// Submits commands as consecutive entries. If one of them is refused, none is submitted.
-    async fn submit_together(&self, submissions: &[Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
-        let bytes = submissions.iter().map(|submission| submission.command.get().len()).sum();
-        let unwritten = self.reserve_log_space(bytes).await?;
-        // The commands count against the space budget until this is dropped, at the end of the call.
-        let _in_flight = self.admit(submissions).await?;
-        self.propose(self.encode(submissions, unwritten)).await
+    /// Submits the commands of a permit as consecutive entries, and holds it until they are applied.
+    async fn submit_admitted(
+        &self,
+        submissions: &[Submission<'_>],
+        mut permit: Permit<'_>,
+    ) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        let proposal = self.encode(&submissions[..permit.count()], permit.unwritten.take());
+        self.propose(proposal).await
     }
 
     /// Checks what depends on the commands alone, and notes their methods.

@@ -93,12 +93,12 @@ struct UnwrittenLimit {
 }
 
 /// Commands that count as in flight until this is dropped.
-pub(in crate::rsm) struct Admitted<'a> {
+pub(in crate::rsm) struct InFlight<'a> {
     budget: &'a Budget,
     bytes: u64,
 }
 
-impl Drop for Admitted<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         self.budget.ended.fetch_add(self.bytes, Ordering::Relaxed);
     }
@@ -134,14 +134,14 @@ impl Budget {
     }
 
     /// Admits these bytes, if the last measurement has granted enough.
-    pub(in crate::rsm) fn try_admit(&self, bytes: u64, share: Share) -> Option<Admitted<'_>> {
+    pub(in crate::rsm) fn try_admit(&self, bytes: u64, share: Share) -> Option<InFlight<'_>> {
         let admitted_max = match share {
             Share::Usual => self.admitted_max.load(Ordering::Relaxed),
             Share::Marked => self.marked_max.load(Ordering::Relaxed),
         };
         let add = |admitted: u64| admitted.checked_add(bytes).filter(|sum| *sum <= admitted_max);
         self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
-        Some(Admitted { budget: self, bytes })
+        Some(InFlight { budget: self, bytes })
     }
 
     /// Admits these bytes, after asking the monitor for a new measurement. Waits as long as another measurement or a
@@ -151,7 +151,7 @@ impl Budget {
         bytes: u64,
         share: Share,
         deadline: Instant,
-    ) -> Result<Admitted<'_>, ReplyErr> {
+    ) -> Result<InFlight<'_>, ReplyErr> {
         // The first measurement may have begun before this call, and so may not know of this command.
         let mut is_first_measurement = true;
         loop {

@@ -6,9 +6,9 @@
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::timeout_at;
 
-use super::limits::commit_deadline;
-use super::submit::Submission;
-use crate::rsm::DynRsm;
+use super::Admission;
+use crate::rsm::calls::limits::commit_deadline;
+use crate::rsm::calls::submission::Submission;
 use crate::rsm::state::footprints::{ROOM_PARTS, parts_for};
 use crate::rsm::state::limits::{NewCommand, method_of};
 use crate::services::raft::MemoryLimits;
@@ -20,7 +20,7 @@ const REPLIES_IN_FLIGHT_PART: u64 = 4;
 const KEYS_IN_FLIGHT_PART: u64 = 8;
 
 /// The room for what the commands in flight will leave behind.
-pub(in crate::rsm) struct InFlightRoom {
+pub(super) struct InFlightRoom {
     parts: Semaphore,
     /// Callers wait for this in turn, and only then look up what they need. The commands before them may change that.
     line: Mutex<()>,
@@ -32,22 +32,22 @@ impl Default for InFlightRoom {
     }
 }
 
-/// The first of some commands, which may enter the log together.
-pub(super) struct Admitted<'a> {
+/// The memory for the first of some commands.
+pub(super) struct MemoryShare<'a> {
     /// At least one.
     pub(super) count: usize,
     /// They take their room until this is dropped.
     _parts: Option<SemaphorePermit<'a>>,
 }
 
-impl DynRsm {
+impl Admission {
     /// Waits until there is memory for the first of these commands, and admits as many as fit at once. A node that does
     /// not lead admits all: its log refuses them.
     ///
     /// # Errors
     /// The refusal of the first command.
-    pub(super) async fn admit_to_memory(&self, commands: &[Submission<'_>]) -> Result<Admitted<'_>, ReplyErr> {
-        let all = Admitted { count: commands.len(), _parts: None };
+    pub(super) async fn admit_to_memory(&self, commands: &[Submission<'_>]) -> Result<MemoryShare<'_>, ReplyErr> {
+        let all = MemoryShare { count: commands.len(), _parts: None };
         if !self.status.rsm_version().leaves_sizes_to_leader() {
             return Ok(all);
         }
@@ -66,18 +66,18 @@ impl DynRsm {
 
     fn limits_and_shortage(&self) -> (MemoryLimits, bool) {
         let summary = self.status.summary();
-        (summary.state.limits.unwrap_or(self.reporter.limits), summary.state.is_memory_short)
+        (summary.state.limits.unwrap_or(self.own_limits), summary.state.is_memory_short)
     }
 
-    async fn wait_for_room(&self, commands: &[Submission<'_>], limits: MemoryLimits) -> Admitted<'_> {
+    async fn wait_for_room(&self, commands: &[Submission<'_>], limits: MemoryLimits) -> MemoryShare<'_> {
         // Small commands do not queue behind large ones.
         if self.fitting_at_once(commands, limits).1 == 0 {
-            return Admitted { count: commands.len(), _parts: None };
+            return MemoryShare { count: commands.len(), _parts: None };
         }
         let _first_in_line = self.in_flight_room.line.lock().await;
         let (count, parts) = self.fitting_at_once(commands, limits);
         // The semaphore is never closed.
-        Admitted { count, _parts: self.in_flight_room.parts.acquire_many(parts).await.ok() }
+        MemoryShare { count, _parts: self.in_flight_room.parts.acquire_many(parts).await.ok() }
     }
 
     /// How many of the first commands fit into an empty room, and how many of its parts they take.
@@ -112,7 +112,7 @@ impl DynRsm {
         // A state that is being rebuilt cannot be asked.
         let state = if is_memory_short { self.state_if_consistent() } else { None };
         let Some(state) = state else { return Ok(commands.len()) };
-        let now_ms = self.stamp_ms();
+        let now_ms = self.handles.clock.log_time_ms(self.raft.status().term);
         for (position, submission) in commands.iter().enumerate() {
             let Submission { command, ticket: request_id, caller, key, .. } = *submission;
             match state.check_own_memory(NewCommand { command: command.get(), request_id, caller, key }, now_ms) {
