@@ -254,7 +254,7 @@ fn check_files(
     let mut upgraded = BTreeMap::new();
     for file in files {
         let with_path = |message| format!("{}: {message}", directory.join(&file.name).display());
-        tested.supported.can_run(&file.versions).map_err(with_path)?;
+        tested.supported.can_run(&file.versions).map_err(|error| with_path(error.to_string()))?;
         check_atomic(file, tested).map_err(with_path)?;
         let runner = replay(file, tested.initial_state, ADVICE).map_err(with_path)?;
         if let Some(digest) = upgrade(runner, &tested.supported, file, files).map_err(with_path)? {

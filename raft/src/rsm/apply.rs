@@ -10,6 +10,7 @@ pub(super) mod marker;
 mod own_log;
 mod publish;
 mod rebuild;
+pub(super) mod refusal;
 pub(super) mod replay;
 mod rows;
 mod save;

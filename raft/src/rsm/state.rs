@@ -385,7 +385,9 @@ impl AppliedState {
     fn mark_as_used(&mut self, index: Index) -> Result<(), Halt> {
         self.position.is_used = true;
         if self.versions.is_empty() {
-            self.supported.can_run(&self.versions).map_err(|reason| Halt::Version { index, reason })?;
+            self.supported
+                .can_run(&self.versions)
+                .map_err(|error| Halt::Version { index, reason: error.to_string() })?;
         }
         Ok(())
     }

@@ -7,9 +7,9 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use traitwire::log::Excerpt;
 
 use super::marker::AppliedMarker;
+use super::refusal::StartRefusal;
 use super::verify::{ChangedData, DataVerifier};
 use crate::rows::{Backend, RowStore, TablesHeader, decode_ends, serde_context};
 use crate::rsm::InvalidInput;
@@ -18,9 +18,10 @@ use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::guard::missed_checks::LastChecks;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
+use crate::rsm::machine::supported::VersionMismatch;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::space::shares::table_cache_bytes;
-use crate::rsm::state::dropped::{DropRules, KnownFields};
+use crate::rsm::state::dropped::{DropRefusal, DropRules, KnownFields};
 use crate::rsm::state::dyn_machine::{DynMachine, Use, invalid};
 use crate::rsm::state::halt::Halt;
 use crate::rsm::state::header::{SnapshotBody, SnapshotHeader};
@@ -46,8 +47,8 @@ enum ReplayError {
 
 /// Why a node with this binary must not take part.
 pub(in crate::rsm) enum Unfit {
-    /// The node does not open. The text says what to do.
-    Refused(String),
+    /// The node does not open.
+    Refused(StartRefusal),
     /// The node opens, and exits at once.
     Fails(FatalError),
 }
@@ -168,8 +169,7 @@ fn read_snapshot(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
 
 /// Checks that this binary has the rules of all versions in a data directory. Those of the snapshot must be neither too
 /// new nor too old (`can_run`), and those that the log sets must not be too new (`knows`). Returns the last of each.
-/// The error is a message for the operator.
-pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> Result<Versions, String> {
+pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> Result<Versions, VersionMismatch> {
     let supported = &state.supported;
     let mut last = Versions::default();
     // A header that cannot be read stops the node when it is restored.
@@ -217,13 +217,13 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
 }
 
 /// Checks that this binary would drop no data by accident: neither of the snapshot, nor of the fields that the previous
-/// binary has filled since. Returns the fields that it drops. The error is a message for the operator.
+/// binary has filled since. Returns the fields that it drops.
 pub(in crate::rsm) fn check_fields(
     state: &AppliedState,
     opened: &Opened,
     rules: &DropRules,
     previous: &KnownFields,
-) -> Result<BTreeSet<String>, String> {
+) -> Result<BTreeSet<String>, DropRefusal> {
     let machine_type = state.machine.machine_type();
     // A snapshot that cannot be read stops the node when it is restored, with a better message.
     let check = |meta| machine_type.check_for(Use::Start, &mut read_snapshot(opened, meta)).ok();
@@ -305,49 +305,33 @@ pub(in crate::rsm) fn verify_replay(
         && !are_accepted
         && let Some(calls) = state.digests.unconfirmed().describe_changes(&marker.replies)
     {
-        return Err(changed_replies(&calls));
+        return Err(Unfit::Refused(StartRefusal::OtherReplies { calls }));
     }
     let Some(ChangedData { field, index }) = changed_data else { return Ok(()) };
-    let field = Excerpt(&field);
-    Err(changed(&format!("stores something else in `{field}` than was recorded for the commands up to entry {index}")))
+    Err(Unfit::Refused(StartRefusal::StoresOtherData { field, index }))
 }
 
 /// What it means for a start that an entry cannot be applied, although the last binary has applied it.
 fn unfit_for(halt: Halt) -> Unfit {
-    match halt {
-        Halt::Differs(Mismatch { calls, .. }) => changed_replies(&calls),
-        Halt::Panicked { index, command } => changed_replies(&format!("entry {index}, which panics: {command}")),
-        Halt::Version { reason, .. } | Halt::Upgrade { reason, .. } => Unfit::Refused(reason),
-        Halt::Unknown { .. } | Halt::Unreadable(_) => Unfit::Fails(halt.into()),
-    }
-}
-
-/// The refusal to start a binary whose replies differ from the recorded ones. `calls` names the methods or entries.
-fn changed_replies(calls: &str) -> Unfit {
-    changed(&format!("gives other replies than those that were recorded for {calls}"))
-}
-
-/// The refusal to start a binary that would change the past. `what` says what it does.
-fn changed(what: &str) -> Unfit {
-    Unfit::Refused(format!(
-        "this binary {what}. Nothing was changed: start the previous binary again. To change what a command does or \
-         which timer it sets, raise `version` in `#[service]`, and keep the old rule while `cx.version()` is lower. If \
-         the method is unchanged, it is not deterministic. To change the past on purpose, start once with \
-         `--accept-changed-results`. If this is a rollback, read \"When a rollout stops\" in the guide"
-    ))
+    Unfit::Refused(match halt {
+        Halt::Differs(Mismatch { calls, .. }) => StartRefusal::OtherReplies { calls },
+        Halt::Panicked { index, command } => {
+            StartRefusal::OtherReplies { calls: format!("entry {index}, which panics: {command}") }
+        }
+        Halt::Version { reason, .. } | Halt::Upgrade { reason, .. } => StartRefusal::Raise(reason),
+        Halt::Unknown { .. } | Halt::Unreadable(_) => return Unfit::Fails(halt.into()),
+    })
 }
 
 /// Checks that this binary is no worse than the last at reading the first and the last rows of a restored state. If
 /// nothing says how many rows that one could not read, any binary passes.
-pub(in crate::rsm) fn check_rows(state: &AppliedState) -> Result<(), String> {
+pub(in crate::rsm) fn check_rows(state: &AppliedState) -> Result<(), StartRefusal> {
     let Some(tolerated) = state.restored.unreadable_rows else { return Ok(()) };
     let store = &state.handles.tables.store;
     let types = store.row_types.lock().clone();
     let found = decode_ends(store, &types, CHECKED_ROW_BYTES);
     match found.describe(|table| state.supported.table_name(types[&table].name)) {
-        Some(mistake) if found.count > tolerated => {
-            Err(format!("{mistake}. Nothing was changed: start the previous binary again"))
-        }
+        Some(mistake) if found.count > tolerated => Err(StartRefusal::UnreadableRows(mistake)),
         Some(_) | None => Ok(()),
     }
 }

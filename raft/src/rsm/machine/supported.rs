@@ -161,7 +161,7 @@ impl SupportedVersions {
     }
 
     /// Checks that this binary can work on a state with these versions: none is too new, and none too old.
-    pub(crate) fn can_run(&self, log: &Versions) -> Result<(), String> {
+    pub(crate) fn can_run(&self, log: &Versions) -> Result<(), VersionMismatch> {
         for (name, version) in log.iter() {
             // This fails if the version is too new. The next loop finds those that are too old.
             self.knows(name, version)?;
@@ -170,24 +170,17 @@ impl SupportedVersions {
             let version = log.get(name);
             let oldest = *range.start();
             if version < oldest {
-                return Err(format!(
-                    "the data holds version {version} of `{name}`, and this binary has dropped the rules before \
-                     version {oldest} (`oldest`). Start a binary that still has them, and let the cluster raise its \
-                     version first"
-                ));
+                return Err(VersionMismatch::TooOld { name: (*name).to_owned(), version, oldest });
             }
         }
         Ok(())
     }
 
     /// Checks that a version in the log is not too new for this binary, and that a table in the log has not become
-    /// another type of field. The error is a message for the operator.
-    pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
+    /// another type of field.
+    pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), VersionMismatch> {
         if self.fields.others.contains(name) && !self.fields.tables.contains_key(name) {
-            return Err(format!(
-                "the data has `{name}` on disk, and this binary has another type there. Start a binary in which it \
-                 is a `Table` or a `TableSet`: only a field with a new name can take the rows back into memory"
-            ));
+            return Err(VersionMismatch::NoLongerTable { name: name.to_owned() });
         }
         let newest = match self.ranges.iter().find(|(known, _)| *known == name) {
             Some((_, range)) => *range.end(),
@@ -195,20 +188,10 @@ impl SupportedVersions {
             None if name.starts_with(TABLE) => *TABLE_VERSIONS.end(),
             // Version 1 is the same as having no version.
             None if version <= 1 => return Ok(()),
-            None => {
-                return Err(format!(
-                    "the data has version {version} of `{}`, and this binary has no such service. Use the binary of \
-                     that service",
-                    Excerpt(name)
-                ));
-            }
+            None => return Err(VersionMismatch::NoSuchService { name: name.to_owned(), version }),
         };
         if version > newest {
-            return Err(format!(
-                "the data has version {version} of `{}`, and this binary has version {newest}. A version cannot be \
-                 taken back: start a binary with version {version} or later",
-                Excerpt(name)
-            ));
+            return Err(VersionMismatch::TooNew { name: name.to_owned(), version, newest });
         }
         Ok(())
     }
@@ -222,6 +205,32 @@ impl SupportedVersions {
     }
 }
 
+/// Why a binary cannot work on data with some version. Each text tells the operator what to do.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum VersionMismatch {
+    #[error(
+        "the data holds version {version} of `{name}`, and this binary has dropped the rules before version {oldest} \
+         (`oldest`). Start a binary that still has them, and let the cluster raise its version first"
+    )]
+    TooOld { name: String, version: u32, oldest: u32 },
+    #[error(
+        "the data has version {version} of `{}`, and this binary has version {newest}. A version cannot be taken back: \
+         start a binary with version {version} or later",
+        Excerpt(name)
+    )]
+    TooNew { name: String, version: u32, newest: u32 },
+    #[error(
+        "the data has version {version} of `{}`, and this binary has no such service. Use the binary of that service",
+        Excerpt(name)
+    )]
+    NoSuchService { name: String, version: u32 },
+    #[error(
+        "the data has `{name}` on disk, and this binary has another type there. Start a binary in which it is a \
+         `Table` or a `TableSet`: only a field with a new name can take the rows back into memory"
+    )]
+    NoLongerTable { name: String },
+}
+
 /// The versions that a binary with the state machine `M` can run, each beside the version of a new cluster.
 pub fn program_versions<M: RawStateMachine>() -> Vec<VersionInfo> {
     let supported = SupportedVersions::new(M::service_versions());
@@ -230,6 +239,7 @@ pub fn program_versions<M: RawStateMachine>() -> Vec<VersionInfo> {
 
 #[cfg(test)]
 mod tests {
+    use super::VersionMismatch::{NoSuchService, TooNew, TooOld};
     use super::*;
 
     fn log(versions: &[(&str, u32)]) -> Versions {
@@ -245,14 +255,13 @@ mod tests {
     fn a_program_runs_the_versions_from_its_oldest_to_its_own() {
         assert_eq!(program().can_run(&log(&[("seats", 2)])), Ok(()));
         assert_eq!(program().can_run(&program().newest()), Ok(()));
-        for (versions, said) in [
-            (log(&[]), "version 1 of `seats`, and this binary has dropped the rules before version 2"),
-            (log(&[("seats", 5)]), "version 5 of `seats`, and this binary has version 4"),
-            (log(&[("seats", 2), ("rsm", 3)]), "version 3 of `rsm`, and this binary has version 2"),
-            (log(&[("seats", 2), ("rooms", 2)]), "version 2 of `rooms`, and this binary has no such service"),
+        for (versions, expected) in [
+            (log(&[]), TooOld { name: "seats".into(), version: 1, oldest: 2 }),
+            (log(&[("seats", 5)]), TooNew { name: "seats".into(), version: 5, newest: 4 }),
+            (log(&[("seats", 2), ("rsm", 3)]), TooNew { name: "rsm".into(), version: 3, newest: 2 }),
+            (log(&[("seats", 2), ("rooms", 2)]), NoSuchService { name: "rooms".into(), version: 2 }),
         ] {
-            let refused = program().can_run(&versions).unwrap_err();
-            assert!(refused.contains(said), "{refused}");
+            assert_eq!(program().can_run(&versions), Err(expected));
         }
     }
 

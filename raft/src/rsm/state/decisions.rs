@@ -78,7 +78,7 @@ impl AppliedState {
     fn begin(&mut self, index: Index, versions: BTreeMap<String, u32>) -> Result<(), Halt> {
         self.versions = versions.into();
         self.position.is_used = true;
-        self.supported.can_run(&self.versions).map_err(|reason| Halt::Version { index, reason })
+        self.supported.can_run(&self.versions).map_err(|error| Halt::Version { index, reason: error.to_string() })
     }
 
     /// Begins a cluster with these versions, and with the initial state of its first leader.

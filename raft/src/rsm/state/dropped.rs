@@ -51,7 +51,31 @@ impl KnownFields {
     }
 }
 
+/// Why a binary must not drop the data of a field.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "this binary lacks {}, and would drop that data. {cause}. Nothing was changed: if the field was renamed, keep its \
+     stored name with `#[serde(rename = \"{}\")]`. To drop the data, start with `--drop-field {}`, or with \
+     `NodeConfig::drop_field`",
+    field.describe(),
+    Excerpt(field.name.rsplit('.').next().unwrap_or_default()),
+    Excerpt(&field.name)
+)]
+pub(in crate::rsm) struct DropRefusal {
+    field: Dropped,
+    cause: DropCause,
+}
+
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum DropCause {
+    #[error("It has the new field `{0}`, which looks like a rename")]
+    LooksRenamed(String),
+    #[error("The version is held, but a rollback would not bring that back")]
+    VersionIsHeld,
+}
+
 /// A field with data that this binary lacks.
+#[derive(Clone, Debug, PartialEq)]
 struct Dropped {
     name: String,
     /// `None` unless it is a table of the snapshot.
@@ -62,13 +86,13 @@ struct Dropped {
 
 impl DropRules {
     /// Checks that a binary would drop nothing by accident, of a snapshot or of the fields of the previous binary. Logs
-    /// what it would drop, and returns the names. The error is a message for the operator.
+    /// what it would drop, and returns the names.
     pub(in crate::rsm) fn check(
         &self,
         snapshot: Option<&CheckedSnapshot>,
         previous: &KnownFields,
         binary: &SupportedVersions,
-    ) -> Result<BTreeSet<String>, String> {
+    ) -> Result<BTreeSet<String>, DropRefusal> {
         let mut dropped = snapshot.map_or(Vec::new(), |snapshot| dropped_fields(snapshot, binary));
         // The snapshot knows better: the number of rows, and whether serde reads the field under an alias.
         let is_in_snapshot = |name: &String| {
@@ -88,23 +112,16 @@ impl DropRules {
     }
 
     /// Why a field must not be dropped. `None` if it may.
-    fn refusal(&self, field: &Dropped) -> Option<String> {
+    fn refusal(&self, field: &Dropped) -> Option<DropRefusal> {
         if self.declared.contains(&field.name) {
             return None;
         }
-        let reason = match &field.new_name {
-            Some(new_name) => format!("It has the new field `{new_name}`, which looks like a rename"),
-            None if self.holds_version => "The version is held, but a rollback would not bring that back".to_owned(),
+        let cause = match &field.new_name {
+            Some(new_name) => DropCause::LooksRenamed(new_name.clone()),
+            None if self.holds_version => DropCause::VersionIsHeld,
             None => return None,
         };
-        let name = Excerpt(&field.name);
-        let stored_name = Excerpt(field.name.rsplit('.').next().unwrap_or_default());
-        Some(format!(
-            "this binary lacks {}, and would drop that data. {reason}. Nothing was changed: if the field was renamed, \
-             keep its stored name with `#[serde(rename = \"{stored_name}\")]`. To drop the data, start with \
-             `--drop-field {name}`, or with `NodeConfig::drop_field`",
-            field.describe()
-        ))
+        Some(DropRefusal { field: field.clone(), cause })
     }
 }
 
@@ -164,17 +181,23 @@ mod tests {
 
     #[test]
     fn data_is_dropped_only_by_a_plain_or_a_declared_removal() {
-        for (new_name, holds_version, declared, said) in [
+        for (new_name, holds_version, declared, expected) in [
             (None, false, "", None),
-            (None, true, "", Some("The version is held")),
-            (Some("a.memos"), false, "", Some("`a.memos`, which looks like a rename")),
-            (Some("a.memos"), false, "a.other", Some("#[serde(rename = \"notes\")]")),
+            (None, true, "", Some(DropCause::VersionIsHeld)),
+            (Some("a.memos"), false, "", Some(DropCause::LooksRenamed("a.memos".to_owned()))),
+            (Some("a.memos"), false, "a.other", Some(DropCause::LooksRenamed("a.memos".to_owned()))),
             (Some("a.memos"), true, "a.notes", None),
         ] {
             let field = Dropped { name: "a.notes".to_owned(), rows: Some(3), new_name: new_name.map(str::to_owned) };
             let refusal = DropRules { declared: [declared.to_owned()].into(), holds_version }.refusal(&field);
-            assert_eq!(refusal.is_some(), said.is_some(), "{refusal:?}");
-            assert!(refusal.zip(said).is_none_or(|(refusal, said)| refusal.contains(said)), "{said:?}");
+            assert_eq!(refusal.map(|refusal| refusal.cause), expected, "{new_name:?}, {declared}");
         }
+    }
+
+    #[test]
+    fn a_refusal_gives_the_stored_name_without_its_service() {
+        let field = Dropped { name: "a.notes".to_owned(), rows: None, new_name: None };
+        let text = DropRefusal { field, cause: DropCause::VersionIsHeld }.to_string();
+        assert!(text.contains("#[serde(rename = \"notes\")]") && text.contains("--drop-field a.notes"), "{text}");
     }
 }

@@ -61,7 +61,7 @@ impl AppliedState {
         // A later entry may abort this one. So the previous release, which lacks the version, waits for that too.
         let halt =
             |reason| if is_abortable { Halt::Upgrade { index, reason } } else { Halt::Version { index, reason } };
-        self.supported.knows(name, to).map_err(halt)?;
+        self.supported.knows(name, to).map_err(|error| halt(error.to_string()))?;
         self.mark_as_used(index)?;
         if rsm_before.keeps_failed_timers() {
             // The new version may have fixed the timers that panicked.
