@@ -212,21 +212,31 @@ impl Log {
         Unreadable::damaged(&self.path(file), format_args!("the file is damaged at entry {index}"))
     }
 
-    fn verify(&self, file: Revisions, bytes: &[u8]) -> Result<(), String> {
-        let Some(after_magic) = bytes.strip_prefix(MAGIC) else {
-            return Err("the file is damaged, or is not part of an archive: it lacks the signature".to_owned());
-        };
+    fn verify(&self, file: Revisions, bytes: &[u8]) -> Result<(), Defect> {
+        let after_magic = bytes.strip_prefix(MAGIC).ok_or(Defect::NoSignature)?;
         let intact = bytes.split_last_chunk().filter(|(body, crc)| crc32fast::hash(body) == u32::from_le_bytes(**crc));
-        let (body, _) = intact.ok_or("the file is damaged or cut off: its checksum is wrong")?;
+        let (body, _) = intact.ok_or(Defect::WrongChecksum)?;
         let version = after_magic.first_chunk().map_or(0, |version| u32::from_le_bytes(*version));
         if version != VERSION {
-            return Err(format!("the file has version {version} of the format: use a newer binary"));
+            return Err(Defect::Version(version));
         }
         if !body.starts_with(&self.header(file)) {
-            return Err("the file has other entries than its name says, or those of another cluster".to_owned());
+            return Err(Defect::WrongName);
         }
         Ok(())
     }
+}
+
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum Defect {
+    #[error("the file is damaged, or is not part of an archive: it lacks the signature")]
+    NoSignature,
+    #[error("the file is damaged or cut off: its checksum is wrong")]
+    WrongChecksum,
+    #[error("the file has version {0} of the format: use a newer binary")]
+    Version(u32),
+    #[error("the file has other entries than its name says, or those of another cluster")]
+    WrongName,
 }
 
 impl Records {
@@ -277,17 +287,18 @@ mod tests {
         for place in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[place] ^= 1;
-            assert!(log.verify(file, &damaged).unwrap_err().contains("damaged"), "byte {place}");
-            assert!(log.verify(file, &bytes[..place]).unwrap_err().contains("damaged"), "cut at {place}");
+            let expected = if place < MAGIC.len() { Err(Defect::NoSignature) } else { Err(Defect::WrongChecksum) };
+            assert_eq!(log.verify(file, &damaged), expected, "byte {place}");
+            assert_eq!(log.verify(file, &bytes[..place]), expected, "cut at {place}");
         }
         let other_log = Log { cluster_id: ClusterId(8), ..log.clone() };
         for (log, file) in [(&other_log, file), (&log, Revisions { last: 13, ..file })] {
-            assert!(log.verify(file, &bytes).unwrap_err().contains("than its name says"));
+            assert_eq!(log.verify(file, &bytes), Err(Defect::WrongName));
         }
 
         let mut newer = bytes[..bytes.len() - 4].to_vec();
         newer[MAGIC.len()] = 2;
         newer.extend(crc32fast::hash(&newer).to_le_bytes());
-        assert!(log.verify(file, &newer).unwrap_err().contains("version 2"));
+        assert_eq!(log.verify(file, &newer), Err(Defect::Version(2)));
     }
 }

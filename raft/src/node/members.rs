@@ -1,7 +1,7 @@
 //! The `member` methods of a node, which list and change the members of the cluster.
 
-mod admission;
 mod changes;
+mod joining;
 mod list;
 
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use traitwire::log::Excerpt;
 use traitwire::{Code, RpcError};
 
 use super::MemberService;
-use super::admission::{Admission, Cluster, admit, is_at};
+use super::joining::{Cluster, Joining, decide, is_at};
 use super::list::addresses;
 use crate::ChangeError;
 use crate::core::{ChangeRefusal, MEMBERS_MAX, MembershipChange, URL_BYTES_MAX};
@@ -32,22 +32,22 @@ impl MemberService {
     pub(super) async fn add_as_leader(&self, url: &str, goal: Goal) -> Result<MemberReply, MemberErr> {
         let url: ServerUrl = url.parse().map_err(|error| MemberErr::InvalidUrl(format!("{error}")))?;
         let node = identify(self.rsm.raft(), &url).await?;
-        let admission = || {
+        let joining = || {
             let membership = self.membership();
             let raft = self.rsm.raft();
-            admit(&Cluster { name: raft.cluster(), membership: &membership, leader: raft.id() }, &url, &node, goal)
+            decide(&Cluster { name: raft.cluster(), membership: &membership, leader: raft.id() }, &url, &node, goal)
         };
-        let changed = match admission()? {
-            Admission::IsMember(id) => return Ok(unchanged(id)),
-            Admission::Returns(member) => self.change(member.id, MembershipChange::Rejoin(member)).await,
-            Admission::New(member) => {
+        let changed = match joining().map_err(|refusal| refusal.into_error(&url))? {
+            Joining::IsMember(id) => return Ok(unchanged(id)),
+            Joining::Returns(member) => self.change(member.id, MembershipChange::Rejoin(member)).await,
+            Joining::New(member) => {
                 self.check_that_it_reaches_members(&member).await?;
                 self.change(member.id, MembershipChange::Add(member)).await
             }
         };
         // An identical call may have added the node meanwhile. Then this one succeeds too.
         if may_have_lost_race(&changed)
-            && let Ok(Admission::IsMember(id)) = admission()
+            && let Ok(Joining::IsMember(id)) = joining()
         {
             return Ok(unchanged(id));
         }

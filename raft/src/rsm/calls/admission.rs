@@ -14,10 +14,9 @@
 mod disk;
 mod memory;
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use tokio::sync::{Mutex, OwnedSemaphorePermit};
-use traitwire::sync::MutexGuard;
 
 use self::memory::{InFlightRoom, MemoryShare};
 use super::submission::Submission;
