@@ -1,4 +1,4 @@
-//! Faults after which a node is unwell, and what makes it well again.
+//! Faults after which a node is degraded, and what makes it well again.
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;

@@ -88,7 +88,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Begins a run with these steps. Their arguments follow replies that differ from the steps' `returned`.
-    pub(super) async fn replay(&mut self, steps: &[Step]) -> Run {
+    pub(super) async fn run_again(&mut self, steps: &[Step]) -> Run {
         let mut run = self.begin().await;
         let mut renames = Renames::default();
         for original in steps {

@@ -47,7 +47,7 @@ impl Shrinker<'_, '_> {
         let size = size_of_run(&failure.steps);
         let mut repeatable = Vec::new();
         for steps in smaller_runs(&failure.steps, self.runner.contract) {
-            let run = self.replay(&steps).await?;
+            let run = self.run_again(&steps).await?;
             // A replay may rename values. Without this, two runs could replace each other forever.
             if size_of_run(&run.steps) >= size {
                 continue;
@@ -66,7 +66,7 @@ impl Shrinker<'_, '_> {
     }
 
     /// `None` once shrinking must end.
-    async fn replay(&mut self, steps: &[Step]) -> Option<Run> {
+    async fn run_again(&mut self, steps: &[Step]) -> Option<Run> {
         let now = Effort { steps: self.runner.step_count, waited: self.runner.waited };
         self.runner.shrinking.steps += now.steps - self.counted.steps;
         self.runner.shrinking.waited += now.waited - self.counted.waited;
@@ -74,6 +74,6 @@ impl Shrinker<'_, '_> {
         if !has_budget(self.runner) {
             return None;
         }
-        Some(self.runner.replay(steps).await)
+        Some(self.runner.run_again(steps).await)
     }
 }

@@ -23,7 +23,7 @@ pub(super) async fn check(mut earlier: Search<'_>, calls: usize, newer: &mut Sea
 
 /// Runs steps on the earlier release, and lets each run of the newer one begin with the result.
 async fn hand_over(earlier: &mut Runner<'_>, steps: &[Step], newer: &mut Runner<'_>) -> Result<Run, Stop> {
-    let run = earlier.replay(steps).await;
+    let run = earlier.run_again(steps).await;
     let handed_over = if newer.target.is_replicated() { earlier.target.hand_over() } else { None };
     let Some(handed_over) = handed_over else {
         return Err(Stop::Unreachable("`upgraded_from` needs two replicated services whose state can be saved".into()));
@@ -46,7 +46,7 @@ async fn shrink_before(
         }
         steps.remove(position);
         let shorter = hand_over(earlier, &steps, newer).await?;
-        let again = newer.replay(&after.steps).await;
+        let again = newer.run_again(&after.steps).await;
         if shorter.violation.is_none() && again.broken_rule() == after.broken_rule() {
             before = shorter;
             after = again;

@@ -91,7 +91,7 @@ struct Batch {
 
 struct Item {
     /// The request id of a command. A query has none.
-    ticket: Option<Ticket>,
+    request_id: Option<Ticket>,
     text: Box<RawValue>,
     origin: Option<Box<CommandOrigin>>,
     caller: oneshot::Sender<Batched>,
@@ -110,17 +110,17 @@ impl Attempt<'_> {
     /// last copy.
     pub(super) async fn submit(
         &self,
-        ticket: Ticket,
+        request_id: Ticket,
         command: &RawValue,
         maybe_executed: &mut bool,
     ) -> Result<Box<RawValue>, ReplyErr> {
         // The call counts as under way until this is dropped. Batches form only while enough calls are under way.
         let _counted = self.batcher.map(Batcher::count);
-        let ticket = Some(ticket);
-        if let Some(result) = self.in_batch(ticket, None, command, maybe_executed).await {
+        let request_id = Some(request_id);
+        if let Some(result) = self.in_batch(request_id, None, command, maybe_executed).await {
             return result;
         }
-        Ok(self.stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
+        Ok(self.stub.submit(SubmitArgs { request_id, command: command.to_owned() }).await?.reply)
     }
 
     /// Sends a command from a follower to the leader, in a batch if possible. Sets `maybe_executed` if it sends a
@@ -128,16 +128,17 @@ impl Attempt<'_> {
     /// The outer error says that the call of `rsm.forward` itself has failed, as it does at a node without that method.
     pub async fn forward(
         &self,
-        ticket: Option<Ticket>,
+        request_id: Option<Ticket>,
         origin: Option<&CommandOrigin>,
         command: &RawValue,
         maybe_executed: &mut bool,
     ) -> Result<Result<Box<RawValue>, ReplyErr>, ReplyErr> {
         let _counted = self.batcher.map(Batcher::count);
-        if let Some(result) = self.in_batch(ticket, origin, command, maybe_executed).await {
+        if let Some(result) = self.in_batch(request_id, origin, command, maybe_executed).await {
             return Ok(result);
         }
-        let command = ForwardedCommand { ticket, origin: origin.cloned().map(Box::new), command: command.to_owned() };
+        let command =
+            ForwardedCommand { request_id, origin: origin.cloned().map(Box::new), command: command.to_owned() };
         // Sent alone, the command is a batch of one, with a single outcome.
         let outcome = self.stub.forward(ForwardArgs { commands: vec![command] }).await?.outcomes.pop();
         match outcome.and_then(BatchOutcome::into_result) {
@@ -163,13 +164,13 @@ impl Attempt<'_> {
     /// If the node refuses the batch or omits the outcome, all calls of this batcher go alone for `PAUSE`.
     async fn in_batch(
         &self,
-        ticket: Option<Ticket>,
+        request_id: Option<Ticket>,
         origin: Option<&CommandOrigin>,
         text: &RawValue,
         maybe_executed: &mut bool,
     ) -> Option<Result<Box<RawValue>, ReplyErr>> {
         let batcher = self.batcher?;
-        let batched = batcher.join(&self.stub, ticket, origin, text)?;
+        let batched = batcher.join(&self.stub, request_id, origin, text)?;
         // The task of the batch may have been dropped with its runtime.
         match batched.await.unwrap_or(Batched::Answered(BatchOutcome::Omitted)) {
             Batched::Answered(outcome) => match outcome.into_result() {
@@ -211,7 +212,7 @@ impl Batcher {
     fn join(
         &self,
         stub: &RsmStub,
-        ticket: Option<Ticket>,
+        request_id: Option<Ticket>,
         origin: Option<&CommandOrigin>,
         text: &RawValue,
     ) -> Option<oneshot::Receiver<Batched>> {
@@ -226,7 +227,7 @@ impl Batcher {
             return None;
         }
         let (caller, batched) = oneshot::channel();
-        let item = Item { ticket, text: text.to_owned(), origin: origin.cloned().map(Box::new), caller };
+        let item = Item { request_id, text: text.to_owned(), origin: origin.cloned().map(Box::new), caller };
         // 200 calls under way go in batches of 100, and 40 calls in batches of up to 32.
         let items_max = calls.div_ceil(WAVES).clamp(BATCH_CALLS_MIN, BATCH_ITEMS_MAX);
         if let Some(open) = state.open.upgrade()
@@ -267,16 +268,16 @@ impl Batch {
 
 impl Item {
     fn session(&self) -> Option<u64> {
-        self.ticket.map(|ticket| ticket.session)
+        self.request_id.map(|request_id| request_id.session)
     }
 }
 
 /// Sends the items as commands if they have request ids, and otherwise as queries.
 fn submit_or_query(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BoxFuture<'_, Result<BatchReply, ReplyErr>> {
     // `answered_below` only grows, so the greatest holds for all request ids.
-    let newest = items.iter().filter_map(|item| item.ticket).max_by_key(|ticket| ticket.answered_below);
-    let texts = items.into_iter().map(|ForwardedCommand { ticket, command, .. }| NumberedCommand {
-        number: ticket.map_or(0, |ticket| ticket.number),
+    let newest = items.iter().filter_map(|item| item.request_id).max_by_key(|request_id| request_id.answered_below);
+    let texts = items.into_iter().map(|ForwardedCommand { request_id, command, .. }| NumberedCommand {
+        number: request_id.map_or(0, |request_id| request_id.number),
         command,
     });
     match newest {
@@ -290,7 +291,8 @@ fn submit_or_query(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BoxFuture<'_
 /// Sends a batch, and passes each outcome to its caller. The call ends when the last caller gives up.
 async fn send(stub: &RsmStub, mut items: Vec<Item>, method: BatchMethod) {
     items.retain(|item| !item.caller.is_closed());
-    let split = |Item { ticket, text, origin, caller }| (caller, ForwardedCommand { ticket, origin, command: text });
+    let split =
+        |Item { request_id, text, origin, caller }| (caller, ForwardedCommand { request_id, origin, command: text });
     let (mut callers, items): (Vec<_>, _) = items.into_iter().map(split).unzip();
     let call = match method {
         BatchMethod::SubmitOrQuery => submit_or_query(stub, items),

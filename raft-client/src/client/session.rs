@@ -102,7 +102,7 @@ impl Session {
         numbers.unanswered.insert(number);
         let answered_below = numbers.answered_below();
         drop(numbers);
-        OpenRequestId { ticket: Ticket { session: self.id, number, answered_below }, session: self.clone() }
+        OpenRequestId { request_id: Ticket { session: self.id, number, answered_below }, session: self.clone() }
     }
 }
 
@@ -110,7 +110,7 @@ impl Session {
 /// the servers can forget the reply.
 #[derive(Debug)]
 pub struct OpenRequestId {
-    ticket: Ticket,
+    request_id: Ticket,
     session: Arc<Session>,
 }
 
@@ -122,19 +122,19 @@ impl OpenRequestId {
     /// Lets the next copy acknowledge all replies that have arrived by now. Otherwise a command that has become the
     /// oldest would not say so, and could be refused forever.
     pub fn refresh(&mut self) {
-        self.ticket.answered_below = self.session.numbers().answered_below();
+        self.request_id.answered_below = self.session.numbers().answered_below();
     }
 
     /// Whether an older command was unanswered when this request id was issued or last refreshed.
     pub fn has_older(&self) -> bool {
-        self.ticket.answered_below < self.ticket.number
+        self.request_id.answered_below < self.request_id.number
     }
 
     /// Waits until the distance to the oldest unanswered command has halved since then: number 101 of a session at 1
     /// waits for 51, then for 76, and so on. So a command is the oldest after at most 12 refusals, and those behind a
     /// few large replies need not run one by one.
     pub async fn wait_for_older(&self) {
-        let Ticket { number, answered_below, .. } = self.ticket;
+        let Ticket { number, answered_below, .. } = self.request_id;
         let wanted = number - number.saturating_sub(answered_below) / 2;
         let (sender, woken) = oneshot::channel();
         {
@@ -153,7 +153,7 @@ impl Deref for OpenRequestId {
     type Target = Ticket;
 
     fn deref(&self) -> &Ticket {
-        &self.ticket
+        &self.request_id
     }
 }
 
@@ -161,7 +161,7 @@ impl Drop for OpenRequestId {
     fn drop(&mut self) {
         let mut numbers = self.session.numbers();
         let before = numbers.answered_below();
-        numbers.unanswered.remove(&self.ticket.number);
+        numbers.unanswered.remove(&self.request_id.number);
         // The window moves only with its oldest command. If 3 and 5 are unanswered, the reply to 5 frees nothing, and
         // the reply to 3 frees 3 and 4.
         let answered_below = numbers.answered_below();
@@ -194,16 +194,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refused_commands_all_get_their_turn_after_a_few_copies() {
         let session = Session::new(9);
-        let tickets: Vec<_> = std::iter::from_fn(|| session.try_ticket()).collect();
-        let commands = tickets.into_iter().rev().map(|mut ticket| {
+        let request_ids: Vec<_> = std::iter::from_fn(|| session.try_ticket()).collect();
+        let commands = request_ids.into_iter().rev().map(|mut request_id| {
             tokio::spawn(async move {
                 for refusals in 0.. {
                     tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-                    if !ticket.has_older() {
+                    if !request_id.has_older() {
                         return refusals;
                     }
-                    ticket.wait_for_older().await;
-                    ticket.refresh();
+                    request_id.wait_for_older().await;
+                    request_id.refresh();
                 }
                 unreachable!()
             })

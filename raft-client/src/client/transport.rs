@@ -109,7 +109,7 @@ struct OnlyToCluster(Arc<ClusterTransport>);
 /// A command with a request id, which may have been sent.
 struct SentCommand {
     session: Arc<Session>,
-    ticket: OpenRequestId,
+    request_id: OpenRequestId,
     /// Whether a copy with this request id may have taken effect.
     maybe_executed: bool,
 }
@@ -307,7 +307,7 @@ impl ClusterTransport {
             let mut permit = None;
             if let Some(sent) = &mut sent {
                 permit = self.retry_permit(call.deadline).await;
-                sent.ticket.refresh();
+                sent.request_id.refresh();
             }
             let (endpoint, route) = self.router.route(call, options, &mut tries);
             // The inner result is that of the method. The outer error says that the node has given none.
@@ -324,7 +324,7 @@ impl ClusterTransport {
                 Route::ByName(mut client) => {
                     // If an earlier attempt has taken a request id, this copy carries it in a header.
                     if let Some(sent) = &sent {
-                        client = client.with(ticket_header::write(*sent.ticket));
+                        client = client.with(ticket_header::write(*sent.request_id));
                     }
                     let mut forwarded = Box::pin(forward(&client, call));
                     match self.router.call(&endpoint, &mut tries, call.deadline, forwarded.as_mut()).await {
@@ -369,8 +369,8 @@ impl ClusterTransport {
             let error = if may_be_executed(&sent) { error.maybe_executed() } else { error };
             match &sent {
                 // The wait replaces the pause, which would hold up all younger commands of the session.
-                Some(sent) if is_crowded_out && sent.ticket.has_older() => {
-                    Box::pin(wait_for_older(&sent.ticket, error, call.deadline)).await?;
+                Some(sent) if is_crowded_out && sent.request_id.has_older() => {
+                    Box::pin(wait_for_older(&sent.request_id, error, call.deadline)).await?;
                 }
                 Some(_) | None => tries.pause(error, call.deadline).await?,
             }
@@ -415,19 +415,20 @@ impl ClusterTransport {
                     Some(session) => session,
                     None => Box::pin(self.router.session(endpoint, &attempt.stub, tries, deadline)).await?,
                 };
-                let ticket = match session.try_ticket() {
-                    Some(ticket) => ticket,
+                let request_id = match session.try_ticket() {
+                    Some(request_id) => request_id,
                     None => {
-                        let ticket = async { Ok::<_, RpcError>(session.ticket().await) };
-                        Box::pin(within(deadline, ticket)).await.map_err(RpcError::not_executed)?
+                        let request_id = async { Ok::<_, RpcError>(session.ticket().await) };
+                        Box::pin(within(deadline, request_id)).await.map_err(RpcError::not_executed)?
                     }
                 };
-                sent.insert(SentCommand { session, ticket, maybe_executed: false })
+                sent.insert(SentCommand { session, request_id, maybe_executed: false })
             }
         };
-        let ticket = rules::request_id_of_copy(*command.ticket, || command.session.try_ticket().as_deref().copied());
+        let request_id =
+            rules::request_id_of_copy(*command.request_id, || command.session.try_ticket().as_deref().copied());
         let replied = {
-            let asked = pin!(attempt.submit(ticket, logged, &mut command.maybe_executed));
+            let asked = pin!(attempt.submit(request_id, logged, &mut command.maybe_executed));
             self.router.call(endpoint, tries, deadline, asked).await.map(read_outcome)
         };
         if let Err(error) = &replied {
@@ -444,16 +445,16 @@ fn client_of(transport: Arc<dyn Transport>) -> RpcClient {
 
 /// Waits until a command for whose reply the session had no room may be sent again. Fails with `refusal` if that leaves
 /// too little time, because an attempt that the deadline cuts short has an unknown outcome.
-async fn wait_for_older(ticket: &OpenRequestId, refusal: RpcError, deadline: Option<Instant>) -> RpcResult<()> {
+async fn wait_for_older(request_id: &OpenRequestId, refusal: RpcError, deadline: Option<Instant>) -> RpcResult<()> {
     let Some(deadline) = deadline else {
-        ticket.wait_for_older().await;
+        request_id.wait_for_older().await;
         return Ok(());
     };
     let time = deadline.saturating_duration_since(Instant::now() + REFUSAL_TIME);
     if time.is_zero() {
         return Err(refusal);
     }
-    tokio::time::timeout(time, ticket.wait_for_older()).await.map_err(|_| refusal)
+    tokio::time::timeout(time, request_id.wait_for_older()).await.map_err(|_| refusal)
 }
 
 /// Whether an attempt may share a batch. One with `options` may not, because a batch cannot carry its headers.

@@ -200,7 +200,7 @@ impl DynLeaderClient {
     }
 
     pub(crate) async fn submit_raw(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
-        self.submit(Request { command, method: None, ticket: None, key: None, announce: None }).await
+        self.submit(Request { command, method: None, request_id: None, key: None, announce: None }).await
     }
 
     /// Lets the leader answer a query. The query and its answer are JSON.

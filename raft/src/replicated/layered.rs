@@ -1,7 +1,7 @@
 //! The `rsm` methods of a node with replicated services. Cluster clients wrap their calls in them, so each command and
 //! query passes through the layers of the server under its own name too.
 //!
-//! A *ticket* is the request id of a command. An *outcome* is its reply or its error as JSON: see `write_outcome`.
+//! A *request_id* is the request id of a command. An *outcome* is its reply or its error as JSON: see `write_outcome`.
 //!
 //! With such layers, the calls of a batch run side by side, each as if it had come alone.
 
@@ -97,14 +97,14 @@ impl<S: Rsm> Layered<S> {
     /// Runs the command of a cluster client at this node, which must lead, and returns its outcome. With an idempotency
     /// `key`, that may be the stored outcome of an earlier call, which `read_replay` recognizes.
     async fn submit_here(&self, args: SubmitArgs, key: Option<&KeyHeader>) -> Result<Box<RawValue>, ReplyErr> {
-        let SubmitArgs { ticket, command } = args;
+        let SubmitArgs { request_id, command } = args;
         let submit = move |command: Box<RawValue>| async move {
             let caller = caller_name::current(self.rsm.raft().cluster());
             let caller = caller.as_deref();
             let submitted = submit_with(self.bind(key, &command)?, |key| {
                 let key = key.map(|key| LoggedKey::new(caller, &key));
                 // With `checked: None`, the node checks the command before it enters the log.
-                self.rsm.submit(Submission { command: &command, checked: None, ticket, caller, key })
+                self.rsm.submit(Submission { command: &command, checked: None, request_id, caller, key })
             });
             submitted.await
         };
@@ -118,10 +118,10 @@ impl<S: Rsm> Layered<S> {
         key: Option<&KeyHeader>,
         context: &CallContext,
     ) -> Result<Box<RawValue>, ReplyErr> {
-        let SubmitArgs { ticket, command } = args;
+        let SubmitArgs { request_id, command } = args;
         let submit = move |command: Box<RawValue>| async move {
             let method = self.methods.check_command(command.get())?;
-            let request = |key| Request { command: &command, method, ticket, key, announce: None };
+            let request = |key| Request { command: &command, method, request_id, key, announce: None };
             let submitted = submit_with(self.bind(key, &command)?, |key| self.leader.submit(request(key)));
             // Only the outer call has the headers that the layers of the leader need.
             self.await_forwarded(context.clone().scope(submitted)).await
@@ -145,11 +145,11 @@ impl<S: Rsm> Layered<S> {
 
     /// Runs a command that a follower has forwarded to this node.
     async fn submit_forwarded(&self, forwarded: ForwardedCommand) -> Result<Box<RawValue>, ReplyErr> {
-        let ticket = forwarded.ticket;
+        let request_id = forwarded.ticket;
         let origin = forwarded.origin.as_deref();
         let submit = move |command: Box<RawValue>| async move {
             let forwarder = self.forwarder();
-            self.rsm.submit(forwarder.submission(&command, ticket, origin)).await
+            self.rsm.submit(forwarder.submission(&command, request_id, origin)).await
         };
         self.submit_through_layers(forwarded.command, submit).await
     }
@@ -193,7 +193,7 @@ impl Forwarder {
     fn submission<'a>(
         &'a self,
         command: &'a RawValue,
-        ticket: Option<Ticket>,
+        request_id: Option<Ticket>,
         origin: Option<&'a CommandOrigin>,
     ) -> Submission<'a> {
         let named = origin.and_then(|origin| origin.caller.as_deref());
@@ -204,7 +204,7 @@ impl Forwarder {
         // An idempotency key is stored with its caller, and must match whichever node a retry reaches. So if only the
         // follower has recognized the caller, the name in `origin` is used for the key, though not for the command.
         let key = origin.and_then(|origin| origin.key.as_ref()).map(|key| LoggedKey::new(caller.or(named), key));
-        Submission { command, checked: None, ticket, caller, key }
+        Submission { command, checked: None, request_id, caller, key }
     }
 }
 
@@ -302,7 +302,7 @@ impl<S: Rsm> Rsm for Layered<S> {
         if is_replay {
             reply = mark_replayed_error(reply);
             self.rsm.raft().metrics().replays.inc();
-            key_header::mark_replay(&context);
+            key_header::announce_stored_reply(&context);
         }
         Ok(SubmitReply { reply })
     }
@@ -342,8 +342,8 @@ impl<S: Rsm> Rsm for Layered<S> {
             self.methods.check_command(command.get())?;
         }
         let submitted = commands.into_iter().map(|NumberedCommand { number, command }| {
-            let ticket = Some(Ticket { session, number, answered_below });
-            self.submit_here(SubmitArgs { ticket, command }, None)
+            let request_id = Some(Ticket { session, number, answered_below });
+            self.submit_here(SubmitArgs { request_id, command }, None)
         });
         Ok(batch_reply(join_all(submitted).await))
     }

@@ -184,7 +184,7 @@ impl ReplicaService {
         let (outcome, is_replay) = read_replay(outcome);
         if is_replay {
             self.rsm.raft().metrics().replays.inc();
-            key_header::mark_replay(&context);
+            key_header::announce_stored_reply(&context);
         }
         read_outcome(outcome).map_err(|error| error.replayed_if(is_replay).settled_if(has_key))
     }

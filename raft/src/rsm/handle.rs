@@ -84,8 +84,8 @@ impl<M: RawStateMachine> RsmHandle<M> {
     ///
     /// # Errors
     /// See [`RsmHandle::submit`]. A command that [`RawStateMachine::check_command`] refuses is [`ReplyErr::Invalid`].
-    pub async fn submit_raw(&self, command: &RawValue, ticket: Option<Ticket>) -> Result<Box<RawValue>, ReplyErr> {
-        self.inner.submit_raw(command, ticket).await
+    pub async fn submit_raw(&self, command: &RawValue, request_id: Option<Ticket>) -> Result<Box<RawValue>, ReplyErr> {
+        self.inner.submit_raw(command, request_id).await
     }
 
     /// Like [`RsmHandle::query`], with a query and an answer in JSON.
@@ -216,11 +216,11 @@ impl<M: StateMachine> RsmHandle<M> {
     ///
     /// # Errors
     /// See [`ReplyErr`], which says whether the command may still take effect.
-    pub async fn submit(&self, command: &M::Command, ticket: Option<Ticket>) -> Result<M::Reply, ReplyErr> {
+    pub async fn submit(&self, command: &M::Command, request_id: Option<Ticket>) -> Result<M::Reply, ReplyErr> {
         let command = to_raw_value(command).map_err(|error| ReplyErr::Invalid(error.to_string()))?;
         // Some values change on their way through JSON: a NaN becomes null. Such a command must not reach the log, so
         // `submit_raw` checks the JSON again.
-        let reply = self.submit_raw(&command, ticket).await?;
+        let reply = self.submit_raw(&command, request_id).await?;
         let is_submitted = true;
         serde_json::from_str(reply.get()).map_err(|error| undecodable(&error, is_submitted))
     }

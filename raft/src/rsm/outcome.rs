@@ -51,7 +51,7 @@ impl CommandOutcome {
     }
 
     /// The same, marked so that the caller can tell it from a first reply.
-    pub(super) fn replay(stored: String) -> Self {
+    pub(super) fn repeated(stored: String) -> Self {
         match Self::from_stored(stored) {
             Self::Repeated(reply) if reply != REPLY_DROPPED => Self::Repeated(write_replay(&reply)),
             outcome => outcome,

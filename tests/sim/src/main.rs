@@ -7,7 +7,7 @@
 //! cargo run --release -p traitwire-sim -- bugs                 the bank of bugs: each must be found
 //! cargo run --release -p traitwire-sim -- stack --seeds 1000   whole nodes with their clients, in virtual time
 //! cargo run --release -p traitwire-sim -- stack --scenario lock      one scenario of them; --show prints what happened
-//! cargo run --release -p traitwire-sim -- stack --scenario unwell    damage, full disks, removals and restores
+//! cargo run --release -p traitwire-sim -- stack --scenario degraded    damage, full disks, removals and restores
 //! ```
 //!
 //! A seed determines everything: the number of nodes, the network, the faults, the load and every random choice. So a
@@ -25,13 +25,13 @@ use clap::{Parser, Subcommand, ValueEnum};
 use traitwire_sim::bank::{self, BugResult, SEEDS_MAX};
 use traitwire_sim::plan::{Changes, SeededBug};
 use traitwire_sim::run::{self, Outcome, run_brief};
-use traitwire_sim::stack::{self, SCENARIOS, Scenario, StackPlan, unwell};
+use traitwire_sim::stack::{self, SCENARIOS, Scenario, StackPlan, degraded};
 
 /// How many lines of the trace `run` prints for a run that broke a rule.
 const LINES_SHOWN: usize = 60;
 
-/// The name under which `stack` runs nodes that are unwell.
-const UNWELL: &str = "unwell";
+/// The name under which `stack` runs nodes that are degraded.
+const DEGRADED: &str = "degraded";
 
 /// Simulates Raft clusters with faults, and checks every step.
 #[derive(Parser)]
@@ -76,13 +76,13 @@ enum Command {
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         start: u64,
-        /// Runs this scenario instead of a random plan; `all` for all scenarios; `unwell` for random plans with damage,
+        /// Runs this scenario instead of a random plan; `all` for all scenarios; `degraded` for random plans with damage,
         /// full disks, removals and restores.
         #[arg(long)]
         scenario: Option<String>,
-        /// A bug of `tests/selftest/unwell.rs` for the scenario `unwell`.
-        #[arg(long, requires = "scenario", value_parser = unwell_bug)]
-        bug: Option<unwell::Bug>,
+        /// A bug of `tests/selftest/degraded.rs` for the scenario `degraded`.
+        #[arg(long, requires = "scenario", value_parser = degraded_bug)]
+        bug: Option<degraded::Bug>,
         /// Prints the trace.
         #[arg(long)]
         show: bool,
@@ -167,18 +167,20 @@ fn run(start: u64, seeds: u64, changes: Changes, json: bool) -> bool {
 /// Runs whole nodes: a random plan for each seed, or one scenario, or all of them.
 fn run_stack(
     seeds: &std::ops::Range<u64>,
-    (scenario, bug): (Option<&str>, Option<unwell::Bug>),
+    (scenario, bug): (Option<&str>, Option<degraded::Bug>),
     show: bool,
     json: bool,
 ) -> bool {
-    let is_unwell = scenario == Some(UNWELL);
+    // Scripts may have the name that release 0.1.5 knows.
+    let scenario = if scenario == Some("unwell") { Some(DEGRADED) } else { scenario };
+    let is_degraded = scenario == Some(DEGRADED);
     let scenarios: Vec<Option<&Scenario>> = match scenario {
-        None | Some(UNWELL) => vec![None],
+        None | Some(DEGRADED) => vec![None],
         Some("all") => SCENARIOS.iter().map(Some).collect(),
         Some(name) => SCENARIOS.iter().filter(|scenario| scenario.name == name).map(Some).collect(),
     };
     if scenarios.is_empty() {
-        let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).chain([UNWELL]).collect();
+        let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).chain([DEGRADED]).collect();
         eprintln!("there is no such scenario; there are: {}", names.join(", "));
         return false;
     }
@@ -187,11 +189,11 @@ fn run_stack(
     for scenario in scenarios {
         for seed in seeds.clone() {
             let plan = scenario.map_or_else(|| StackPlan::draw(seed), |scenario| scenario.plan(seed));
-            let outcome = if is_unwell { unwell::run(seed, bug, show) } else { stack::run_plan(&plan, show) };
+            let outcome = if is_degraded { degraded::run(seed, bug, show) } else { stack::run_plan(&plan, show) };
             outcome.lines.iter().for_each(|line| println!("{line}"));
             total.add(&outcome);
             if let Some(violation) = &outcome.violation {
-                let name = scenario.map(|scenario| scenario.name).or(is_unwell.then_some(UNWELL));
+                let name = scenario.map(|scenario| scenario.name).or(is_degraded.then_some(DEGRADED));
                 let of = name.map(|name| format!(" --scenario '{name}'")).unwrap_or_default();
                 println!("seed {seed}: {violation}");
                 println!("to see it: traitwire-sim stack --seeds 1 --start {seed} --show{of}");
@@ -206,9 +208,9 @@ fn run_stack(
     total.violations == 0
 }
 
-fn unwell_bug(name: &str) -> Result<unwell::Bug, String> {
-    let is_named = |bug: &unwell::Bug| format!("{bug:?}").ends_with(&format!("({name})"));
-    unwell::Bug::ALL.iter().copied().find(is_named).ok_or_else(|| format!("there are {:?}", unwell::Bug::ALL))
+fn degraded_bug(name: &str) -> Result<degraded::Bug, String> {
+    let is_named = |bug: &degraded::Bug| format!("{bug:?}").ends_with(&format!("({name})"));
+    degraded::Bug::ALL.iter().copied().find(is_named).ok_or_else(|| format!("there are {:?}", degraded::Bug::ALL))
 }
 
 fn replay(seed: u64, changes: Changes, bug: Option<&str>) -> bool {

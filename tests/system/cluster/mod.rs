@@ -4,6 +4,7 @@ mod archive;
 mod backup;
 mod balancers;
 mod bounds;
+mod degraded;
 mod engine;
 mod identity;
 #[path = "../../common/jobs.rs"]
@@ -19,5 +20,4 @@ mod slow_disk;
 mod synced;
 mod tables;
 mod threads;
-mod unwell;
 mod waits;

@@ -90,7 +90,7 @@ impl Search<'_> {
     }
 
     pub(super) async fn begin(&mut self, way: &[Step], edge_percent: u8) -> Draft {
-        let run = self.runner.replay(&[&self.prepared.steps, way].concat()).await;
+        let run = self.runner.run_again(&[&self.prepared.steps, way].concat()).await;
         let mut generator = Generator::new(self.random.u64(..), edge_percent, LONG_TEXT_CHARS);
         for step in &run.steps {
             remember(&mut generator, step);

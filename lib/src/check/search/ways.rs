@@ -24,7 +24,7 @@ impl Search<'_> {
                     continue;
                 }
                 way.remove(position);
-                let run = self.runner.replay(&[self.prepared.steps.clone(), way].concat()).await;
+                let run = self.runner.run_again(&[self.prepared.steps.clone(), way].concat()).await;
                 if run.violation.is_some() {
                     return Some(run);
                 }

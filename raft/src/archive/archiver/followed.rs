@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use super::sources::{Mark, Sources};
+use super::sources::{ReadIndex, Sources};
 use super::unsaved::UnsavedEntries;
 use crate::archive::error::ArchiveError;
 use crate::archive::log_file::Log;
@@ -32,14 +32,16 @@ impl Followed {
         self.unsaved.save(&self.log).map_err(ArchiveError::writing(&self.log.directory))
     }
 
-    /// The newest mark up to which the files have all changes. The stream must have been alive after it, since the mark
+    /// The newest read index up to which the files have all changes. The stream must have been alive after it, since the read index
     /// could otherwise be of a cluster that has gone back.
-    pub(super) fn reached_mark(&self, sources: &Sources) -> Option<Mark> {
+    pub(super) fn reached_read_index(&self, sources: &Sources) -> Option<ReadIndex> {
         let heard_at = self.heard_at?;
         if sources.is_split(self.cluster_id, Instant::now()) {
             return None;
         }
-        let is_reached = |mark: &&Mark| mark.index <= self.unsaved.complete_up_to() && mark.answered_at < heard_at;
-        sources.marks(self.cluster_id).find(is_reached).copied()
+        let is_reached = |read_index: &&ReadIndex| {
+            read_index.index <= self.unsaved.complete_up_to() && read_index.answered_at < heard_at
+        };
+        sources.read_indexes(self.cluster_id).find(is_reached).copied()
     }
 }

@@ -155,7 +155,7 @@ impl Archiver<'_> {
                 "the cluster has gone back, and lacks calls that the archive has: it goes on in {directory}"
             );
             self.last_fork.set(Some(Instant::now()));
-            self.nodes.sources.borrow_mut().forget_marks();
+            self.nodes.sources.borrow_mut().forget_read_indexes();
         }
         if let Link::Gap { after } = chain.link {
             tracing::error!("the archive has a gap: no node has the revisions {} to {}", after + 1, chain.after);

@@ -36,7 +36,7 @@ impl Archiver<'_> {
 
     pub(super) fn report(&self, stock: Option<&Stock>) -> ArchiveReport {
         let proof = stock.and_then(Stock::proof);
-        let reach = proof.map(|(revision, mark)| ArchiveReach { revision, age_ms: age_ms(mark.asked_at) });
+        let reach = proof.map(|(revision, read_index)| ArchiveReach { revision, age_ms: age_ms(read_index.asked_at) });
         // The log counts as failing until its next file, which an idle cluster does not need.
         let is_behind = reach.is_none_or(|reach| reach.age_ms > CURRENT_AGE_MS_MAX);
         let log_problem = if self.hears_two_copies() {

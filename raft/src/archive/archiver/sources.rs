@@ -12,18 +12,18 @@ use crate::services::raft::{ClusterId, Index};
 /// A node lags if it lacks what the cluster had this long ago. With the wait for a file, that stays below 5 s.
 const LAG_MAX: Duration = Duration::from_millis(1_500);
 
-/// An older answer says nothing about a node, and an older mark nothing about its lag.
+/// An older answer says nothing about a node, and an older read index nothing about its lag.
 const NEWS_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// A node that has failed the archiver comes after other healthy ones for this long.
 const DISTRUST_TIME: Duration = Duration::from_secs(30);
 
-/// An archiver that is further behind than this many marks proves nothing.
-const MARKS_MAX: usize = 1_024;
+/// An archiver that is further behind than this many read indexes proves nothing.
+const READ_INDEXES_MAX: usize = 1_024;
 
-/// A read index: the log of the cluster has all that was acknowledged before `asked_at` up to there.
+/// The log of the cluster has all that was acknowledged before `asked_at` up to there.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark {
+pub(super) struct ReadIndex {
     pub(super) cluster_id: ClusterId,
     pub(super) index: Index,
     pub(super) asked_at: Instant,
@@ -55,7 +55,7 @@ pub(super) struct Sources {
     answers: BTreeMap<String, (Instant, LogPosition)>,
     failures: BTreeMap<String, Instant>,
     /// In the order of their answers.
-    marks: VecDeque<Mark>,
+    read_indexes: VecDeque<ReadIndex>,
     /// When a read index of this cluster was last below an earlier one.
     regression: Option<(ClusterId, Instant)>,
 }
@@ -67,16 +67,17 @@ impl Sources {
         let Some(position) = position else { return };
         self.answers.insert(url.to_owned(), (now, position));
         if let Some((cluster_id, index)) = position.cluster_id.zip(position.read_index) {
-            let mut recent = self.marks(cluster_id).take_while(|mark| now - mark.answered_at <= NEWS_AGE_MAX);
-            let is_regression = recent.any(|mark| mark.answered_at < asked_at && mark.index > index);
+            let mut recent =
+                self.read_indexes(cluster_id).take_while(|read_index| now - read_index.answered_at <= NEWS_AGE_MAX);
+            let is_regression = recent.any(|read_index| read_index.answered_at < asked_at && read_index.index > index);
             drop(recent);
             if is_regression {
                 self.regression = Some((cluster_id, now));
             }
-            if self.marks.len() == MARKS_MAX {
-                self.marks.pop_front();
+            if self.read_indexes.len() == READ_INDEXES_MAX {
+                self.read_indexes.pop_front();
             }
-            self.marks.push_back(Mark { cluster_id, index, asked_at, answered_at: now });
+            self.read_indexes.push_back(ReadIndex { cluster_id, index, asked_at, answered_at: now });
         }
     }
 
@@ -86,8 +87,8 @@ impl Sources {
     }
 
     /// Those from before a fork are of another log.
-    pub(super) fn forget_marks(&mut self) {
-        self.marks.clear();
+    pub(super) fn forget_read_indexes(&mut self) {
+        self.read_indexes.clear();
     }
 
     /// Whether the nodes that answer are of two logs, as when copies of a cluster's disks run beside it. The read
@@ -97,8 +98,8 @@ impl Sources {
     }
 
     /// The newest first.
-    pub(super) fn marks(&self, cluster_id: ClusterId) -> impl Iterator<Item = &Mark> {
-        self.marks.iter().rev().filter(move |mark| mark.cluster_id == cluster_id)
+    pub(super) fn read_indexes(&self, cluster_id: ClusterId) -> impl Iterator<Item = &ReadIndex> {
+        self.read_indexes.iter().rev().filter(move |read_index| read_index.cluster_id == cluster_id)
     }
 
     fn answer(&self, url: &str, now: Instant) -> Option<&(Instant, LogPosition)> {
@@ -118,8 +119,9 @@ impl Sources {
 
     /// Whether a node with this applied index was lagging at that time.
     fn lags(&self, cluster_id: ClusterId, applied: Index, at: Instant) -> bool {
-        let is_due = |mark: &&Mark| (LAG_MAX..=LAG_MAX + NEWS_AGE_MAX).contains(&(at - mark.answered_at));
-        self.marks(cluster_id).find(is_due).is_some_and(|mark| mark.index > applied)
+        let is_due =
+            |read_index: &&ReadIndex| (LAG_MAX..=LAG_MAX + NEWS_AGE_MAX).contains(&(at - read_index.answered_at));
+        self.read_indexes(cluster_id).find(is_due).is_some_and(|read_index| read_index.index > applied)
     }
 
     pub(super) fn rank(&self, url: &str, now: Instant) -> Rank {

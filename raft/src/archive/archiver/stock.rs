@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::followed::Run;
 use super::shared::Archiver;
-use super::sources::Mark;
+use super::sources::ReadIndex;
 use crate::archive::coverage::{Reading, Scope};
 use crate::archive::error::{ArchiveError, Unreadable};
 use crate::archive::progress::Unwatched;
@@ -36,7 +36,7 @@ pub(super) struct Stock {
     pub(super) end: Index,
     /// See [`Followed`](super::followed::Followed) for these two, as they were before the files were read.
     base_min: Index,
-    mark: Option<Mark>,
+    read_index: Option<ReadIndex>,
     pub(super) damaged: Vec<Unreadable>,
     /// A file of another history, which fails every restore. No backup helps against that.
     pub(super) contradiction: Option<Unreadable>,
@@ -69,12 +69,12 @@ impl Stock {
         if base.reach < self.end { Err(Due::Broken) } else { Ok(base) }
     }
 
-    /// The last revision that can be restored, and a mark whose calls that has.
-    pub(super) fn proof(&self) -> Option<(Index, Mark)> {
+    /// The last revision that can be restored, and a read index whose calls that has.
+    pub(super) fn proof(&self) -> Option<(Index, ReadIndex)> {
         if self.contradiction.is_some() {
             return None;
         }
-        Some((self.sound_base().ok()?.reach, self.mark?))
+        Some((self.sound_base().ok()?.reach, self.read_index?))
     }
 
     /// `age` is that of the base.
@@ -101,10 +101,10 @@ impl Archiver<'_> {
         // Reading all again may take long, and must not hold up the reports.
         let _alone = if reading == Reading::Changed { Some(self.stocktaking.lock().await) } else { None };
         let before = self.with_followed(|followed| {
-            let mark = followed.reached_mark(&self.nodes.sources.borrow());
-            (followed.run, followed.base_min, followed.unsaved.last_saved(), mark)
+            let read_index = followed.reached_read_index(&self.nodes.sources.borrow());
+            (followed.run, followed.base_min, followed.unsaved.last_saved(), read_index)
         });
-        let Some((run, base_min, saved, mark)) = before else { return Ok(None) };
+        let Some((run, base_min, saved, read_index)) = before else { return Ok(None) };
         let inventory = self.inventory.clone();
         let agreements = self.agreements.clone();
         let take = self.with_files(move |archive| {
@@ -120,7 +120,7 @@ impl Archiver<'_> {
                 release_change: coverage.release_change,
             });
             let contradiction = base.and_then(|base| agreements.contradiction(&history, base.revision, end));
-            Ok(Stock { run, base, end, base_min, mark, damaged: coverage.damaged, contradiction })
+            Ok(Stock { run, base, end, base_min, read_index, damaged: coverage.damaged, contradiction })
         });
         take.await.map(Some)
     }
@@ -146,7 +146,8 @@ mod tests {
             (Some(Base { bytes: 500 * MIB, log_bytes: 499 * MIB, ..base }), 0, 0, None),
             (Some(base), 0, 12, Some(Due::Old)),
         ] {
-            let stock = Stock { run, base, end: 20, base_min, mark: None, damaged: Vec::new(), contradiction: None };
+            let stock =
+                Stock { run, base, end: 20, base_min, read_index: None, damaged: Vec::new(), contradiction: None };
             assert_eq!(stock.due(Duration::from_secs(age_hours * 3_600)), expected, "{base:?}");
         }
     }

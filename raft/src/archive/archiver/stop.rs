@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::followed::Run;
 use super::shared::Archiver;
-use super::sources::Mark;
+use super::sources::ReadIndex;
 use super::trouble::{Lack, Trouble};
 use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
@@ -40,7 +40,7 @@ impl Archiver<'_> {
         let at_signal = self.with_followed(|followed| followed.run.history);
         let saved = timeout(WAIT_MAX, self.save_calls_up_to(Instant::now())).await;
         let lack = if self.hears_two_copies() { Lack::TwoCopies } else { Lack::LastEntries };
-        let (run, mark) = saved.map_err(|_| Trouble::Unproven(lack))??;
+        let (run, read_index) = saved.map_err(|_| Trouble::Unproven(lack))??;
         // The operator means the cluster that was followed so far, whose end nobody has confirmed.
         if at_signal.is_some_and(|history| history != run.history) {
             return Err(Trouble::Unproven(Lack::OtherHistory));
@@ -57,7 +57,8 @@ impl Archiver<'_> {
                 return Err(ArchiveError::Unreadable(file).into());
             }
             if let Ok(base) = stock.sound_base() {
-                let reach = ArchiveReach { revision: base.reach, age_ms: mark.asked_at.elapsed().as_millis() as u64 };
+                let reach =
+                    ArchiveReach { revision: base.reach, age_ms: read_index.asked_at.elapsed().as_millis() as u64 };
                 self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
                 // The calls are safe even if this fails.
                 if let Err(error) = self.record(Some(Followed { history: run.history, revision: base.reach })) {
@@ -76,18 +77,18 @@ impl Archiver<'_> {
     }
 
     /// Saves entries until the files have reached a read index from after this time.
-    async fn save_calls_up_to(&self, time: Instant) -> Result<(Run, Mark), Trouble> {
+    async fn save_calls_up_to(&self, time: Instant) -> Result<(Run, ReadIndex), Trouble> {
         loop {
             self.nodes.ask_now.notify_one();
             sleep(PAUSE).await;
             // The stream reports a failure, and opens again.
             let _ = self.save_entries();
-            let reached =
-                self.with_followed(|followed| (followed.run, followed.reached_mark(&self.nodes.sources.borrow())));
-            if let Some((run, Some(mark))) = reached
-                && rules::archive::covers_signal(mark.asked_at, time)
+            let reached = self
+                .with_followed(|followed| (followed.run, followed.reached_read_index(&self.nodes.sources.borrow())));
+            if let Some((run, Some(read_index))) = reached
+                && rules::archive::covers_signal(read_index.asked_at, time)
             {
-                return Ok((run, mark));
+                return Ok((run, read_index));
             }
         }
     }

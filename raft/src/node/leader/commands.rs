@@ -55,7 +55,7 @@ pub(crate) struct Request<'a> {
     /// The method of a replicated service, whose arguments were checked.
     pub(crate) method: Option<&'static str>,
     /// The request id, if the caller has sent one.
-    pub(crate) ticket: Option<Ticket>,
+    pub(crate) request_id: Option<Ticket>,
     pub(crate) key: Option<CommandKey>,
     /// A call whose response headers must leave before the command can take effect.
     pub(crate) announce: Option<&'a CallContext>,
@@ -67,7 +67,7 @@ struct Pending<'a> {
     method: Option<&'static str>,
     origin: CommandOrigin,
     /// The request id of all copies: the caller's, or else the one in `own`.
-    ticket: Option<Ticket>,
+    request_id: Option<Ticket>,
     /// Set if this node has issued the request id.
     own: Option<OwnRequestId>,
     /// Whether an earlier copy may have taken effect.
@@ -93,17 +93,17 @@ struct TimeLimits {
 /// A request id from the session of this node. It counts as unanswered until it is dropped.
 struct OwnRequestId {
     session: Arc<Session>,
-    ticket: OpenRequestId,
+    request_id: OpenRequestId,
 }
 
 impl DynLeaderClient {
     /// Runs a command at the leader and returns its reply. Repeats it while that is safe and there is time. The error
     /// says whether any of the copies may have taken effect.
     pub(crate) async fn submit(&self, request: Request<'_>) -> Result<Box<RawValue>, ReplyErr> {
-        let Request { command, method, ticket, key, mut announce } = request;
+        let Request { command, method, request_id, key, mut announce } = request;
         let limits = TimeLimits::new(command.get().len(), key.as_ref());
         let origin = CommandOrigin { caller: caller_name::current(self.rsm.raft().cluster()), key };
-        let mut pending = Pending::new(command, method, origin, ticket, limits);
+        let mut pending = Pending::new(command, method, origin, request_id, limits);
         let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(route) = self.route() {
@@ -152,12 +152,12 @@ impl DynLeaderClient {
                 // Only the caller can replace a session of its own.
                 let Some(OwnRequestId { session, .. }) = pending.own.take() else { return false };
                 self.forwarder.sessions.end(&session).await;
-                pending.ticket = None;
+                pending.request_id = None;
                 // The next copy gets a new request id, so only a key can match it with a copy that has run.
                 has_key || !pending.is_uncertain
             }
             // The leader recognizes a second copy by its key or its request id.
-            ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. } if has_key || pending.ticket.is_some() => true,
+            ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. } if has_key || pending.request_id.is_some() => true,
             // This node's session is full of the replies to other callers, which this one can do nothing about.
             ReplyErr::TooManyUnanswered if pending.own.is_some() => true,
             // A refusal is a clear answer for the caller, unless an earlier copy may have run.
@@ -182,9 +182,9 @@ impl DynLeaderClient {
             pending.limits.repeat_by
         };
         if let Some(own) = crowded_out
-            && own.ticket.has_older()
+            && own.request_id.has_older()
         {
-            let has_turn = timeout_at(until, own.ticket.wait_for_older()).await.is_ok();
+            let has_turn = timeout_at(until, own.request_id.wait_for_older()).await.is_ok();
             // Without a leader, this wait comes again, and must not end at once for the same turn.
             pending.refresh_own_request_id();
             // A copy that the deadline cuts short would turn the refusal into an unknown outcome.
@@ -202,7 +202,7 @@ impl DynLeaderClient {
     async fn forward(&self, stub: RsmStub, pending: &mut Pending<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let term = self.rsm.raft().status().term;
         // If the leader refuses to open this node's session, the command is forwarded without a request id.
-        if rules::calls::needs_request_id(pending.ticket.is_some()) {
+        if rules::calls::needs_request_id(pending.request_id.is_some()) {
             pending.own = self.try_request_id();
             if pending.own.is_none() {
                 let end = if pending.is_uncertain { pending.limits.repeat_by } else { pending.limits.submit_by };
@@ -210,7 +210,7 @@ impl DynLeaderClient {
                 // Only the session was requested so far, so this copy of the command cannot have run.
                 pending.own = issued.map_err(ReplyErr::not_submitted)?;
             }
-            pending.ticket = pending.own.as_ref().map(|own| *own.ticket);
+            pending.request_id = pending.own.as_ref().map(|own| *own.request_id);
         }
         let end = pending.end_of_copy();
         self.while_leader_lasts(term, end, pin!(self.send(stub, pending))).await
@@ -219,8 +219,8 @@ impl DynLeaderClient {
     /// The next request id of this node, if one is available without a wait.
     fn try_request_id(&self) -> Option<OwnRequestId> {
         let session = self.forwarder.sessions.try_current()?;
-        let ticket = session.try_ticket()?;
-        Some(OwnRequestId { session, ticket })
+        let request_id = session.try_ticket()?;
+        Some(OwnRequestId { session, request_id })
     }
 
     /// Waits for the next request id of this node, and opens a session first if there is none. `None` if the leader
@@ -237,34 +237,34 @@ impl DynLeaderClient {
             },
         };
         drop(current);
-        let ticket = session.ticket().await;
-        Ok(Some(OwnRequestId { session, ticket }))
+        let request_id = session.ticket().await;
+        Ok(Some(OwnRequestId { session, request_id }))
     }
 
     /// Sends a command to the leader. That of a replicated service, which has a `method`, goes in `rsm.forward`. Any
     /// other goes in `rsm.submit`, which is also the fallback if the leader does not accept `rsm.forward`.
     async fn send(&self, stub: RsmStub, pending: &mut Pending<'_>) -> Result<Box<RawValue>, ReplyErr> {
-        let Pending { command, method, ref origin, ticket, ref own, ref mut is_uncertain, .. } = *pending;
+        let Pending { command, method, ref origin, request_id, ref own, ref mut is_uncertain, .. } = *pending;
         if method.is_some() {
             let attempt = self.attempt(&stub, own.as_ref());
             let has_origin = origin.caller.is_some() || origin.key.is_some();
             // The inner result is that of the command, and the outer error that of the call of `rsm.forward`. This sets
             // `is_uncertain` if it repeats a copy that may have run.
-            match attempt.forward(ticket, has_origin.then_some(origin), command, is_uncertain).await {
+            match attempt.forward(request_id, has_origin.then_some(origin), command, is_uncertain).await {
                 Ok(outcome) => return outcome,
                 // `rsm.submit` has no field for a key.
                 Err(ReplyErr::Unimplemented(_)) if origin.key.is_some() => return Err(key_header::not_available()),
                 // An earlier release lacks `rsm.forward`, and a layer may refuse a method that it does not know. Then
                 // `rsm.submit` is tried, unless the command could run twice.
                 Err(error @ (ReplyErr::Unimplemented(_) | ReplyErr::Failed(_))) if origin.key.is_none() => {
-                    if ticket.is_none() && error.may_be_submitted() {
+                    if request_id.is_none() && error.may_be_submitted() {
                         return Err(error);
                     }
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok(self.for_caller(stub).submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
+        Ok(self.for_caller(stub).submit(SubmitArgs { request_id, command: command.to_owned() }).await?.reply)
     }
 
     /// Decides how to call `rsm.forward`. A command shares a batch only if it needs no headers of its own, and has a
@@ -316,24 +316,24 @@ impl<'a> Pending<'a> {
         command: &'a RawValue,
         method: Option<&'static str>,
         origin: CommandOrigin,
-        ticket: Option<Ticket>,
+        request_id: Option<Ticket>,
         limits: TimeLimits,
     ) -> Self {
-        Self { command, method, origin, ticket, own: None, is_uncertain: false, refusals: 0, limits }
+        Self { command, method, origin, request_id, own: None, is_uncertain: false, refusals: 0, limits }
     }
 
     /// The command as this node proposes it, if it leads.
     fn submission(&self) -> Submission<'_> {
         let caller = self.origin.caller.as_deref();
         let key = self.origin.key.as_ref().map(|key| LoggedKey::new(caller, key));
-        Submission { command: self.command, checked: self.method, ticket: self.ticket, caller, key }
+        Submission { command: self.command, checked: self.method, request_id: self.request_id, caller, key }
     }
 
     /// Lets the next copy acknowledge all replies that this node has received, if the request id is its own.
     fn refresh_own_request_id(&mut self) {
         if let Some(own) = &mut self.own {
-            own.ticket.refresh();
-            self.ticket = Some(*own.ticket);
+            own.request_id.refresh();
+            self.request_id = Some(*own.request_id);
         }
     }
 
@@ -343,7 +343,7 @@ impl<'a> Pending<'a> {
     /// repeated gets half of the caller's time, or the usual time for its size if that is more. A key with a short
     /// lifetime does not shorten that: once a copy is given up, no refusal of a later one can say "not executed".
     fn end_of_copy(&self) -> Instant {
-        let can_be_repeated = self.ticket.is_some() || self.origin.key.is_some();
+        let can_be_repeated = self.request_id.is_some() || self.origin.key.is_some();
         if !can_be_repeated {
             return self.limits.answer_by;
         }
@@ -414,9 +414,9 @@ mod tests {
             call.deadline = callers_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
             let key = lifetime_s.map(|lifetime_s| CommandKey { text: "k".to_owned(), fingerprint: 0, lifetime_s });
             let limits = CallContext::from(&call).scope(async { TimeLimits::new(0, key.as_ref()) }).await;
-            let ticket = has_ticket.then_some(Ticket { session: 1, number: 1, answered_below: 1 });
+            let request_id = has_ticket.then_some(Ticket { session: 1, number: 1, answered_below: 1 });
             let (command, origin) = (RawValue::NULL, CommandOrigin { caller: None, key });
-            let pending = Pending::new(command, None, origin, ticket, limits);
+            let pending = Pending::new(command, None, origin, request_id, limits);
             let ends = [limits.submit_by, pending.end_of_copy(), limits.repeat_by, limits.settle_by];
             assert_eq!(
                 ends.map(|end| (end - Instant::now()).as_millis()),

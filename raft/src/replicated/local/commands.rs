@@ -44,7 +44,7 @@ impl LocalNode {
             // This frees the memory of keys that have expired.
             locked.keys.free(now_ms);
             if let Some(outcome) = locked.keys.find(key, now_ms)? {
-                key_header::mark_replay(&context);
+                key_header::announce_stored_reply(&context);
                 let stored = read_outcome(RawValue::from_string(outcome).or_internal()?);
                 return stored.map_err(|error| error.replayed_if(true));
             }

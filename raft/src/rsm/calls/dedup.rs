@@ -77,7 +77,7 @@ impl DynRsm {
     ///
     /// While the log has no limits, no node can refuse a key when it applies the command. So until then, this also
     /// refuses if the keys have used up their space. It does not look at the key: after `Exhausted`, `submit` still
-    /// answers a known one with `replay_or`.
+    /// answers a known one with `stored_reply_or`.
     pub(super) async fn admit_key(&self, command: &str) -> Result<(), ReplyErr> {
         if !self.status.rsm_version().keeps_idempotency_keys() {
             // A new leader may not have applied the entry that has raised the version. `confirm_read` waits until it
@@ -100,7 +100,7 @@ impl DynRsm {
 
     /// Answers a known idempotency key with its stored outcome, without writing an entry. For a new key, it returns
     /// `refusal` as the error.
-    pub(super) async fn replay_or(&self, key: LoggedKey, refusal: ReplyErr) -> Result<Box<RawValue>, ReplyErr> {
+    pub(super) async fn stored_reply_or(&self, key: LoggedKey, refusal: ReplyErr) -> Result<Box<RawValue>, ReplyErr> {
         self.confirm_read().await?;
         let now_ms = self.stamp_ms();
         let stored = self.with_state(|state| state.outcome_of_key(key, now_ms)).await?;

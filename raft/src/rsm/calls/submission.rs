@@ -11,8 +11,7 @@ pub(crate) struct Submission<'a> {
     pub(crate) command: &'a RawValue,
     /// The name of its method, if it was checked before. An invalid command can stop every node of the cluster.
     pub(crate) checked: Option<&'static str>,
-    /// The request id.
-    pub(crate) ticket: Option<Ticket>,
+    pub(crate) request_id: Option<Ticket>,
     pub(crate) caller: Option<&'a str>,
     /// Only for replicated services, whose callers can tell a replay from a reply.
     pub(crate) key: Option<LoggedKey>,

@@ -36,8 +36,7 @@ impl DynRsm {
         request_id: Option<Ticket>,
     ) -> Result<Box<RawValue>, ReplyErr> {
         let caller = caller_name::current(self.raft.cluster());
-        self.submit(Submission { command, checked: None, ticket: request_id, caller: caller.as_deref(), key: None })
-            .await
+        self.submit(Submission { command, checked: None, request_id, caller: caller.as_deref(), key: None }).await
     }
 
     /// Submits one command, and waits until it is applied. Returns its reply in JSON. The error says whether the
@@ -45,9 +44,9 @@ impl DynRsm {
     pub(crate) async fn submit(&self, submission: Submission<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let key = submission.key;
         match (self.submit_all(&mut [submission]).await, key) {
-            // A retry must get its stored reply even if there is no room for a new command. `replay_or` returns that
+            // A retry must get its stored reply even if there is no room for a new command. `stored_reply_or` returns that
             // reply if the idempotency key is known, and the refusal otherwise.
-            (Err(refusal @ ReplyErr::Exhausted(_)), Some(key)) => Box::pin(self.replay_or(key, refusal)).await,
+            (Err(refusal @ ReplyErr::Exhausted(_)), Some(key)) => Box::pin(self.stored_reply_or(key, refusal)).await,
             (outcomes, _) => only_outcome(outcomes?),
         }
     }
@@ -60,8 +59,8 @@ impl DynRsm {
         let caller = caller_name::current(self.raft.cluster());
         let mut submissions = Vec::with_capacity(commands.len());
         for NumberedCommand { number, command } in &commands {
-            let ticket = Some(Ticket { session, number: *number, answered_below });
-            submissions.push(Submission { command, checked: None, ticket, caller: caller.as_deref(), key: None });
+            let request_id = Some(Ticket { session, number: *number, answered_below });
+            submissions.push(Submission { command, checked: None, request_id, caller: caller.as_deref(), key: None });
         }
         self.submit_all(&mut submissions).await
     }
@@ -174,7 +173,7 @@ impl DynRsm {
             if submission.key.is_some() {
                 self.admit_key(submission.command.get()).await?;
             }
-            if let Some(request_id) = &mut submission.ticket {
+            if let Some(request_id) = &mut submission.request_id {
                 let name = request_id.session;
                 request_id.session = match last_session {
                     Some((last_name, id)) if last_name == name => id,
@@ -195,12 +194,12 @@ impl DynRsm {
         let has_stamps = self.status.rsm_version().stamps_callers_and_dates();
         let wall = if has_stamps { self.handles.calendar.correction(at) } else { None };
         let mut entries = Vec::with_capacity(submissions.len());
-        for Submission { command, ticket, caller, key, .. } in submissions {
+        for Submission { command, request_id, caller, key, .. } in submissions {
             let by = if has_stamps { *caller } else { None };
             let stamp = Stamp { at, wall, by };
             let command = command.get();
             let frees_space = key.is_some() && self.needs_key_reserve(command);
-            entries.push(RunEntry { id: entry_id(), stamp, ticket: *ticket, key: *key, frees_space, command });
+            entries.push(RunEntry { id: entry_id(), stamp, ticket: *request_id, key: *key, frees_space, command });
         }
         let ids = entries.iter().map(|entry| entry.id).collect();
         Proposal { ids, entries: RunEntry::encode(&entries), unwritten }

@@ -42,8 +42,8 @@ impl Allowance {
     fn refusal(&self, bytes: u64, share: Share) -> Option<String> {
         match share {
             Share::Usual if self.budget < bytes => self.obstacle.map(Obstacle::message),
-            Share::Marked if self.marked_budget? < bytes => Some(ONLY_FOR_DELETING.to_owned()),
-            Share::Usual | Share::Marked => None,
+            Share::Freeing if self.marked_budget? < bytes => Some(ONLY_FOR_DELETING.to_owned()),
+            Share::Usual | Share::Freeing => None,
         }
     }
 
@@ -59,7 +59,7 @@ impl Allowance {
 pub(in crate::rsm) enum Share {
     Usual,
     /// The larger one of commands that are marked as freeing space.
-    Marked,
+    Freeing,
 }
 
 /// Why a marked command is refused.
@@ -75,7 +75,7 @@ pub(in crate::rsm) struct Budget {
     ended: AtomicU64,
     /// How far `admitted` may grow, and how far by marked commands.
     admitted_max: AtomicU64,
-    marked_max: AtomicU64,
+    freeing_max: AtomicU64,
     /// The largest command that has begun to wait since the last measurement.
     waiting_bytes: AtomicU64,
     measurement_wanted: Notify,
@@ -115,7 +115,7 @@ impl Budget {
             admitted: AtomicU64::new(0),
             ended: AtomicU64::new(0),
             admitted_max: AtomicU64::new(u64::MAX),
-            marked_max: AtomicU64::new(u64::MAX),
+            freeing_max: AtomicU64::new(u64::MAX),
             waiting_bytes: AtomicU64::new(0),
             measurement_wanted: Notify::new(),
             allowance: Mutex::default(),
@@ -137,7 +137,7 @@ impl Budget {
     pub(in crate::rsm) fn try_admit(&self, bytes: u64, share: Share) -> Option<InFlight<'_>> {
         let admitted_max = match share {
             Share::Usual => self.admitted_max.load(Ordering::Relaxed),
-            Share::Marked => self.marked_max.load(Ordering::Relaxed),
+            Share::Freeing => self.freeing_max.load(Ordering::Relaxed),
         };
         let add = |admitted: u64| admitted.checked_add(bytes).filter(|sum| *sum <= admitted_max);
         self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
@@ -199,7 +199,7 @@ impl Budget {
     /// on their way to the disk may take `unwritten_bytes_max` together.
     pub(super) fn enforce(&self, unwritten_bytes_max: u32) {
         self.admitted_max.store(0, Ordering::Relaxed);
-        self.marked_max.store(0, Ordering::Relaxed);
+        self.freeing_max.store(0, Ordering::Relaxed);
         self.unwritten.get_or_init(|| UnwrittenLimit {
             bytes_max: unwritten_bytes_max,
             permits: Arc::new(Semaphore::new(unwritten_bytes_max as usize)),
@@ -222,7 +222,7 @@ impl Budget {
     /// Ends a measurement. The commands that it may have missed count against what it grants.
     pub(super) fn publish(&self, MeasurementStart(ended): MeasurementStart, allowance: Allowance) {
         self.admitted_max.store(ended.saturating_add(allowance.granted), Ordering::Relaxed);
-        self.marked_max.store(ended.saturating_add(allowance.marked_budget.unwrap_or(0)), Ordering::Relaxed);
+        self.freeing_max.store(ended.saturating_add(allowance.marked_budget.unwrap_or(0)), Ordering::Relaxed);
         *self.allowance.lock() = allowance;
         self.published.notify_waiters();
     }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::budget::Allowance;
 use super::policy::{
     Demand, EarlySnapshotInputs, Fullness, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits,
-    SpaceMeasurement, StateSize, commands_that_fit, disk_room, early_snapshot, grant, marked_room, missing_bytes,
+    SpaceMeasurement, StateSize, commands_that_fit, disk_room, early_snapshot, freeing_room, grant, missing_bytes,
     missing_for_growth, missing_for_snapshot, quorum_room, should_spend_reserve,
 };
 use super::quota::{Quota, SizeRange};
@@ -148,8 +148,8 @@ impl SpaceMonitor {
         };
         let segment_bytes = self.disk.segment_bytes();
         let room = usage.free_bytes.map(|free| disk_room(free, &size, segment_bytes));
-        let marked_room = usage.free_bytes.map(|free| marked_room(free, &size, segment_bytes));
-        let own = SpaceLimits { quota, room, marked_room };
+        let freeing_room = usage.free_bytes.map(|free| freeing_room(free, &size, segment_bytes));
+        let own = SpaceLimits { quota, room, freeing_room };
 
         let waiting_bytes = self.rsm.budget.take_waiting_bytes();
         if waiting_bytes > 0 {
@@ -268,7 +268,7 @@ impl SpaceMonitor {
             quorum_room(rooms, membership.voters.len())
         };
         let room = of_quorum(|report| report.room_bytes);
-        SpaceLimits { quota: quotas.min(), room, marked_room: of_quorum(|report| report.marked_room_bytes) }
+        SpaceLimits { quota: quotas.min(), room, freeing_room: of_quorum(|report| report.freeing_room_bytes) }
     }
 
     /// Asks the policy, requests a snapshot if that helps, and reports a node that is full. Returns what commands may
@@ -339,7 +339,7 @@ impl SpaceMonitor {
             .any(|problem| raft.problems().has(problem));
         let is_held_up = has_failed
             || lacks_room_for_snapshot
-            || allowance.own_limits.marked_room == Some(0)
+            || allowance.own_limits.freeing_room == Some(0)
             || self.rsm.handles.tables.store.saved_bytes() > 0;
         let needed_bytes = if is_held_up { allowance.status.disk_missing_bytes } else { None };
         let text = needed_bytes.map(|bytes| {

@@ -107,7 +107,7 @@ pub(super) fn disk_room(free_bytes: u64, size: &StateSize, segment_bytes: u64) -
 
 /// What is left of the free disk for commands that are marked as freeing space, and add data. The remainder belongs to
 /// deleting alone: one more snapshot, and half of what else is kept free.
-pub(super) fn marked_room(free_bytes: u64, size: &StateSize, segment_bytes: u64) -> u64 {
+pub(super) fn freeing_room(free_bytes: u64, size: &StateSize, segment_bytes: u64) -> u64 {
     let shared_bytes = size.compaction_reserve + with_margin(segment_bytes);
     free_bytes.saturating_sub(needed_disk(size, segment_bytes) - shared_bytes / 2)
 }
@@ -160,8 +160,8 @@ pub(super) fn commands_that_fit(room: u64) -> u64 {
 pub(in crate::rsm) struct SpaceLimits {
     pub(in crate::rsm) quota: Option<u64>,
     pub(in crate::rsm) room: Option<u64>,
-    /// See [`marked_room`].
-    pub(in crate::rsm) marked_room: Option<u64>,
+    /// See [`freeing_room`].
+    pub(in crate::rsm) freeing_room: Option<u64>,
 }
 
 /// The room that enough of the other voters have to form a quorum with the leader. `rooms` are those of the voters that
@@ -285,7 +285,7 @@ pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
     Grant {
         quota,
         budget,
-        marked_budget: commands_that_fit(lowest(own.marked_room, others.marked_room).unwrap_or(u64::MAX)),
+        marked_budget: commands_that_fit(lowest(own.freeing_room, others.freeing_room).unwrap_or(u64::MAX)),
         granted,
         obstacle,
         refuses_demand,

@@ -93,7 +93,7 @@ impl AppliedState {
             Ok(reply) if request_id.is_some_and(|id| self.dedup.sessions.has_reply(id)) => {
                 ("copy", CommandOutcome::from_stored(reply))
             }
-            Ok(reply) => ("replay", CommandOutcome::replay(reply)),
+            Ok(reply) => ("replay", CommandOutcome::repeated(reply)),
             Err(error) => ("key taken", CommandOutcome::Error(error)),
         };
         Some(self.answer_without_running(cx, reason, outcome))
@@ -130,7 +130,7 @@ impl AppliedState {
     pub(in crate::rsm) fn outcome_of_key(&self, key: LoggedKey, now_ms: u64) -> Option<Outcome> {
         match self.dedup.keys.find(key, now_ms) {
             Ok(None) => None,
-            Ok(Some(reply)) => Some(CommandOutcome::replay(reply).for_caller()),
+            Ok(Some(reply)) => Some(CommandOutcome::repeated(reply).for_caller()),
             // Another command has used the key.
             Err(error) => Some(Err(error)),
         }

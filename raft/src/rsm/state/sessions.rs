@@ -245,30 +245,30 @@ impl Sessions {
     }
 
     /// Whether the command with this request id has run, and its reply is still kept.
-    pub(in crate::rsm) fn has_reply(&self, ticket: &Ticket) -> bool {
-        self.by_id.get(&ticket.session).is_some_and(|session| session.replies.get(ticket.number).is_some())
+    pub(in crate::rsm) fn has_reply(&self, request_id: &Ticket) -> bool {
+        self.by_id.get(&request_id.session).is_some_and(|session| session.replies.get(request_id.number).is_some())
     }
 
     /// Decides whether the command with this request id runs, in the entry at `index`. This counts as a use of its
     /// session, and drops the replies that the client acknowledges. If the command runs, call [`Sessions::keep`] next.
     pub(in crate::rsm) fn check(
         &mut self,
-        ticket: &Ticket,
+        request_id: &Ticket,
         index: Index,
         command: &str,
         limit: ReplyLimit,
     ) -> SessionCheck {
-        let id = ticket.session;
+        let id = request_id.session;
         let Some(session) = self.by_id.get_mut(&id) else { return SessionCheck::NoSession };
         // Until its first command, `last_used` is the index of the entry that opened the session, which is its id.
         let is_first_use = session.last_used == id;
         session.last_used = index;
-        if ticket.answered_below > session.answered_below {
-            session.answered_below = ticket.answered_below;
+        if request_id.answered_below > session.answered_below {
+            session.answered_below = request_id.answered_below;
             // `drop_below` returns the size of what it has dropped.
-            self.reply_bytes -= session.replies.drop_below(ticket.answered_below);
+            self.reply_bytes -= session.replies.drop_below(request_id.answered_below);
         }
-        let checked = session.classify(ticket.number, command);
+        let checked = session.classify(request_id.number, command);
         if is_first_use {
             // The session is in use from now on, and therefore protected.
             self.rank(id);
@@ -276,22 +276,22 @@ impl Sessions {
         if checked != SessionCheck::Run {
             return checked;
         }
-        if self.make_room(ticket, limit) { SessionCheck::Run } else { SessionCheck::TooManyUnanswered }
+        if self.make_room(request_id, limit) { SessionCheck::Run } else { SessionCheck::TooManyUnanswered }
     }
 
     /// Keeps the reply of a command that was new. If only the number of replies is limited in the log, a long one may
     /// lose its text. A copy of its command still does not run, and only learns less.
-    pub(in crate::rsm) fn keep(&mut self, ticket: &Ticket, command: &str, reply: &str, limit: ReplyLimit) {
-        let Some(session) = self.by_id.get(&ticket.session) else { return };
+    pub(in crate::rsm) fn keep(&mut self, request_id: &Ticket, command: &str, reply: &str, limit: ReplyLimit) {
+        let Some(session) = self.by_id.get(&request_id.session) else { return };
         let command_crc = Some(crc32fast::hash(command.as_bytes()));
         let has_room = match limit {
-            ReplyLimit::ByCount(limit) => self.has_room_for_text(session, ticket.number, limit),
+            ReplyLimit::ByCount(limit) => self.has_room_for_text(session, request_id.number, limit),
             ReplyLimit::None | ReplyLimit::ByLength(_) => true,
         };
         let text = if has_room || !is_droppable(reply) { reply } else { REPLY_DROPPED };
-        let kept = KeptReply { number: ticket.number, reply: ReplyText::new(text), command_crc };
+        let kept = KeptReply { number: request_id.number, reply: ReplyText::new(text), command_crc };
         self.reply_bytes += kept.bytes();
-        if let Some(session) = self.by_id.get_mut(&ticket.session) {
+        if let Some(session) = self.by_id.get_mut(&request_id.session) {
             session.replies.add(kept);
         }
         if let ReplyLimit::ByCount(limit) = limit {

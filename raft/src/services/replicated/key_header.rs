@@ -108,7 +108,7 @@ pub(crate) fn key_text(value: &[u8]) -> String {
 }
 
 /// Tells the caller that its reply is a stored one.
-pub(crate) fn mark_replay(context: &CallContext) {
+pub(crate) fn announce_stored_reply(context: &CallContext) {
     context.add_reply_header(IDEMPOTENT_REPLAYED.clone(), HeaderValue::from_static("true"));
 }
 

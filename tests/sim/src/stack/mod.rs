@@ -11,7 +11,7 @@
 //! - `run.rs` runs a plan of the key-value store and its lock, and checks the results. `load.rs` contains their
 //!   clients, and `history.rs` records the calls. `watchers.rs` contains clients that watch.
 //! - [`timing`] measures how long callers wait while a cluster fails and recovers.
-//! - `site.rs` opens nodes from their folders. [`unwell`] damages, fills, removes and restores those, and [`archived`]
+//! - `site.rs` opens nodes from their folders. [`degraded`] damages, fills, removes and restores those, and [`archived`]
 //!   runs the archiver beside them.
 //! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see,
 //!   which `watched.rs` reports to it. `saved.rs` compares states, and `alike.rs` the replies of two programs.
@@ -23,6 +23,7 @@
 mod alike;
 mod archive;
 pub mod archived;
+pub mod degraded;
 mod effects;
 mod history;
 mod host;
@@ -41,7 +42,8 @@ mod simulate;
 mod site;
 mod tasks;
 pub mod timing;
-pub mod unwell;
+#[doc(hidden)]
+pub use self::degraded as unwell;
 mod watched;
 mod watchers;
 mod wire;

@@ -6,7 +6,7 @@ mod volume;
 
 mod archived;
 mod bank;
+mod degraded;
 mod guard;
 mod seeds;
 mod stack;
-mod unwell;

@@ -2,9 +2,9 @@
 //! folders that were wiped, damaged or copied. No acknowledged write is ever reported missing, and a node that cannot
 //! serve safely refuses to, and says why.
 mod arguments;
+mod bootstrap;
 mod copies;
 mod earlier;
-mod founding;
 mod lost;
 mod moved;
 mod other_clusters;

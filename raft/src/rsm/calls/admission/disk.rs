@@ -55,7 +55,7 @@ impl Admission {
             return true;
         }
         // Tombstones take next to no memory, and may be what ends the stall.
-        self.are_marked(commands) && !commands.iter().any(|submission| self.growth_of(submission).has_written_row)
+        self.all_free_space(commands) && !commands.iter().any(|submission| self.growth_of(submission).has_written_row)
     }
 
     /// Waits until the disk can take the rows that this many commands may change. Fails with `Exhausted` at
@@ -126,15 +126,15 @@ impl Admission {
         if !self.raft.is_leader() {
             return Ok(None);
         }
-        let share = if self.are_marked(commands) { Share::Marked } else { Share::Usual };
-        if share == Share::Marked {
+        let share = if self.all_free_space(commands) { Share::Freeing } else { Share::Usual };
+        if share == Share::Freeing {
             let admitted = self.budget.try_admit(bytes, share);
             if admitted.is_some() || !commands.iter().any(|submission| self.growth_of(submission).has_grown()) {
                 return Ok(admitted);
             }
         }
 
-        let refusal = if has_room_for_timers || share == Share::Marked {
+        let refusal = if has_room_for_timers || share == Share::Freeing {
             let deadline = deadline_within(SPACE_WAIT_MAX);
             // The wait ends a little early, so that a refusal still reaches a caller whose deadline is near.
             let margin = REFUSAL_MARGIN.min((deadline - Instant::now()) / 2);
@@ -152,7 +152,7 @@ impl Admission {
         Err(refusal)
     }
 
-    fn are_marked(&self, commands: &[Submission<'_>]) -> bool {
+    fn all_free_space(&self, commands: &[Submission<'_>]) -> bool {
         commands.iter().all(|submission| self.frees_space(submission.command.get()))
     }
 
@@ -163,7 +163,7 @@ impl Admission {
 
     /// Whether the command has run under its request id, and its reply is kept.
     fn has_reply_for(&self, submission: &Submission<'_>) -> bool {
-        let Some(request_id) = &submission.ticket else { return false };
+        let Some(request_id) = &submission.request_id else { return false };
         self.state_if_consistent().is_some_and(|state| state.dedup.sessions.has_reply(request_id))
     }
 }

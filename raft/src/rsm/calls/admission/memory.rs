@@ -96,7 +96,7 @@ impl Admission {
             if submission.key.is_some() {
                 room_bytes = room_bytes.min(limits.key_bytes / KEYS_IN_FLIGHT_PART);
             }
-            let keeps_reply = submission.key.is_some() || submission.ticket.is_some();
+            let keeps_reply = submission.key.is_some() || submission.request_id.is_some();
             let parts = parts_for(expected, keeps_reply, room_bytes);
             if total + parts > ROOM_PARTS {
                 return (position, total);
@@ -114,7 +114,7 @@ impl Admission {
         let Some(state) = state else { return Ok(commands.len()) };
         let now_ms = self.handles.clock.log_time_ms(self.raft.status().term);
         for (position, submission) in commands.iter().enumerate() {
-            let Submission { command, ticket: request_id, caller, key, .. } = *submission;
+            let Submission { command, request_id, caller, key, .. } = *submission;
             match state.check_own_memory(NewCommand { command: command.get(), request_id, caller, key }, now_ms) {
                 Ok(()) => {}
                 Err(refusal) if position == 0 => return Err(refusal),

@@ -5,7 +5,7 @@ use super::*;
 const SEGMENT: u64 = 8_000;
 
 fn limits(quota: Option<u64>, room: Option<u64>) -> SpaceLimits {
-    SpaceLimits { quota, room, marked_room: None }
+    SpaceLimits { quota, room, freeing_room: None }
 }
 
 /// A lone node whose state has exactly 10,000 bytes, and that has no limits.
@@ -55,10 +55,10 @@ fn marked_commands_leave_a_snapshot_and_half_of_the_rest_to_deleting() {
     let others = OtherSizes { compaction_reserve: 30_000, ..OtherSizes::default() };
     let size = StateSize::new(PlainSize::Estimated(10_000), others);
     for (free, room, marked) in [(60_000, 7_500, 27_500), (52_500, 0, 20_000), (32_501, 0, 1), (32_500, 0, 0)] {
-        assert_eq!((disk_room(free, &size, SEGMENT), marked_room(free, &size, SEGMENT)), (room, marked), "{free}");
+        assert_eq!((disk_room(free, &size, SEGMENT), freeing_room(free, &size, SEGMENT)), (room, marked), "{free}");
     }
     for (own, others, budget) in [(Some(900), None, 450), (Some(900), Some(0), 0), (None, None, u64::MAX / 2)] {
-        let [own, others] = [own, others].map(|marked_room| SpaceLimits { marked_room, ..limits(Some(1), Some(0)) });
+        let [own, others] = [own, others].map(|freeing_room| SpaceLimits { freeing_room, ..limits(Some(1), Some(0)) });
         assert_eq!(grant(&SpaceMeasurement { own, others, ..unlimited() }).marked_budget, budget);
     }
 }

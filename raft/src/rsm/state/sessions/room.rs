@@ -28,21 +28,21 @@ pub(in crate::rsm) enum ReplyLimit {
 /// What all nodes decide alike.
 impl Sessions {
     /// Returns whether there is room for the reply to a command, and ends other sessions to make it.
-    pub(super) fn make_room(&mut self, ticket: &Ticket, limit: ReplyLimit) -> bool {
+    pub(super) fn make_room(&mut self, request_id: &Ticket, limit: ReplyLimit) -> bool {
         match limit {
-            ReplyLimit::None => self.make_room_without_limits(ticket.session),
-            ReplyLimit::ByLength(limit) => self.make_room_within(limit, ticket, Replies::bytes),
-            ReplyLimit::ByCount(limit) => self.make_room_within(limit, ticket, Replies::counted_bytes),
+            ReplyLimit::None => self.make_room_without_limits(request_id.session),
+            ReplyLimit::ByLength(limit) => self.make_room_within(limit, request_id, Replies::bytes),
+            ReplyLimit::ByCount(limit) => self.make_room_within(limit, request_id, Replies::counted_bytes),
         }
     }
 
     /// A session that holds its share must wait until its client has fetched some replies. Its oldest unanswered
     /// command still runs, because no later reply can be dropped before that one is answered. Idle sessions end while
     /// all together are too large.
-    fn make_room_within(&mut self, limit: usize, ticket: &Ticket, size: fn(&Replies) -> usize) -> bool {
+    fn make_room_within(&mut self, limit: usize, request_id: &Ticket, size: fn(&Replies) -> usize) -> bool {
         let share = limit / SHARE_PART;
-        let own = &self.by_id[&ticket.session];
-        let is_oldest = ticket.number <= own.answered_below;
+        let own = &self.by_id[&request_id.session];
+        let is_oldest = request_id.number <= own.answered_below;
         if size(&own.replies) >= share && !is_oldest {
             return false;
         }
@@ -89,10 +89,10 @@ impl Sessions {
     }
 
     /// Whether a leader lets the command with this request id into the log.
-    pub(in crate::rsm) fn admits(&self, ticket: &Ticket, limit: u64) -> bool {
-        let Some(session) = self.by_id.get(&ticket.session) else { return true };
-        let answered_below = ticket.answered_below.max(session.answered_below);
-        let is_oldest = ticket.number <= answered_below;
+    pub(in crate::rsm) fn admits(&self, request_id: &Ticket, limit: u64) -> bool {
+        let Some(session) = self.by_id.get(&request_id.session) else { return true };
+        let answered_below = request_id.answered_below.max(session.answered_below);
+        let is_oldest = request_id.number <= answered_below;
         is_oldest || (session.replies.bytes_from(answered_below) as u64) < limit / SHARE_PART as u64
     }
 

@@ -5,8 +5,8 @@ use traitwire_raft::services::raft::NodeId;
 use super::incidents::{Incident, LAG_AFTER_FAILURE_MAX};
 use super::scene::{Scene, seconds};
 use super::tally::Release;
+use crate::stack::degraded::operator::wait_for_voters;
 use crate::stack::host::Host;
-use crate::stack::unwell::operator::wait_for_voters;
 use crate::violation::Violation;
 
 impl Scene {

@@ -21,10 +21,10 @@ use traitwire_raft::services::raft::NodeId;
 use super::link::Links;
 use super::model::{self, Ack};
 use super::tally::{CHANGED, PANICS, Release, TallyStub};
+use crate::stack::degraded::operator::wait_for_voters;
 use crate::stack::log::RunLog;
 use crate::stack::plan::StackPlan;
 use crate::stack::site::{Open, Site};
-use crate::stack::unwell::operator::wait_for_voters;
 use crate::stack::world::World;
 use crate::violation::{Rule, Violation};
 

@@ -2,8 +2,8 @@
 
 use traitwire_kv::bugs::health::LockBug;
 use traitwire_raft::bugs::health::{self, HealthBug};
+use traitwire_sim::stack::degraded::{Bug, run};
 use traitwire_sim::stack::timing;
-use traitwire_sim::stack::unwell::{Bug, run};
 use traitwire_sim::violation::Rule;
 
 /// Each bug, a seed that finds it, and the rule that it breaks.

@@ -1,4 +1,4 @@
-//! The faults that make a node unwell, and the rule that damage on a minority is repaired.
+//! The faults that make a node degraded, and the rule that damage on a minority is repaired.
 
 use std::time::Duration;
 
