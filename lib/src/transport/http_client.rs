@@ -77,8 +77,9 @@ impl Connector {
 
 impl HttpClient {
     pub(super) fn new(url: &str) -> Self {
-        let is_plain = parse(url).is_ok_and(|address| address.is_plain());
-        Self { plain: is_plain.then(PlainClient::new), ..Self::with_target(connect(url)) }
+        let address = parse(url);
+        let is_plain = address.as_ref().is_ok_and(Address::is_plain);
+        Self { plain: is_plain.then(PlainClient::new), ..Self::with_target(address.and_then(connect)) }
     }
 
     /// A client that sends its requests with `client`.
@@ -350,8 +351,7 @@ pub(crate) fn http_client_builder() -> ClientBuilder {
 }
 
 /// Sets up the HTTP client for a URL, and returns it with the base URL of its requests. No connection is opened yet.
-fn connect(url: &str) -> RpcResult<(Connector, Url)> {
-    let Address { base, socket } = parse(url)?;
+fn connect(Address { base, socket }: Address) -> RpcResult<(Connector, Url)> {
     let client = match socket {
         #[cfg(unix)]
         Some(socket) => http_client_builder().unix_socket(socket),

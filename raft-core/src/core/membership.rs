@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::services::raft::{Member, Membership, NodeId};
+use crate::services::raft::{Goal, Member, Membership, NodeId};
 
 /// The most nodes that a membership may have.
 pub const MEMBERS_MAX: usize = 64;
@@ -27,6 +27,13 @@ impl Membership {
     /// Outgoing voters count: until a joint configuration ends, no decision is possible without a majority of them.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
+    }
+
+    /// The nodes that vote, or will once they have caught up. A voter that has lost its data is a learner until then.
+    #[doc(hidden)]
+    pub fn present_and_future_voters(&self) -> Vec<NodeId> {
+        let will_vote = |node| self.member(node).is_some_and(|member| member.goal == Goal::Vote);
+        self.nodes().into_iter().filter(|node| self.is_voter(*node) || will_vote(*node)).collect()
     }
 
     /// Whether `node` is a member, as a voter or a learner.

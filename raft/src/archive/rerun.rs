@@ -154,9 +154,11 @@ impl History {
         while let Some((step, date_ms)) = steps.next_up_to(route.target().revision).map_err(ArchiveError::from)? {
             let compared = rerun.apply(step, Facts::of(step.entry()).at_ms).map_err(ArchiveError::from)?;
             departures.check(step.index, compared.before.is_some(), date_ms)?;
-            let first_copy = describe(step.entry()).and_then(|call| repeats.note(step.index, &call));
-            if departures.skips_only_retry(step.index, compared.before.as_ref(), first_copy) {
-                tally.skipped_retries.push(step.index);
+            if !skipped.is_empty() {
+                let first_copy = describe(step.entry()).and_then(|call| repeats.note(step.index, &call));
+                if departures.skips_only_retry(step.index, compared.before.as_ref(), first_copy) {
+                    tally.skipped_retries.push(step.index);
+                }
             }
             tally.left_refused += u64::from(compared.stays_refused);
             for line in CallLine::changes(step.index, date_ms, step.entry(), compared) {

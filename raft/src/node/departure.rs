@@ -48,9 +48,7 @@ impl Answer {
 
 /// Whether the node `own` may stop. `answers` are those of the other voters that can be reached.
 fn may_stop(own: NodeId, own_has_room: bool, membership: &Membership, answers: &BTreeMap<NodeId, Answer>) -> bool {
-    // A voter that has lost its data is a learner until it has caught up, and still counts for the size.
-    let will_vote = |node: &NodeId| membership.member(*node).is_some_and(|member| member.goal == Goal::Vote);
-    let size = membership.nodes().iter().filter(|node| membership.is_voter(**node) || will_vote(node)).count();
+    let size = membership.present_and_future_voters().len();
     if !membership.is_voter(own) || size < VOTERS_MIN {
         return true;
     }

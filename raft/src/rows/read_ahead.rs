@@ -181,6 +181,19 @@ impl ReadAhead {
     }
 }
 
+/// Calls that wait for their rows.
+pub(crate) struct Waiting<'a> {
+    read_ahead: &'a ReadAhead,
+    call_count: usize,
+    began: Instant,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        add_time(&self.read_ahead.counters.waited_ns, self.began.elapsed().saturating_mul(self.call_count as u32));
+    }
+}
+
 /// What those who run calls use.
 impl ReadAhead {
     /// Whether reads have lately been slow. Otherwise nothing below is worth its time.
@@ -217,13 +230,13 @@ impl ReadAhead {
         let mut call_bytes = 0;
         for call in calls.take(CALLS_MAX) {
             let lookups = call.map(|call| rules.predict(call)).unwrap_or_default();
-            let fits = plan.weight + lookups.iter().map(weigh).sum::<usize>() <= ROWS_MAX;
+            let weights = Vec::from_iter(lookups.iter().map(weigh));
+            let fits = plan.weight + weights.iter().sum::<usize>() <= ROWS_MAX;
             // The first call is covered in any case, with those of its lookups that fit.
             if plan.call_count > 0 && (!fits || call_bytes >= CALL_BYTES_MAX) {
                 break;
             }
-            for lookup in lookups {
-                let weight = weigh(&lookup);
+            for (lookup, weight) in lookups.into_iter().zip(weights) {
                 if plan.weight + weight <= ROWS_MAX {
                     plan.weight += weight;
                     plan.lookups.push(lookup);
@@ -245,6 +258,7 @@ impl ReadAhead {
 
     /// The same for commands, on a thread that has nothing else to do.
     pub(crate) fn read_blocking(&self, plan: Plan) {
+        let _waiting = self.count_wait(&plan);
         let (completion, completed) = mpsc::channel::<()>();
         self.start(plan, Priority::Commands, Box::new(completion));
         let _ = completed.recv_timeout(WAIT_MAX);
@@ -257,9 +271,9 @@ impl ReadAhead {
         self.pool.read(Batch::new(view, damage, completion), plan.lookups, priority);
     }
 
-    /// Notes that this many calls have each waited that long for their rows.
-    pub(crate) fn note_wait(&self, call_count: usize, waited: Duration) {
-        add_time(&self.counters.waited_ns, waited.saturating_mul(call_count as u32));
+    /// Counts the time until the result is dropped as a wait of each call of a plan.
+    pub(crate) fn count_wait(&self, plan: &Plan) -> Waiting<'_> {
+        Waiting { read_ahead: self, call_count: plan.call_count, began: Instant::now() }
     }
 
     /// Whether the rows are on a real disk.

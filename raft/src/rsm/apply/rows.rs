@@ -31,10 +31,8 @@ impl Applier {
         }
         let plan = self.state.lock().plan_reads(first, upcoming);
         if let Some(plan) = plan {
-            let call_count = plan.call_count;
-            let began = Instant::now();
+            let _waiting = read_ahead.count_wait(&plan);
             read_ahead.read(plan, Priority::Commands, ()).await;
-            read_ahead.note_wait(call_count, began.elapsed());
         }
         match self.state.lock().planned_end() {
             Some(end) => upcoming.len().min((end - first) as usize),

@@ -122,7 +122,7 @@ impl DynRsm {
         if plan.is_empty() {
             return Ok(query_count);
         }
-        let began = Instant::now();
+        let _waiting = self.read_ahead().count_wait(&plan);
         let store = self.handles.tables.store.clone();
         let room = self.slow_queries.room.clone().acquire_many_owned(plan.weight() as u32);
         // In a task, so that room which it is given is used and freed whether or not the query is polled.
@@ -131,7 +131,6 @@ impl DynRsm {
             store.read_ahead.read(plan, Priority::Queries, room).await;
         }));
         let has_rows = matches!(reading.await, Ok(Ok(())));
-        self.read_ahead().note_wait(query_count, began.elapsed());
         if has_rows { Ok(query_count) } else { Err(disk_is_slow()) }
     }
 

@@ -72,11 +72,10 @@ impl Release {
         reports: &BTreeMap<NodeId, NodeReport>,
         membership: &Membership,
     ) -> Option<Binaries> {
-        // A voter that has lost its data is a learner for a while, and may return with the binary in force.
-        let will_vote = |node: &NodeId| membership.member(*node).is_some_and(|member| member.goal == Goal::Vote);
         let mut binaries = Binaries::new();
-        for node in membership.nodes().iter().filter(|node| membership.is_voter(**node) || will_vote(node)) {
-            let report = reports.get(node)?;
+        // A voter that has lost its data may return with the binary in force.
+        for node in membership.present_and_future_voters() {
+            let report = reports.get(&node)?;
             let has_passed = matches!(report.standing, Some(NodeStanding::Agrees | NodeStanding::DifferedBefore));
             let allows_it = match self {
                 Self::Earlier => false,

@@ -98,11 +98,7 @@ impl AppliedState {
     /// entry. This is for replays, whose thread has nothing else to do.
     pub(in crate::rsm) fn read_rows_ahead(&mut self, first: Index, upcoming: &[Entry]) {
         let Some(plan) = self.plan_reads(first, upcoming) else { return };
-        let read_ahead = &self.handles.tables.store.read_ahead;
-        let call_count = plan.call_count;
-        let began = Instant::now();
-        read_ahead.read_blocking(plan);
-        read_ahead.note_wait(call_count, began.elapsed());
+        self.handles.tables.store.read_ahead.read_blocking(plan);
     }
 }
 
