@@ -39,6 +39,7 @@ mod progress;
 mod replay;
 mod request;
 mod restore;
+mod round;
 mod serve;
 #[doc(hidden)]
 pub mod signals;

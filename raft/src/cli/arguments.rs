@@ -17,15 +17,11 @@ use super::failure::Failure;
 use super::http::HttpClient;
 use super::node_order::{Wanted, best_first};
 use crate::client::ClusterTransport;
-use crate::client::routing::on_new_connections;
 use crate::services::raft::ClusterId;
 use crate::url::{InvalidUrl, ServerUrl};
 
 /// The time limit of a call without a deadline.
 const UNBOUNDED: Duration = Duration::from_secs(u64::MAX / 1_000);
-
-/// How often a command tries its only URL, which may be a load balancer.
-const SINGLE_URL_ATTEMPTS: usize = 4;
 
 /// The options with which a command reaches a cluster: its URLs, certificates and token. Add them to a command with
 /// `#[command(flatten)]`.
@@ -150,16 +146,6 @@ pub(super) struct JsonFailures {
     // `variables::parse` acts on it, as for all commands.
     #[arg(id = "json_failures", long = "json")]
     _json: bool,
-}
-
-/// The clients for the attempts of a call that any node can answer: each one once, and a single one repeatedly, on new
-/// connections.
-pub(super) fn attempts(clients: Vec<(String, RpcClient)>) -> Vec<(String, RpcClient)> {
-    match &clients[..] {
-        // A load balancer can pick another node for each connection.
-        [(url, client)] => vec![(url.clone(), client.with(on_new_connections())); SINGLE_URL_ATTEMPTS],
-        _ => clients,
-    }
 }
 
 /// Parses an endpoint. With a plain function as the parser, clap would repeat an invalid URL with its password.

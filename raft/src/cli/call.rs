@@ -12,11 +12,12 @@ use traitwire::stream::{RpcStream, StreamExt};
 use traitwire::{CallOptions, Code, Executed, Idempotency, RpcClient, RpcError};
 use traitwire_schema::{check, nearest_method, text};
 
-use super::arguments::{Endpoints, JsonFailures, attempts, seconds};
+use super::arguments::{Endpoints, JsonFailures, seconds};
 use super::failure::Failure;
 use super::fetch::{NoDocument, fetch};
 use super::node_order::Wanted;
 use super::output::{note, print_line};
+use super::round::{Node, Round, Tried};
 use crate::program_name::program_name;
 
 /// How long the server may take to send each of its documents, unless a third of the whole time is longer.
@@ -184,47 +185,11 @@ impl Call {
         let endpoints = self.endpoints.find(Wanted::Any).await?;
         let began = Instant::now();
         loop {
-            let mut reasons = Vec::new();
-            // Each node is tried once in a round. A single URL, which may be a load balancer, is tried several times.
-            for (url, client) in attempts(endpoints.clients(deadline).collect()) {
-                // Whether an earlier attempt may have been executed.
-                let is_uncertain = may_change.get();
-                // Both checks go by what this node publishes: the schema of the arguments, and whether it keeps keys.
-                let checked = self.check(&url, request.arguments).await;
-                let kind = match checked.and_then(|checked| self.check_key(&url, checked)) {
-                    Ok(Checked::Good(kind)) => kind,
-                    Ok(Checked::Unreachable(why)) => {
-                        reasons.push(why);
-                        continue;
-                    }
-                    // This failure would say that nothing was sent, which is no longer true.
-                    Err(_) if is_uncertain => continue,
-                    Err(failure) => return Err(failure),
-                };
-                // A retry after the server has forgotten the key would run the command twice. Retries stop at half
-                // of the key's lifetime, which leaves the other half as a margin.
-                let key_may_expire = kind.key_lifetime.is_none_or(|lifetime| began.elapsed() >= lifetime / 2);
-                if is_uncertain && key_may_expire {
-                    return Err(Failure::write(&RpcError::unavailable("no reply, and the key may expire too soon")));
-                }
-                may_change.set(!kind.is_read_only);
-                let error = match self.send(client, request, &kind).await {
-                    Ok(reply) => return Ok(reply),
-                    Err(error) if is_uncertain => error.maybe_executed(),
-                    Err(error) => error,
-                };
-                may_change.set(!kind.is_read_only && error.executed() != Executed::No);
-                match error.code() {
-                    // Another node may be up, and this one has certainly not executed the call.
-                    Code::Unavailable if error.executed() == Executed::No => {}
-                    _ if kind.is_read_only => return Err(Failure::rpc(&error)),
-                    // The outcome is unknown, and the key makes another attempt safe.
-                    Code::Unavailable | Code::DeadlineExceeded if self.idempotency_key.is_some() => {}
-                    // If the outcome is unknown, this failure says that the change may have been applied.
-                    _ => return Err(Failure::write(&error)),
-                }
-                reasons.push(error.to_string());
-            }
+            let attempt = async |node| self.attempt(node, request, began, may_change).await;
+            let mut reasons = match Round::new(endpoints.clients(deadline)).until_final(attempt).await {
+                Ok(result) => return result,
+                Err(reasons) => reasons,
+            };
             // No node has answered. That of a broken stream may be restarting. The wait for it ends just before the
             // deadline, so that the failure has the reasons.
             let has_time = deadline.is_none_or(|deadline| Instant::now() + 2 * RETRY_PAUSE < deadline);
@@ -238,7 +203,54 @@ impl Call {
         }
     }
 
-    /// Makes one attempt at one node. A broken stream resumes after `position`. A command with an idempotency key gets
+    /// Checks the call against one node, and sends it there. `began` is the time of the first attempt.
+    async fn attempt(
+        &self,
+        Node { url, client }: Node,
+        request: Request<'_>,
+        began: Instant,
+        may_change: &Cell<bool>,
+    ) -> Tried<Result<Reply, Failure>, String> {
+        // Whether an earlier attempt may have been executed.
+        let is_uncertain = may_change.get();
+        // Both checks go by what this node publishes: the schema of the arguments, and whether it keeps keys.
+        let checked = self.check(&url, request.arguments).await;
+        let kind = match checked.and_then(|checked| self.check_key(&url, checked)) {
+            Ok(Checked::Good(kind)) => kind,
+            Ok(Checked::Unreachable(why)) => return Tried::Failed(why),
+            // This failure would say that nothing was sent, which is no longer true.
+            Err(failure) if is_uncertain => return Tried::Failed(failure.to_string()),
+            Err(failure) => return Tried::Final(Err(failure)),
+        };
+        // A retry after the server has forgotten the key would run the command twice. Retries stop at half of the
+        // key's lifetime, which leaves the other half as a margin.
+        let key_may_expire = kind.key_lifetime.is_none_or(|lifetime| began.elapsed() >= lifetime / 2);
+        if is_uncertain && key_may_expire {
+            return Tried::Final(Err(Failure::write(&RpcError::unavailable(
+                "no reply, and the key may expire too soon",
+            ))));
+        }
+        may_change.set(!kind.is_read_only);
+        let error = match self.send(client, request, &kind).await {
+            Ok(reply) => return Tried::Final(Ok(reply)),
+            Err(error) if is_uncertain => error.maybe_executed(),
+            Err(error) => error,
+        };
+        may_change.set(!kind.is_read_only && error.executed() != Executed::No);
+        match error.code() {
+            // Another node may be up, and this one has certainly not executed the call.
+            Code::Unavailable if error.executed() == Executed::No => Tried::Failed(error.to_string()),
+            _ if kind.is_read_only => Tried::Final(Err(Failure::rpc(&error))),
+            // The outcome is unknown, and the key makes another attempt safe.
+            Code::Unavailable | Code::DeadlineExceeded if self.idempotency_key.is_some() => {
+                Tried::Failed(error.to_string())
+            }
+            // If the outcome is unknown, this failure says that the change may have been applied.
+            _ => Tried::Final(Err(Failure::write(&error))),
+        }
+    }
+
+    /// Sends the call to one node. A broken stream resumes after `position`. A command with an idempotency key gets
     /// only a part of `--timeout`, so that time remains to repeat it if this node stays silent.
     async fn send(&self, mut client: RpcClient, request: Request<'_>, kind: &MethodKind) -> Result<Reply, RpcError> {
         let Request { arguments, position, .. } = request;

@@ -2,9 +2,10 @@
 
 use traitwire::{Code, RpcClient, RpcError, RpcResult};
 
-use super::arguments::{Endpoints, attempts};
+use super::arguments::Endpoints;
 use super::failure::Failure;
 use super::node_order::Wanted;
+use super::round::{Node, Round, Tried};
 
 /// The nodes that a command may ask, in the order in which it tries them.
 pub(super) struct Nodes(Vec<(String, RpcClient)>);
@@ -32,25 +33,22 @@ impl Nodes {
         if clients.is_empty() {
             return Err(Failure::usage("--endpoints names no node"));
         }
-        Ok(Self(attempts(clients)))
+        Ok(Self(clients))
     }
 
     /// Tries each node until one has answered, which the next call asks first. The call must be harmless to repeat.
     pub(super) async fn call<T>(&mut self, call: impl AsyncFn(RpcClient) -> RpcResult<T>) -> Result<T, NodeError> {
-        let mut untried = self.0.len();
-        loop {
-            let (url, client) = self.0[0].clone();
-            let error = match call(client).await {
-                Ok(reply) => return Ok(reply),
-                Err(error) => error,
-            };
-            untried -= 1;
+        let attempt = async |Node { url, client }: Node| match call(client).await {
             // Any other error is an answer, which another node would only repeat.
-            let has_no_answer = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
-            if untried == 0 || !has_no_answer {
-                return Err(NodeError { url, error });
+            Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) => {
+                Tried::Failed(NodeError { url, error })
             }
-            self.0.rotate_left(1);
-        }
+            answer => Tried::Final((url, answer)),
+        };
+        let answered = Round::new(self.0.clone()).until_final(attempt).await;
+        let (url, answer) = answered.map_err(|mut errors| errors.pop().expect("there is a node"))?;
+        let place = self.0.iter().position(|(own, _)| *own == url).unwrap_or(0);
+        self.0.rotate_left(place);
+        answer.map_err(|error| NodeError { url, error })
     }
 }

@@ -1,6 +1,5 @@
 //! Chooses the node that a backup comes from, and the next one if that fails.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -8,10 +7,11 @@ use traitwire::{Code, RpcClient, RpcError};
 use traitwire_raft_client::replicated::Consistency;
 
 use super::download::Download;
-use crate::cli::arguments::{Endpoints, attempts};
+use crate::cli::arguments::Endpoints;
 use crate::cli::failure::Failure;
 use crate::cli::node_order::Wanted;
 use crate::cli::output::note;
+use crate::cli::round::{Node, Round, Tried};
 use crate::cli::timeout::Deadline;
 use crate::services::backup::BackupReply;
 use crate::services::rsm::Agreement;
@@ -21,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The nodes that have not been tried yet, best first.
 pub(in crate::cli) struct Sources {
-    untried: VecDeque<(String, RpcClient)>,
+    untried: Round,
     /// Nodes that do not answer come last, so the first failure says most.
     first_failure: Option<Failure>,
     deadline: Deadline,
@@ -49,27 +49,32 @@ impl Sources {
         for (url, client) in found.clients(None) {
             nodes.push((url, if is_stale { client.with(consistency.into()) } else { client }));
         }
-        Ok(Self { untried: VecDeque::from_iter(attempts(nodes)), first_failure: None, deadline })
+        Ok(Self { untried: Round::new(nodes), first_failure: None, deadline })
     }
 
     /// Begins a backup at the next node that can. If none is left, returns the first failure.
     pub(in crate::cli) async fn begin_at_next(&mut self) -> Result<Begun, Failure> {
-        while let Some((url, client)) = self.untried.pop_front() {
-            let attempt = async {
-                if self.first_failure.is_some() {
-                    sleep(RETRY_PAUSE).await;
-                }
-                Ok(Download::begin(client.clone(), self.deadline).await)
-            };
-            match self.deadline.limit(attempt).await? {
-                Ok((head, download)) => {
-                    warn_if_inconsistent(&head);
-                    return Ok(Begun { url, client, head, download });
-                }
-                Err(error) => self.note_failure(&url, &error),
+        let mut is_first = self.first_failure.is_none();
+        let deadline = self.deadline;
+        let attempt = async |Node { url, client }: Node| {
+            if !std::mem::take(&mut is_first) {
+                sleep(RETRY_PAUSE).await;
+            }
+            match Download::begin(client.clone(), deadline).await {
+                Ok((head, download)) => Tried::Final(Begun { url, client, head, download }),
+                Err(error) => Tried::Failed(failed(&url, &error)),
+            }
+        };
+        match deadline.limit(async { Ok(self.untried.until_final(attempt).await) }).await? {
+            Ok(begun) => {
+                warn_if_inconsistent(&begun.head);
+                Ok(begun)
+            }
+            Err(failures) => {
+                let first = self.first_failure.take().or(failures.into_iter().next());
+                Err(first.unwrap_or_else(|| Failure::usage("--endpoints names no node")))
             }
         }
-        Err(self.first_failure.take().unwrap_or_else(|| Failure::usage("--endpoints names no node")))
     }
 
     pub(super) fn note_failure(&mut self, url: &str, error: &RpcError) {

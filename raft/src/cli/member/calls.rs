@@ -7,10 +7,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use traitwire::{Retry, RpcError};
+use traitwire::{Retry, RpcClient, RpcError};
 
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::{Failure, MAYBE, USAGE};
+use crate::cli::round::{Node, Round, Tried};
 use crate::client::routing::on_new_connections;
 use crate::services::member::{MemberErr, MemberList, Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
@@ -34,7 +35,7 @@ const OVERVIEW_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Calls {
     endpoints: Endpoints,
     /// The nodes of `--endpoints`.
-    given: Vec<MembersStub>,
+    given: Vec<(String, RpcClient)>,
     /// The members that lists have named, by their URLs.
     learned: BTreeMap<String, MembersStub>,
     /// The cluster whose members were learned.
@@ -48,8 +49,7 @@ impl Calls {
     /// Prepares calls to the nodes of `--endpoints`. Each call may take `time`, with all its attempts.
     pub(super) fn new(endpoints: &Endpoints, time: Duration) -> Self {
         // The clients get no deadline of their own. A load balancer may choose another node for each connection.
-        let given =
-            endpoints.clients(None).map(|(_, client)| MembersStub::new(client.with(on_new_connections()))).collect();
+        let given = endpoints.clients(None).map(|(url, client)| (url, client.with(on_new_connections()))).collect();
         Self {
             endpoints: endpoints.clone(),
             given,
@@ -77,24 +77,28 @@ impl Calls {
         let end = began + self.limit.min(ANSWER_TIME);
         loop {
             let mut last: Option<MemberErr> = None;
-            for stub in self.given.clone() {
+            let attempt = async |node: Node| {
                 let left = self.limit.saturating_sub(began.elapsed());
-                let Ok(outcome) = timeout(left, call(stub)).await else {
-                    self.may_have_acted = true;
-                    let error = last.unwrap_or_else(|| MemberErr::NoAnswer {
-                        message: "no answer in time".to_owned(),
-                        submitted: true,
-                        cause: None,
-                    });
-                    return Err(self.in_doubt(error));
-                };
-                let error = match outcome {
-                    Ok(reply) => return Ok(reply),
-                    Err(error) if is_worth_another(&error) => error,
-                    Err(error) => return Err(self.in_doubt(error)),
-                };
-                self.may_have_acted |= error.may_be_submitted();
-                last = Some(error);
+                match timeout(left, call(MembersStub::new(node.client))).await {
+                    Ok(Err(error)) if is_worth_another(&error) => {
+                        self.may_have_acted |= error.may_be_submitted();
+                        last = Some(error);
+                        Tried::Failed(())
+                    }
+                    Ok(outcome) => Tried::Final(outcome),
+                    Err(_) => {
+                        self.may_have_acted = true;
+                        let message = "no answer in time".to_owned();
+                        Tried::Final(Err(last.take().unwrap_or(MemberErr::NoAnswer {
+                            message,
+                            submitted: true,
+                            cause: None,
+                        })))
+                    }
+                }
+            };
+            if let Ok(outcome) = Round::once_each(self.given.clone()).until_final(attempt).await {
+                return outcome.map_err(|error| self.in_doubt(error));
             }
             if let Some(error) = last
                 && Instant::now() + PAUSE >= end
@@ -129,7 +133,7 @@ impl Calls {
             sleep(delay).await;
             (stub.list().await, stub, source)
         };
-        let given = self.given.iter().map(|stub| (stub.clone(), Source::Given));
+        let given = self.given.iter().map(|(_, client)| (MembersStub::new(client.clone()), Source::Given));
         let stubs = given.chain(self.learned.values().map(|stub| (stub.clone(), Source::Learned)));
         let mut asked: FuturesUnordered<_> =
             stubs.zip(0..).map(|((stub, source), place)| ask(stub, source, PAUSE * place)).collect();
