@@ -88,6 +88,7 @@ pub(super) enum Kv {
     Delete(Delete),
     Watch(Watch),
     Txn(Transaction),
+    #[command(hide = true)]
     Export(Export),
     Import(Import),
 }

@@ -60,7 +60,7 @@ pub(super) struct Export {
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     openrpc: Option<PathBuf>,
     /// Write the `.proto` files for Connect in JSON, one for each service, and the settings of `buf` for them.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", hide = true)]
     proto: Option<PathBuf>,
     /// Write the Python types and client.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]

@@ -18,11 +18,9 @@ use super::request::Nodes;
 use super::timeout::Timeout;
 use crate::services::rsm::{Rsm as _, RsmStub};
 
-/// Examine and recover the files of a node, its timers, its date and its idempotency keys.
+/// Repair the timers of a cluster, its date and its idempotency keys.
 ///
-/// `wal` and `snapshot` change nothing.
-///
-/// Exit codes: 0 the files are intact; 1 they are damaged or cannot be read; 2 wrong usage.
+/// Exit codes: 0 done; 1 the cluster has refused, or has not answered, or a file is damaged; 2 wrong usage.
 #[derive(clap::Subcommand)]
 pub(super) enum Debug {
     /// Print the log of a node, and what the node would do about damage when it starts.
@@ -35,6 +33,7 @@ pub(super) enum Debug {
     ///
     /// Exit codes: 0 the node would start; 1 it would not, its tables are damaged, or its log cannot be read; 2 wrong
     /// usage.
+    #[command(hide = true)]
     Wal {
         /// The data directory of the node.
         #[arg(id = "folder", value_name = "DIR")]
@@ -43,7 +42,9 @@ pub(super) enum Debug {
         #[arg(long)]
         json: bool,
     },
+    #[command(hide = true)]
     Snapshot(snapshot::Snapshot),
+    #[command(hide = true)]
     Recover(Recover),
     /// Run the timers and tasks that have failed again, and an upgrade method that has panicked.
     ///

@@ -22,6 +22,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
 pub(crate) use self::arguments::Call;

@@ -31,11 +31,11 @@ const TRANSACTED_BYTES_MAX: usize = TEXT_BYTES_MAX - (2 << 10);
 /// How often the put of such an entry is tried, while others change its key.
 const PUTS_MAX: usize = 5;
 
-/// Write the keys of a file that `kv export` has printed.
+/// Write the keys of a file that `kv list --json` has printed.
 ///
 /// Each line is a JSON object `{"key","value"}`. The objects may also be indented, or form an array. The output of
-/// `kv list --json` and of `consul kv export` works too, as does Consul's HTTP listing. Keys with a lease or a
-/// Consul session are left out.
+/// `consul kv export` works too, as does Consul's HTTP listing. Keys with a lease or a Consul session are left out. To
+/// copy more than 64 MiB at one revision, write the file with `kv export`.
 ///
 /// Keys that exist are overwritten, and others stay. Of two lines with the same key, the later one counts. A file is
 /// checked completely before anything is written, and must not be empty; standard input is written up to a line that is

@@ -15,6 +15,12 @@ const HEADER: &str = "# Commands and exit codes\n\n\
     This page is generated from `--help`. [Your own node binary](../program.md) has most of these commands too.\n\
     Besides the codes below, a command exits with 128 + n if signal n stops it; 141 is a closed pipe.";
 
+/// The commands that overlap with another one, so that no help lists them.
+const HIDDEN: [&str; 3] = ["traitwire debug wal", "traitwire debug snapshot", "traitwire kv export"];
+
+const ABOUT_HIDDEN: &str = "The help does not list these, since `log`, `backup verify` and `kv list` cover the usual \
+    cases. They read the files of a node that is down, and copy a large store at one revision.";
+
 /// What clap puts before each line of an option's description.
 const INDENT: &str = "\n          ";
 
@@ -22,6 +28,11 @@ const INDENT: &str = "\n          ";
 fn the_reference_is_the_help_of_the_binary() {
     let mut page = Page::default();
     page.add_command("traitwire");
+    page.paragraphs.extend(["## Commands for rare cases", ABOUT_HIDDEN].map(str::to_owned));
+    for command in HIDDEN {
+        assert!(!page.paragraphs.contains(&format!("### {command}")), "the help lists `{command}`");
+        page.add_command(command);
+    }
     let text = format!("{HEADER}\n\n{}\n", page.paragraphs.join("\n\n"));
     assert!(text.contains("\n### traitwire kv put\n") && text.contains("\n- `--hold-version`: "), "{text}");
     expect_file![root().join("docs/reference/commands.md")].assert_eq(&text);

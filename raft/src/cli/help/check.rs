@@ -21,7 +21,7 @@ pub fn mistakes(program: &Command) -> Vec<String> {
                 Err(error) => mistakes.push(format!("`{}` is refused: {error}", example.join(" "))),
             }
         }
-        if !is_shown {
+        if !is_shown && !command.is_hide_set() {
             mistakes.push(format!("`{path}` has no example"));
         }
     }
@@ -32,10 +32,10 @@ pub fn mistakes(program: &Command) -> Vec<String> {
     mistakes
 }
 
-/// Lists a command and the visible ones below it, with their paths.
+/// Lists a command and those below it, with their paths.
 fn collect<'a>(command: &'a Command, path: &str, commands: &mut Vec<(String, &'a Command)>) {
     commands.push((path.to_owned(), command));
-    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+    for subcommand in command.get_subcommands() {
         collect(subcommand, format!("{path} {}", subcommand.get_name()).trim_start(), commands);
     }
 }

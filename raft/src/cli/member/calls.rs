@@ -180,7 +180,7 @@ impl Calls {
     pub(super) async fn overview(&self, member: NodeId) -> Option<OverviewReply> {
         let args = OverviewArgs::new(Some(member), None);
         let ask = async |stub: &MembersStub| RsmStub::new(stub.client().clone()).overview(args).await;
-        let mut asked: FuturesUnordered<_> = self.given.iter().map(ask).collect();
+        let mut asked: FuturesUnordered<_> = self.given.iter().map(|(_, client)| ask(client)).collect();
         let end = Instant::now() + OVERVIEW_TIME;
         loop {
             if let Ok(overview) = timeout_at(end, asked.next()).await.ok()?? {

@@ -1,7 +1,5 @@
 //! Waits for the rows of the next commands without blocking the node's thread.
 
-use tokio::time::Instant;
-
 use super::Applier;
 use crate::ApplyStream;
 use crate::rows::read_ahead::Priority;

@@ -285,6 +285,6 @@ impl Use {
     }
 }
 
-pub(in crate::rsm) fn invalid(message: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, message)
+pub(in crate::rsm) fn invalid(reason: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }

@@ -3,8 +3,6 @@
 use std::iter::Fuse;
 use std::ops::Range;
 
-use tokio::time::Instant;
-
 use super::{AppliedState, PreparedEntry};
 use crate::rows::read_ahead::{Basis, CALL_BYTES_MAX, CALLS_MAX, Call, Plan};
 use crate::services::raft::{Entry, Index};
