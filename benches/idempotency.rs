@@ -32,7 +32,9 @@ impl Tally for u64 {
 
 /// Prints the time of a freeze. Returns the allocated bytes and the size of a snapshot.
 async fn measure(node: &TallyReplica<u64>) -> [u64; 2] {
-    let (rsm, mut times, mut saved) = (node.node().rsm(), Vec::new(), 0);
+    let rsm = node.node().rsm();
+    let mut times = Vec::new();
+    let mut saved = 0;
     for _ in 0..FREEZES {
         let began = Instant::now();
         let mut frozen = rsm.freeze(0, began + Duration::from_secs(60)).await.unwrap();

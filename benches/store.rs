@@ -37,7 +37,9 @@ fn main() {
             let range = Range { after: Some(key(number, keys)), limit: LISTED, ..Range::new(KeyRange::default()) };
             black_box(state.range(&context(keys), range));
         });
-        let (put, get, list) = (put.as_nanos(), get.as_nanos(), list.as_micros());
+        let put = put.as_nanos();
+        let get = get.as_nanos();
+        let list = list.as_micros();
         println!("{keys:>10} {put:>12} {get:>12} {list:>18} {:>12}", after.saturating_sub(before) / keys);
     }
 }

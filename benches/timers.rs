@@ -84,7 +84,9 @@ async fn set_many(alarms: &AlarmsStub, first: u64, count: u64, after: Duration) 
 
 async fn burst(alarms: &AlarmsStub) {
     set_many(alarms, PENDING + 1, BURST, Duration::from_secs(5)).await;
-    let (before, mut times, mut began) = (alarms.count().await.unwrap(), Vec::new(), Instant::now());
+    let before = alarms.count().await.unwrap();
+    let mut times = Vec::new();
+    let mut began = Instant::now();
     loop {
         let called = Instant::now();
         match alarms.count().await.unwrap() - before {

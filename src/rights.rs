@@ -336,7 +336,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_puts_nothing_large_into_the_log() {
-        let (reader, store) = (Rights { read: vec!["a/".to_owned()], write: Vec::new() }, SingleKvServer::new());
+        let reader = Rights { read: vec!["a/".to_owned()], write: Vec::new() };
+        let store = SingleKvServer::new();
         let read = txn(json!([]), json!([{ "get": { "key": "a/1" } }]), json!([]));
         for (padding, refusal) in [(0, None), (READER_COMMAND_BYTES_MAX, Some(Code::PermissionDenied))] {
             let padded = format!("{}{read}", " ".repeat(padding));

@@ -299,7 +299,8 @@ mod tests {
 
     #[test]
     fn parts_stay_small_and_keep_their_keys_while_the_store_grows() {
-        let (mut store, value) = (Store::new(), "v".repeat(500));
+        let mut store = Store::new();
+        let value = "v".repeat(500);
         for key in 0..20_000 {
             assert_eq!(store.put_at(key, &key.to_string(), &value, 0, |_| {}), (1, Ok(())));
             let earlier = Found { value: &value, version: 1, revision: key / 2 };
@@ -312,7 +313,8 @@ mod tests {
     /// The last record of a part is shorter than a prefetch, and some parts are empty.
     #[test]
     fn any_key_can_be_prefetched() {
-        let (mut store, large) = (Store::new(), "v".repeat(1 << 20));
+        let mut store = Store::new();
+        let large = "v".repeat(1 << 20);
         let keys: Vec<_> = (0..2_000).map(|key| key.to_string()).collect();
         let (large_keys, small_keys) = keys.split_at(PREFETCH_BYTES_MIN / large.len());
         large_keys.iter().for_each(|key| assert_eq!(store.put(key, &large, 0), (1, Ok(()))));
@@ -375,7 +377,8 @@ mod tests {
 
     #[test]
     fn values_that_were_removed_during_a_freeze_are_freed_by_writes_to_other_parts() {
-        let (mut store, value) = (Store::new(), "v".repeat(10_000));
+        let mut store = Store::new();
+        let value = "v".repeat(10_000);
         (0..500).for_each(|key| assert_eq!(store.put(&key.to_string(), &value, 0), (1, Ok(()))));
         let frozen = store.freeze();
         (0..500).for_each(|key| assert_eq!(store.remove(&key.to_string(), 1), (0, Ok(()))));
@@ -390,7 +393,8 @@ mod tests {
     #[test]
     fn each_freeze_keeps_its_keys_while_others_begin_and_end() {
         let mut random = fastrand::Rng::with_seed(3);
-        let (mut store, mut model) = (Store::new(), std::collections::BTreeMap::new());
+        let mut store = Store::new();
+        let mut model = std::collections::BTreeMap::new();
         let mut freezes = Vec::new();
         for revision in 1..20_000 {
             let key = random.usize(..500 + revision as usize / 20).to_string();

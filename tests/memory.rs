@@ -35,7 +35,8 @@ const FIRST_CLIENTS: usize = 1_000;
 async fn play(url: &str, clients: Range<usize>) {
     let mut workers = JoinSet::new();
     for worker in 0..WORKERS {
-        let (url, clients) = (url.to_owned(), clients.clone().skip(worker).step_by(WORKERS));
+        let url = url.to_owned();
+        let clients = clients.clone().skip(worker).step_by(WORKERS);
         workers.spawn(async move {
             let key = format!("key {worker}");
             let value = "x".repeat(VALUE_BYTES);

@@ -26,7 +26,8 @@ pub(crate) async fn repeat(count: u64, call: impl AsyncFn()) {
 
 /// Makes calls until some work is done, and returns their number in a second.
 pub(crate) async fn rate_during(callers: usize, call: impl AsyncFn(), work: impl Future<Output = ()>) -> f64 {
-    let (count, began) = (Cell::new(0_u32), Instant::now());
+    let count = Cell::new(0_u32);
+    let began = Instant::now();
     let calls = join_all((0..callers).map(async |_| {
         loop {
             call().await;

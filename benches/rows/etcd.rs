@@ -16,11 +16,15 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// `None` unless `ETCD` names the program.
     pub(crate) async fn start() -> Option<Self> {
-        let (program, folder, first) = (std::env::var_os("ETCD")?, tempfile::tempdir().unwrap(), free_ports(6));
+        let program = std::env::var_os("ETCD")?;
+        let folder = tempfile::tempdir().unwrap();
+        let first = free_ports(6);
         let url = |place: u16| format!("http://127.0.0.1:{}", first + place);
         let cluster = [0, 1, 2].map(|place| format!("m{place}={}", url(place + 3))).join(",");
         let start = |place| {
-            let (mut command, own, peer) = (new_command(&program), url(place), url(place + 3));
+            let mut command = new_command(&program);
+            let own = url(place);
+            let peer = url(place + 3);
             command.args(["--name", &format!("m{place}"), "--initial-cluster", &cluster, "--log-level", "error"]);
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
             command.args(["--listen-client-urls", &own, "--advertise-client-urls", &own]);

@@ -77,7 +77,8 @@ async fn print_restarts(machines: &mut Machines, jobs: &JobsStub, rows: u64) {
     for _ in 0..KILLS {
         repeat(5_000, async || turn_over(jobs).await).await;
         let id = machines.leader().await % 3 + 1;
-        let (index, began) = (machines.settled().await[0].applied_index, Instant::now());
+        let index = machines.settled().await[0].applied_index;
+        let began = Instant::now();
         machines.crash_and_restart(id).await;
         is_back(machines, id, index).await;
         times.push(began.elapsed().as_secs_f64() * 1e3);
@@ -94,7 +95,8 @@ async fn longest_block(machines: &Machines, work: impl Future<Output = f64>) -> 
     let mut socket = std::net::TcpStream::connect(machines.url(leader).trim_start_matches("http://")).unwrap();
     let (running, ended) = channel::<()>();
     let probe = std::thread::spawn(move || {
-        let (mut last, mut longest) = (used(), 0);
+        let mut last = used();
+        let mut longest = 0;
         while ended.recv_timeout(Duration::from_micros(500)) == Err(RecvTimeoutError::Timeout) {
             socket.write_all(b"GET /livez HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n").unwrap();
             assert!(socket.read(&mut [0; 4_096]).unwrap() > 0);
@@ -132,7 +134,8 @@ pub(crate) async fn many_jobs(rows: u64) {
     }
     println!("| elections in {BACKUPS} backups of {} jobs | {} |", rows / 10, term(&machines).await - before);
 
-    let (before, began) = (term(&machines).await, Instant::now());
+    let before = term(&machines).await;
+    let began = Instant::now();
     repeat(rows - rows / 10, async || add(&jobs, TASK_BYTES).await).await;
     println!(
         "| jobs added in a second, up to {rows} | {:.0} |",
@@ -140,8 +143,8 @@ pub(crate) async fn many_jobs(rows: u64) {
     );
     let block = longest_block(&machines, rate(Duration::from_secs(20), async || turn_over(&jobs).await)).await;
     println!("| longest block of the leader's thread under {CALLERS} callers, ms | {} |", block.as_millis());
-    let (began, backup) =
-        (Instant::now(), rate_during(FEW_CALLERS, async || turn_over(&jobs).await, back_up(&machines, &program)));
+    let began = Instant::now();
+    let backup = rate_during(FEW_CALLERS, async || turn_over(&jobs).await, back_up(&machines, &program));
     let block = longest_block(&machines, backup).await;
     println!("| the same during a backup, which takes {} s | {} |", began.elapsed().as_secs(), block.as_millis());
     println!("| elections in all that time | {} |", term(&machines).await - before);

@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn delays_grow_and_stay_within_their_bounds() {
-        let (initial, max) = (Duration::from_millis(10), Duration::from_millis(500));
+        let initial = Duration::from_millis(10);
+        let max = Duration::from_millis(500);
         let backoff = Backoff::new(initial, max);
         for retry in 0..40 {
             assert!(backoff.delay(retry) <= max);

@@ -367,7 +367,8 @@ mod tests {
         fn measured_messages_are_ordinary_json(
             calls in proptest::collection::vec((any::<usize>(), "[a-z._]{1,9}", any::<Option<u64>>(), ".{0,9}"), 1..5),
         ) {
-            let (mut batch, mut answers) = (vec![b'['], vec![b'[']);
+            let mut batch = vec![b'['];
+            let mut answers = vec![b'['];
             for (id, method, timeout_ms, text) in &calls {
                 for out in [&mut batch, &mut answers] {
                     if out.len() > 1 {
@@ -382,7 +383,8 @@ mod tests {
             }
             batch.push(b']');
             answers.push(b']');
-            let (batch, answers) = (String::from_utf8(batch).unwrap(), String::from_utf8(answers).unwrap());
+            let batch = String::from_utf8(batch).unwrap();
+            let answers = String::from_utf8(answers).unwrap();
             let fast = stub_requests(&batch, calls.len()).unwrap();
             prop_assert!(stub_requests(&batch, calls.len() - 1).is_none());
             let parsed: Vec<Request<'_>> = serde_json::from_str(&batch).unwrap();

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn a_panic_while_a_lock_is_held_does_not_break_the_lock() {
-        let (mutex, lock) = (Mutex::new(1), RwLock::new(1));
+        let mutex = Mutex::new(1);
+        let lock = RwLock::new(1);
         let panicked = std::thread::scope(|scope| {
             let holder = scope.spawn(|| {
                 let _guards = (mutex.lock(), lock.write());

@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn long_names_are_not_compared() {
-        let (name, long) = ("n".repeat(64), "n".repeat(65));
+        let name = "n".repeat(64);
+        let long = "n".repeat(65);
         assert_eq!(nearest(&name, [name.as_str()]), Some(name.as_str()));
         assert_eq!(nearest(&long, [long.as_str(), name.as_str()]), None, "the name is too long");
         assert_eq!(nearest(&name, [long.as_str()]), None, "the candidate is too long");

@@ -443,7 +443,8 @@ mod tests {
             let Span { key, range_end } = Span::around(ranges);
             (key.0, range_end.0)
         };
-        let (a, c) = (KeyRange::with_prefix("a"), KeyRange::with_prefix("c"));
+        let a = KeyRange::with_prefix("a");
+        let c = KeyRange::with_prefix("c");
         let open = KeyRange { start: Some("b".to_owned()), ..KeyRange::default() };
         assert_eq!(ends(&[c.clone(), a.clone()]), (b"a".to_vec(), b"d".to_vec()));
         assert_eq!(ends(&[open.clone(), c.clone()]), (b"b".to_vec(), OPEN.to_vec()));

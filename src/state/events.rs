@@ -392,7 +392,8 @@ mod tests {
         // None of the changes that this watcher needs were dropped.
         assert_eq!(idle.next_page(), Ok(nothing_up_to(last)));
         let oldest = events.watch(View::default(), 1).unwrap_err().details()[0]["oldest"].as_u64().unwrap();
-        let (watcher, mut changes) = (events.watch(View::default(), oldest).unwrap(), 0);
+        let watcher = events.watch(View::default(), oldest).unwrap();
+        let mut changes = 0;
         let end = loop {
             let page = watcher.next_page().unwrap();
             assert_eq!(page.changes.len() % 2, 0);

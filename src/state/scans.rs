@@ -94,7 +94,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn copies_are_few_and_overtaken_ones_make_room() {
-        let (scans, store) = (Scans::default(), Store::new());
+        let scans = Scans::default();
+        let store = Store::new();
         let mut open = Vec::new();
         for revision in 0..SCANS_MAX as u64 {
             open.push(scans.admit().await.unwrap()(&store, revision));

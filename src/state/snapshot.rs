@@ -223,7 +223,8 @@ mod tests {
         for character in ('\0'..='\u{100}').chain(['\u{2028}', char::MAX]) {
             let text = format!("{0}{character}{0}", "x".repeat(character as usize % 70));
             for (key, value) in [(&*text, ""), ("key", &*text)] {
-                let (mut copied, mut encoded) = (Vec::new(), Vec::new());
+                let mut copied = Vec::new();
+                let mut encoded = Vec::new();
                 write_key(&mut copied, key, Found { value, version: 3, revision: u64::MAX });
                 write_line(&mut encoded, &KeyLine(key.into(), value.into(), 3, u64::MAX));
                 assert_eq!(copied, encoded, "{character:?}");

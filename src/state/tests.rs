@@ -269,7 +269,8 @@ fn leases_that_expire_together_end_in_turns_and_count_until_then() {
     let written = std::io::copy(&mut state.snapshot(), &mut std::io::sink()).unwrap();
     assert!(state.snapshot_bytes_estimate().unwrap() > written);
     for ended in [500, 500, 200] {
-        let (cx, mut timers) = (at(2_000, 100), 0);
+        let cx = at(2_000, 100);
+        let mut timers = 0;
         assert_eq!(state.get(&cx, "1200").version, 1, "a query sees what a command would");
         assert_eq!(state.expire_leases(&cx), ended);
         cx.peek_effects(|effect| timers += usize::from(matches!(effect, traitwire_raft::rsm::Effect::Set { .. })));

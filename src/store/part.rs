@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_shared_part_is_copied_only_once_half_of_it_is_rewritten() {
-        let (mut part, hasher) = (Part::default(), RandomState::new());
+        let mut part = Part::default();
+        let hasher = RandomState::new();
         (0..100).for_each(|key| put(&mut part, &hasher, key, 1));
         let shared = part.clone();
         (0..50).for_each(|key| put(&mut part, &hasher, key, u64::from(key % 2) * 2));
@@ -116,9 +117,11 @@ mod tests {
 
     #[test]
     fn the_overlay_is_merged_in_place_once_the_part_is_no_longer_shared() {
-        let (mut part, hasher) = (Part::default(), RandomState::new());
+        let mut part = Part::default();
+        let hasher = RandomState::new();
         (0..100).for_each(|key| put(&mut part, &hasher, key, 1));
-        let (shared, before) = (part.clone(), Arc::as_ptr(&part.base));
+        let shared = part.clone();
+        let before = Arc::as_ptr(&part.base);
         put(&mut part, &hasher, 100, 1);
         drop(shared);
         put(&mut part, &hasher, 101, 1);

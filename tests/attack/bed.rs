@@ -76,7 +76,8 @@ impl Bed {
             tokio::spawn(load_at(PACE, clients, KEYS, move || is_over.load(Ordering::Relaxed)))
         };
         tokio::time::sleep(WARM_UP).await;
-        let (term, resident_bytes) = (cluster.status_of(leader).await.term, BTreeMap::new());
+        let term = cluster.status_of(leader).await.term;
+        let resident_bytes = BTreeMap::new();
         let mut bed = Self { secrets, cluster, load, is_over, leader, term, resident_bytes };
         bed.resident_bytes = bed.memory();
         bed
@@ -135,7 +136,9 @@ impl Bed {
         let nodes = self.cluster.machines.running.iter();
         let targets: Vec<_> =
             nodes.filter_map(|(id, node)| Some(format!("{id}={}", node.url().split_once("://")?.1))).collect();
-        let (attack, leader, term) = (attack.name(), self.leader.to_string(), self.term.to_string());
+        let attack = attack.name();
+        let leader = self.leader.to_string();
+        let term = self.term.to_string();
         let seconds = time.as_secs_f64().to_string();
         let mut arguments = vec![
             ("--attacker", attack),
@@ -165,7 +168,8 @@ impl Bed {
     /// The nodes that do not follow the leader of the beginning any more.
     async fn changes_of_leader(&self) -> Vec<String> {
         let mut faults = Vec::new();
-        let (leader, term) = (self.leader, self.term);
+        let leader = self.leader;
+        let term = self.term;
         for id in self.cluster.ids() {
             match self.cluster.status(id).await {
                 Some(status) if (status.leader, status.term) == (Some(leader), term) => {}

@@ -62,7 +62,8 @@ async fn put(client: &RecordedClient, key: &str, value: &str, version: u64) {
 async fn wave(recorder: &Arc<Recorder>, connections: &[Vec<RpcClient>], number: usize) -> Vec<Arc<RecordedClient>> {
     let mut groups = JoinSet::new();
     for group in 0..GROUPS {
-        let (recorder, connection) = (recorder.clone(), connections[group % CONNECTIONS].clone());
+        let recorder = recorder.clone();
+        let connection = connections[group % CONNECTIONS].clone();
         groups.spawn(async move {
             let value = "v".repeat(VALUE_BYTES);
             let mut first = None;

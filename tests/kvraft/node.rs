@@ -227,7 +227,8 @@ async fn invalid_calls_of_the_state_machine_get_an_error() {
             let start: String = body.chars().take(60).collect();
             let request = http.post(format!("{}/{method}", server.url())).body(body.to_owned());
             let answer = soon(request.send()).await.expect("an answer");
-            let (status, text) = (answer.status(), answer.text().await.unwrap());
+            let status = answer.status();
+            let text = answer.text().await.unwrap();
             // Methods without arguments accept any object, and null.
             let is_empty = body == deep || body == "null";
             if is_empty && status.is_success() && ["rsm.open_session", "rsm.status"].contains(&method) {

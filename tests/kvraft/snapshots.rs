@@ -37,7 +37,8 @@ pub(crate) fn snapshots(data: &Path) -> Vec<u64> {
 async fn overwrite(cluster: &Cluster, keys: usize, puts: u64, value: &str) {
     let mut running = JoinSet::new();
     for key in 0..keys {
-        let (client, value) = (cluster.client(), value.to_owned());
+        let client = cluster.client();
+        let value = value.to_owned();
         running.spawn(async move {
             for version in 0..puts {
                 assert_eq!(soon(client.put(&format!("k{key}"), &value, version)).await, Ok(()));
@@ -133,7 +134,8 @@ async fn a_node_that_was_away_gets_a_snapshot() {
     assert_eq!(soon(cluster.client().put("before", "v", 0)).await, Ok(()));
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
-    let (away, third) = (others[0], others[1]);
+    let away = others[0];
+    let third = others[1];
     let had = cluster.status_of(away).await.last_log_index;
     cluster.kill(away).await;
     overwrite(&cluster, KEYS, PUTS, &"v".repeat(100)).await;

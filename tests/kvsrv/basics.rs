@@ -49,7 +49,8 @@ async fn versions_count_the_puts_of_a_key() {
 #[tokio::test]
 async fn of_two_clients_one_has_to_read_again() {
     let setting = Setting::start(NetworkConfig::reliable()).await;
-    let (a, b) = (setting.client(), setting.client());
+    let a = setting.client();
+    let b = setting.client();
     assert_eq!(a.put("k", "start", 0).await, Ok(()));
     let (_, version) = b.get("k").await.unwrap();
     assert_eq!(a.put("k", "a", version).await, Ok(()));

@@ -40,8 +40,8 @@ async fn rounds(setting: &Setting, key: &str, rounds: u64) -> u64 {
 /// so four clients share the hundred rounds.
 #[tokio::test]
 async fn a_lonely_client_is_in_doubt_but_never_wrong() {
-    let (half, tenth) =
-        (Setting::start(NetworkConfig::unreliable()).await, Setting::start(NetworkConfig::lossy()).await);
+    let half = Setting::start(NetworkConfig::unreliable()).await;
+    let tenth = Setting::start(NetworkConfig::lossy()).await;
     let of_half = async |key| rounds(&half, key, 25).await;
     let (a, b, c, d, e) =
         tokio::join!(of_half("a"), of_half("b"), of_half("c"), of_half("d"), rounds(&tenth, "k", 100));
@@ -104,7 +104,8 @@ fn right_answer(rival: Rival, fates: [Fate; 3]) -> Result<(), KVError> {
 async fn every_fate_of_a_put_has_one_right_answer() {
     const FATES: [Fate; 3] = [Fate::Deliver, Fate::DropRequest, Fate::DropReply];
     let setting = &Setting::start(NetworkConfig::reliable()).await;
-    let (kv, beside) = (setting.client(), setting.client_beside_the_network());
+    let kv = setting.client();
+    let beside = setting.client_beside_the_network();
     for rival in [Rival::Nobody, Rival::WonBefore, Rival::KeyIsAbsent] {
         for case in 0..27 {
             let fates = [FATES[case / 9], FATES[case / 3 % 3], FATES[case % 3]];
@@ -137,7 +138,8 @@ async fn every_fate_of_a_put_has_one_right_answer() {
 #[tokio::test]
 async fn a_rival_between_two_attempts_leaves_doubt() {
     let setting = Setting::start(NetworkConfig::reliable()).await;
-    let (kv, rival) = (setting.client(), setting.client_beside_the_network());
+    let kv = setting.client();
+    let rival = setting.client_beside_the_network();
     for (key, first) in [("request lost", Fate::DropRequest), ("reply lost", Fate::DropReply)] {
         rival.put(key, "start", 0).await.unwrap();
         setting.proxy.script([first, Fate::Hold]);

@@ -67,7 +67,8 @@ async fn loss_costs_time_but_never_the_lock() {
         assert!(cycles.iter().all(|cycles| *cycles >= 1), "{cycles:?}");
         setting.recorder.check();
     };
-    let (half, tenth) = (NetworkConfig::unreliable, NetworkConfig::lossy);
+    let half = NetworkConfig::unreliable;
+    let tenth = NetworkConfig::lossy;
     tokio::join!(run(half(), 1), run(half(), 2), run(half(), 10), run(tenth(), 1), run(tenth(), 2), run(tenth(), 10));
 }
 
@@ -88,7 +89,8 @@ async fn turns_are_shared_fairly() {
     const CLIENTS: usize = 32;
     const MEAN_MIN: f64 = 40.0;
     let setting = Setting::start(NetworkConfig::reliable()).await;
-    let (mut cycles, mut mean) = ([0; CLIENTS], 0.0);
+    let mut cycles = [0; CLIENTS];
+    let mut mean = 0.0;
     while mean < MEAN_MIN {
         let more = contend(locks(&setting, "l", CLIENTS), Duration::from_secs(30)).await;
         cycles.iter_mut().zip(more).for_each(|(cycles, more)| *cycles += more);

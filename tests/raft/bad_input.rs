@@ -103,7 +103,8 @@ async fn invalid_messages_get_an_answer() {
         for body in bodies {
             let request = http.post(format!("{}/{method}", target.process.url())).body(body.clone());
             let response = request.send().await.expect("an answer");
-            let (status, text) = (response.status(), response.text().await.unwrap());
+            let status = response.status();
+            let text = response.text().await.unwrap();
             let start: String = body.chars().take(200).collect();
             let error: RpcError =
                 serde_json::from_str(&text).unwrap_or_else(|_| panic!("{method} {start}: {status} {text}"));

@@ -51,7 +51,10 @@ async fn what_clients_saw_committed_survives_churn_and_messages_out_of_order() {
 async fn disturb(cluster: &mut Cluster, random: &mut fastrand::Rng) {
     let ids = cluster.ids();
     let mut any = |share: f64| (random.f64() < share).then(|| random.choice(ids.iter().copied()).unwrap());
-    let (cut, back, killed, stopped) = (any(0.2), any(0.7), any(0.3), any(0.1));
+    let cut = any(0.2);
+    let back = any(0.7);
+    let killed = any(0.3);
+    let stopped = any(0.1);
     if let Some(id) = cut {
         cluster.cut(id);
     }

@@ -16,7 +16,8 @@ const TRAILING_ENTRIES: Index = 4;
 const LOG_ENTRIES_MAX: Index = TRAILING_ENTRIES + 2 * SNAPSHOT_EVERY;
 
 async fn start(nodes: usize, config: NetworkConfig) -> Cluster {
-    let (every, trailing) = (SNAPSHOT_EVERY.to_string(), TRAILING_ENTRIES.to_string());
+    let every = SNAPSHOT_EVERY.to_string();
+    let trailing = TRAILING_ENTRIES.to_string();
     let arguments = ["--snapshot-every", &every, "--trailing-entries", &trailing];
     Cluster::start_with(nodes, config, &arguments).await
 }

@@ -136,7 +136,8 @@ impl View {
         ensure(state.term >= node.term, || format!("the term of {id} fell from {} to {}", node.term, state.term))?;
         node.term = state.term;
         if let Some((_, before)) = node.seen {
-            let (before, now) = (before.commit_index, state.commit_index);
+            let before = before.commit_index;
+            let now = state.commit_index;
             ensure(now >= before, || format!("the commit index of {id} fell from {before} to {now}"))?;
         }
         node.seen = Some((asked_at, state));

@@ -100,7 +100,8 @@ impl Contents {
 
 /// Returns fewer items if the stream ends, or if the client's timeout passes.
 async fn first_items(mut response: reqwest::Response, count: usize) -> Value {
-    let (mut text, mut items) = (Vec::new(), Vec::new());
+    let mut text = Vec::new();
+    let mut items = Vec::new();
     while items.len() < count
         && let Ok(Some(chunk)) = response.chunk().await
     {

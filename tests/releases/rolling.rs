@@ -106,7 +106,8 @@ async fn upgrade_cluster(old: &Path) {
     machines.settled().await;
     let old_versions = versions(&machines, 1).await;
 
-    let (recorder, stop) = (Recorder::new(), Arc::new(AtomicBool::new(false)));
+    let recorder = Recorder::new();
+    let stop = Arc::new(AtomicBool::new(false));
     let client = machines.client(machines.ids());
     let mut workers = JoinSet::new();
     for worker in 0..WORKERS {
@@ -336,7 +337,8 @@ async fn put_with_keys(urls: Vec<String>, stop: Arc<AtomicBool>) -> usize {
             let put = serde_json::json!({ "key": key, "value": "", "version": 0 });
             let reply: serde_json::Value = until(STAGE_TIME_MAX, "a put with a key", || {
                 let options = CallOptions::new().timeout(Duration::from_secs(1)).idempotency_key(&key);
-                let (node, put) = (turns.next().unwrap().with(options), &put);
+                let node = turns.next().unwrap().with(options);
+                let put = &put;
                 async move { node.try_call("put", put).await.ok() }
             })
             .await;

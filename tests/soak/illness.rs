@@ -19,7 +19,8 @@ pub(crate) async fn flip_a_bit(cluster: &mut Cluster, id: u64, random: &mut Rng)
     cluster.kill(id).await;
     let folder = cluster.data(id);
     let (name, offset) = place(&folder, random);
-    let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(folder.join(name)).unwrap(), [0]);
+    let file = std::fs::File::options().read(true).write(true).open(folder.join(name)).unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ (1 << random.u8(..8))], offset).unwrap();
     cluster.restart(id).await;
@@ -121,7 +122,8 @@ async fn add_empty(cluster: &mut Cluster, ids: &[u64], leader: u64) {
 async fn all_vote(cluster: &Cluster) {
     for id in cluster.ids() {
         until(PATIENCE, format!("node {id} to vote"), async || {
-            let (status, list) = (cluster.status(id).await?, MembersStub::new(cluster.line(id)).list().await.ok()?);
+            let status = cluster.status(id).await?;
+            let list = MembersStub::new(cluster.line(id)).list().await.ok()?;
             let own = list.members.into_iter().find(|it| it.id == id && it.incarnation == status.incarnation)?;
             (matches!(own.role, MemberRole::Leader | MemberRole::Voter) && !list.joint).then_some(())
         })

@@ -189,8 +189,9 @@ impl Report {
         let slope = slope(&self.memory);
         let seconds = self.began.elapsed().as_secs_f64();
         let count = |wanted: Failure| self.failures.iter().filter(|failure| **failure == wanted).count();
-        let (violations, unmet, harness) =
-            (count(Failure::Violation), count(Failure::PreconditionNotMet), count(Failure::Harness));
+        let violations = count(Failure::Violation);
+        let unmet = count(Failure::PreconditionNotMet);
+        let harness = count(Failure::Harness);
         if self.is_json {
             println!(
                 "{}",
@@ -233,7 +234,8 @@ fn slope(points: &[(f64, f64)]) -> Option<f64> {
     }
     let count = points.len() as f64;
     let (x_sum, y_sum) = points.iter().fold((0.0, 0.0), |(xs, ys), (x, y)| (xs + x, ys + y));
-    let (x_mean, y_mean) = (x_sum / count, y_sum / count);
+    let x_mean = x_sum / count;
+    let y_mean = y_sum / count;
     let products: f64 = points.iter().map(|(x, y)| (x - x_mean) * (y - y_mean)).sum();
     let squares: f64 = points.iter().map(|(x, _)| (x - x_mean).powi(2)).sum();
     Some(products / squares)

@@ -228,7 +228,8 @@ impl Soak {
         let keys: Vec<_> = (0..KEYS).map(key).chain([LOCK.to_owned()]).collect();
         let mut reading = JoinSet::new();
         for (client, part) in clients.iter().cycle().zip(keys.chunks(keys.len().div_ceil(READERS))) {
-            let (client, part) = (client.clone(), part.to_vec());
+            let client = client.clone();
+            let part = part.to_vec();
             reading.spawn(async move {
                 let mut found = Vec::new();
                 for key in part {

@@ -224,7 +224,8 @@ mod tests {
     async fn a_call_without_room_is_repeated_only_while_its_refusal_can_arrive() {
         for seed in 0..50 {
             fastrand::seed(seed);
-            let (mut pause, end) = (Pause::default(), Instant::now() + Duration::from_secs(1));
+            let mut pause = Pause::default();
+            let end = Instant::now() + Duration::from_secs(1);
             while pause.before_another(RpcError::resource_exhausted("full"), Some(end)).await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }

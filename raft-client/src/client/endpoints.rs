@@ -368,7 +368,8 @@ mod tests {
     /// learned the new URLs from the list, and needs nobody to ask.
     #[test]
     fn moved_nodes_are_found_without_the_node_that_has_reported_them() {
-        let (first, second) = ("http://moved-1:1", "http://moved-2:1");
+        let first = "http://moved-1:1";
+        let second = "http://moved-2:1";
         let mut endpoints = given();
         endpoints.follow(&list(1, &[(1, &url(1)), (2, &url(2)), (3, &url(3))]), connect, 1);
         endpoints.follow(&list(2, &[(1, first), (2, &url(2)), (3, &url(3))]), connect, 10);

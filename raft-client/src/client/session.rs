@@ -217,7 +217,8 @@ mod tests {
     #[test]
     fn a_ticket_says_which_replies_have_come() {
         let session = Session::new(9);
-        let (one, two) = (session.try_ticket().unwrap(), session.try_ticket().unwrap());
+        let one = session.try_ticket().unwrap();
+        let two = session.try_ticket().unwrap();
         assert_eq!((one.number, two.number, two.answered_below), (1, 2, 1));
         drop(one);
         assert_eq!(session.try_ticket().unwrap().answered_below, 2);

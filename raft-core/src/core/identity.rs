@@ -369,7 +369,8 @@ mod tests {
     /// A node with a new directory is a different node: it answers for neither its predecessor nor its successor.
     #[test]
     fn a_message_for_another_incarnation_is_refused() {
-        let (membership, none) = (membership(), Membership::default());
+        let membership = membership();
+        let none = Membership::default();
         let other = |to_incarnation| Sender { to_incarnation, ..sender() };
         for receiver in [node(&membership), new_node(&none)] {
             assert_eq!(kind(&receiver, &other(Some(Incarnation(9)))), "incarnation");

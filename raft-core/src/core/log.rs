@@ -245,10 +245,13 @@ mod tests {
     fn eviction_changes_nothing_but_where_entries_are() {
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let (mut whole, mut evicting) = (log((2, 1), &[]), log((2, 1), &[]));
+            let mut whole = log((2, 1), &[]);
+            let mut evicting = log((2, 1), &[]);
             for position in 1..100 {
-                let (base, last) = (whole.base_index(), whole.last_index());
-                let (action, index) = (random.u8(..20), random.u64(base..=last));
+                let base = whole.base_index();
+                let last = whole.last_index();
+                let action = random.u8(..20);
+                let index = random.u64(base..=last);
                 let term = whole.last_term() + u64::from(random.u8(..4) == 0);
                 for log in [&mut whole, &mut evicting] {
                     match action {

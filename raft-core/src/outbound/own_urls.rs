@@ -86,7 +86,9 @@ mod tests {
 
     #[test]
     fn a_url_of_the_command_line_holds_until_its_id_belongs_to_another_node() {
-        let (one, two, three) = (member(1, 1, "a"), member(2, 2, "b"), member(3, 3, "c"));
+        let one = member(1, 1, "a");
+        let two = member(2, 2, "b");
+        let three = member(3, 3, "c");
         let founded: &[Member] = &[one.clone(), two.clone(), three.clone()];
         assert_eq!(after(&[founded]), ["own-1", "own-2", "own-3"]);
         // Node 3 has moved, or has come back at the same place without its data.
@@ -101,7 +103,8 @@ mod tests {
         assert_eq!(after(&[&at_own, &at_own, &elsewhere]), ["c"]);
         assert_eq!(after(&[&unknown, &elsewhere]), ["own-3"]);
         // Its id belongs to another node, at once or after a while without it.
-        let (without, other) = ([one.clone(), two.clone()], [one.clone(), two.clone(), member(3, 9, "d")]);
+        let without = [one.clone(), two.clone()];
+        let other = [one.clone(), two.clone(), member(3, 9, "d")];
         assert_eq!(after(&[founded, &other]), ["own-1", "own-2", "d"]);
         assert_eq!(after(&[founded, &without, &other]), ["own-1", "own-2", "d"]);
         // The node was started when its cluster had no node 3.

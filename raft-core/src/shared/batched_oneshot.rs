@@ -60,7 +60,8 @@ mod tests {
         let runtimes = [(); 3].map(|()| tokio::runtime::Builder::new_current_thread().build().unwrap());
         let (answers, receivers): (Vec<_>, Vec<_>) = (0..30)
             .map(|number| {
-                let (_there, (sender, receiver)) = (runtimes[number % 3].enter(), oneshot::channel());
+                let _there = runtimes[number % 3].enter();
+                let (sender, receiver) = oneshot::channel();
                 ((Answer::new(sender), number), receiver)
             })
             .unzip();

@@ -118,7 +118,8 @@ mod tests {
     fn an_outcome_is_reported_once_and_an_answer_outweighs_failures() {
         let contacts = Contacts::default();
         contacts.set_nodes(&[2]);
-        let (gone, late) = (RpcError::unavailable("refused"), RpcError::deadline_exceeded("late"));
+        let gone = RpcError::unavailable("refused");
+        let late = RpcError::deadline_exceeded("late");
         assert_eq!(contacts.take(2), Contacted::Not);
         contacts.note::<()>(2, Err(&gone));
         contacts.note::<()>(2, Err(&late));

@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_does_not_rest_until_it_has_caught_up_with_the_log() {
-        let (mut paced, work) = (Paced::new(io::repeat(0), || LOG_LEAD_BYTES_MAX + 1_000), Duration::from_millis(1));
+        let mut paced = Paced::new(io::repeat(0), || LOG_LEAD_BYTES_MAX + 1_000);
+        let work = Duration::from_millis(1);
         paced.read_exact(&mut [0; 999]).unwrap();
         assert_eq!(paced.rest(work), Duration::ZERO);
         paced.read_exact(&mut [0]).unwrap();

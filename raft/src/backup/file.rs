@@ -303,7 +303,9 @@ mod tests {
         let file = backup(&state(3 * BLOCK_BYTES), BLOCK_BYTES);
         let block = BLOCK_BYTES + BLOCK_HEAD;
         let begin = file.len() - TRAILER_BYTES - 3 * block;
-        let (head, blocks, tail) = (&file[..begin], &file[begin..begin + 3 * block], &file[begin + 3 * block..]);
+        let head = &file[..begin];
+        let blocks = &file[begin..begin + 3 * block];
+        let tail = &file[begin + 3 * block..];
         let blocks: Vec<_> = blocks.chunks(block).collect();
         let built = |order: &[usize]| {
             let blocks = order.iter().flat_map(|number| blocks[*number].iter().copied());

@@ -73,7 +73,9 @@ mod tests {
     fn each_restore_begins_above_all_that_earlier_clusters_can_have_reached() {
         const ENTRIES_PER_S: u64 = 2_000_000;
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut now, mut first, mut backups) = (30_000_000, 0, vec![0]);
+        let mut now = 30_000_000;
+        let mut first = 0;
+        let mut backups = vec![0];
         for _ in 0..1_000 {
             let lived = if random.bool() { random.u64(1..4) } else { random.u64(1..1_000_000) };
             let reached = first + lived * ENTRIES_PER_S;

@@ -284,7 +284,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn backups_are_few_and_end_when_nobody_reads_them() {
         let backups = Arc::new(Backups::with_slots(2));
-        let (first, second) = (insert(&backups), insert(&backups));
+        let first = insert(&backups);
+        let second = insert(&backups);
         let refused = backups.reserve().unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
         assert_eq!(refused.executed(), traitwire::Executed::No);

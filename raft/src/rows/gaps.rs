@@ -250,7 +250,8 @@ mod tests {
     #[test]
     fn at_the_limit_the_gap_with_the_most_tombstones_stays_and_none_has_a_row() {
         for (length, count) in [(8, 20_000), (1_000, 1_000), (32 << 10, 40)] {
-            let (mut gaps, key) = (Gaps::default(), |number| key(number, length));
+            let mut gaps = Gaps::default();
+            let key = |number| key(number, length);
             gaps.add(KeyRange::all(), (count..2 * count).map(|it| key(2 * it + 1)).collect());
             for row in (0..count).chain(2 * count..3 * count).map(|it| 2 * it) {
                 gaps.split_at_row(&key(row));

@@ -134,7 +134,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn answers_without_a_turn_are_not_all_written_at_once() {
-        let (large, began) = (LargeAnswers::default(), Instant::now());
+        let large = LargeAnswers::default();
+        let began = Instant::now();
         large.permits.forget_permits(usize::MAX);
         let waited = async || {
             assert!(large.permit().await.is_none());

@@ -286,7 +286,8 @@ fn a_stream_that_is_cut_or_changed_is_refused_without_a_panic() {
     let saved = node.checkpoint(1);
     let open = |rows| Node::<TableSet<u8>>::open(Backend::Memory, &Saved(1, saved.1.clone(), saved.2.clone(), rows));
     assert!((0..saved.3.len()).all(|length| open(saved.3[..length].to_vec()).is_err()));
-    let (table, row) = (&saved.3[..14], |number: usize| &saved.3[14 + 9 * number..][..9]);
+    let table = &saved.3[..14];
+    let row = |number: usize| &saved.3[14 + 9 * number..][..9];
     let with = |rows: &[usize]| {
         open([table, &rows.iter().flat_map(|it| row(*it)).copied().collect::<Vec<_>>(), &saved.3[41..]].concat())
     };
@@ -365,7 +366,8 @@ fn damage_is_forgotten_if_the_files_verify() {
 #[test]
 fn no_flipped_bit_in_the_files_gives_a_wrong_row() {
     let directory = tempfile::tempdir().unwrap();
-    let (backend, rows) = (in_directory(directory.path()), [(1, 10), (2, 20)]);
+    let backend = in_directory(directory.path());
+    let rows = [(1, 10), (2, 20)];
     let node = Node { state: Table::<u8, u8>::from(rows), store: RowStore::new(backend.clone()) };
     node.checkpoint(1);
     let saved = node.freeze(2).0;

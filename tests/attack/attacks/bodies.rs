@@ -19,7 +19,8 @@ pub(super) async fn one_byte_chunks(targets: Arc<Targets>) {
     const CHUNK: &str = "1\r\n \r\n";
     let piece = Arc::new(CHUNK.repeat(CHUNKS_AT_ONCE));
     repeat(1, AGAIN_EVERY, move |_| {
-        let (targets, piece) = (Arc::clone(&targets), Arc::clone(&piece));
+        let targets = Arc::clone(&targets);
+        let piece = Arc::clone(&piece);
         async move {
             let Ok(mut connection) = targets.connect(targets.leader).await else { return };
             if connection.send(head("/put", "transfer-encoding: chunked").as_bytes()).await.is_err() {
@@ -44,7 +45,8 @@ pub(super) async fn one_byte_chunks(targets: Arc<Targets>) {
 async fn trickle(targets: Arc<Targets>, connections: u64, begin: String, rest: &'static [u8]) {
     let begin = Arc::new(begin);
     repeat(connections, AGAIN_EVERY, move |number| {
-        let (targets, begin) = (Arc::clone(&targets), Arc::clone(&begin));
+        let targets = Arc::clone(&targets);
+        let begin = Arc::clone(&begin);
         async move {
             let Ok(mut connection) = targets.connect(targets.node(number).1).await else { return };
             if connection.send(begin.as_bytes()).await.is_err() {
@@ -76,7 +78,8 @@ pub(super) async fn held_bodies(targets: Arc<Targets>) {
     let request = head("/put", &format!("content-length: {}", body.len() + 1)) + &body;
     let request = Arc::new(request.into_bytes());
     repeat(100, ARRIVAL, move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move {
             // Most of them at the leader: together more than a server may hold.
             let to = if number % 4 == 0 { targets.node(number / 4).1 } else { targets.leader };

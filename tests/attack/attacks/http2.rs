@@ -63,7 +63,8 @@ fn streams(round: u32, count: u32, frames: impl Fn(u32) -> Vec<u8>) -> Vec<u8> {
 async fn flood(targets: Arc<Targets>, connections: u64, rounds: impl Fn(u32) -> Vec<u8> + Send + Sync + 'static) {
     let rounds = Arc::new(rounds);
     repeat(connections, 2 * EVERY, move |number| {
-        let (targets, rounds) = (Arc::clone(&targets), Arc::clone(&rounds));
+        let targets = Arc::clone(&targets);
+        let rounds = Arc::clone(&rounds);
         async move {
             let Ok(mut connection) = targets.connect_unread(targets.node(number).1).await else { return };
             let mut next = [PREFACE, &frame(SETTINGS, 0, 0, b""), &rounds(0)].concat();
@@ -130,7 +131,8 @@ pub(super) async fn gzip_bombs(targets: Arc<Targets>) {
         encoder.finish().unwrap()
     };
     // The first is too large itself. The second fits, but not as JSON, which names the key of each empty condition.
-    let (put, txn) = (gzip(&key(FORBIDDEN_KEY), &[0], 5), gzip(b"", &[0x0a, 0], 1));
+    let put = gzip(&key(FORBIDDEN_KEY), &[0], 5);
+    let txn = gzip(b"", &[0x0a, 0], 1);
     let json = Arc::new(post_with("/put", "content-encoding: gzip\r\n", &put));
     let by_grpc = flood(Arc::clone(&targets), 3, move |round| match round {
         0 => call(1, "Kv/Put", true, &put),
@@ -138,7 +140,8 @@ pub(super) async fn gzip_bombs(targets: Arc<Targets>) {
         _ => Vec::new(),
     });
     let by_json = repeat(2, 2 * EVERY, move |number| {
-        let (targets, json) = (Arc::clone(&targets), Arc::clone(&json));
+        let targets = Arc::clone(&targets);
+        let json = Arc::clone(&json);
         async move { targets.exchange(targets.node(number).1, &json).await }
     });
     tokio::join!(by_grpc, by_json);

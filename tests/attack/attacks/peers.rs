@@ -19,7 +19,8 @@ async fn send_made(
 ) {
     let request = Arc::new(request);
     repeat(4, every, move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move {
             let bytes = request(&targets, number);
             targets.exchange(targets.node(number).1, &bytes).await;
@@ -159,7 +160,8 @@ pub(super) async fn session_flood(targets: Arc<Targets>) {
         json!({ "jsonrpc": "2.0", "method": "rsm.submit", "id": session, "params": params })
     };
     repeat(2, Duration::from_secs(1), move |number| {
-        let (targets, open) = (Arc::clone(&targets), Arc::clone(&open));
+        let targets = Arc::clone(&targets);
+        let open = Arc::clone(&open);
         async move {
             if number % 2 == 0 {
                 targets.exchange(targets.leader, &open).await;

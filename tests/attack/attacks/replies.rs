@@ -17,7 +17,8 @@ fn get_medium() -> String {
 pub(super) async fn reply_flood(targets: Arc<Targets>) {
     let request = Arc::new(post("/", &batch(1_000, "get", &get_big())));
     repeat(1, Duration::from_secs(1), move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move { targets.exchange(targets.node(number).1, &request).await }
     })
     .await;
@@ -26,7 +27,8 @@ pub(super) async fn reply_flood(targets: Arc<Targets>) {
 pub(super) async fn discover_flood(targets: Arc<Targets>) {
     let request = Arc::new(post("/", &batch(4_096, "rpc.discover", "{}")));
     repeat(2, Duration::from_secs(1), move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move { targets.exchange(targets.node(number).1, &request).await }
     })
     .await;
@@ -38,7 +40,8 @@ pub(super) async fn unread_replies(targets: Arc<Targets>) {
     let request = head("/", &format!("content-length: {}", body.len())) + &body;
     let request = Arc::new(request.into_bytes());
     repeat(CLIENTS, Duration::from_millis(1_800), move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move {
             // Most of them at the leader.
             let to = if number % 4 == 0 { targets.node(number / 4).1 } else { targets.leader };
@@ -54,7 +57,8 @@ pub(super) async fn unread_replies(targets: Arc<Targets>) {
 
 pub(super) async fn unread_pipeline(targets: Arc<Targets>) {
     const CLIENTS: u64 = 100;
-    let (medium, small) = (get_medium(), r#"{"key":"a"}"#.to_owned());
+    let medium = get_medium();
+    let small = r#"{"key":"a"}"#.to_owned();
     let request = |body: String| head("/get", &format!("content-length: {}", body.len())) + &body;
     let documents = "GET /_schema/docs HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n";
     let row = Arc::new(
@@ -63,7 +67,8 @@ pub(super) async fn unread_pipeline(targets: Arc<Targets>) {
             .into_bytes(),
     );
     repeat(CLIENTS, Duration::from_millis(1_800), move |number| {
-        let (targets, row) = (Arc::clone(&targets), Arc::clone(&row));
+        let targets = Arc::clone(&targets);
+        let row = Arc::clone(&row);
         async move {
             if let Ok(mut connection) = targets.connect_unread(targets.node(number).1).await
                 && connection.send(&row).await.is_ok()
@@ -81,7 +86,8 @@ pub(super) async fn slow_batches(targets: Arc<Targets>) {
     let requests = [post("/", &batch(500, "put", put)), post("/", &batch(4_096, "get", r#"{"key":"a"}"#))];
     let requests = Arc::new(requests);
     repeat(6, Duration::from_secs(1), move |number| {
-        let (targets, requests) = (Arc::clone(&targets), Arc::clone(&requests));
+        let targets = Arc::clone(&targets);
+        let requests = Arc::clone(&requests);
         async move { targets.exchange(targets.node(number).1, &requests[usize::from(number % 6 == 5)]).await }
     })
     .await;
@@ -92,7 +98,8 @@ pub(super) async fn dropped_batches(targets: Arc<Targets>) {
         .map(|body| (head("/", &format!("content-length: {}", body.len())) + &body).into_bytes());
     let requests = Arc::new(requests);
     repeat(4, Duration::from_millis(250), move |number| {
-        let (targets, requests) = (Arc::clone(&targets), Arc::clone(&requests));
+        let targets = Arc::clone(&targets);
+        let requests = Arc::clone(&requests);
         async move {
             if let Ok(mut connection) = targets.connect(targets.node(number).1).await {
                 let _sent = connection.send(&requests[usize::from(number % 8 == 0)]).await;

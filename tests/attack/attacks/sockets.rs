@@ -25,7 +25,8 @@ async fn puts(targets: Arc<Targets>) {
     let body = format!(r#"{{"key":"large","value":"{}","version":7}}"#, "v".repeat(100_000));
     let request = Arc::new(head("/put", &format!("content-length: {}", body.len())) + &body);
     repeat(1, EVERY, move |_| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move {
             let Ok(mut connection) = targets.connect(targets.leader).await else { return };
             while connection.send(request.as_bytes()).await.is_ok() && connection.drain_ready().is_ok() {
@@ -42,7 +43,8 @@ async fn idle_connections(targets: Arc<Targets>) {
     assert!(own > connections + 20, "this attack needs {connections} descriptors, and may have {own}");
     let request = Arc::new(small_get().into_bytes());
     repeat(connections, Duration::from_secs(1), move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move {
             let Ok(mut connection) = targets.connect(targets.node(number).1).await else { return };
             if number % 2 == 0 && connection.send(&request).await.is_err() {
@@ -85,7 +87,8 @@ pub(super) async fn slow_handshakes(targets: Arc<Targets>) {
 pub(super) async fn churn(targets: Arc<Targets>) {
     let request = Arc::new(small_get().into_bytes());
     repeat(6, Duration::from_millis(20), move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move {
             let Ok(mut connection) = targets.connect(targets.node(number).1).await else { return };
             if number % 3 != 0 && connection.send(&request).await.is_ok() && number % 3 == 1 {
@@ -100,7 +103,8 @@ pub(super) async fn churn(targets: Arc<Targets>) {
 pub(super) async fn half_closed(targets: Arc<Targets>) {
     let request = Arc::new(small_get().into_bytes());
     repeat(30, Duration::from_millis(300), move |number| {
-        let (targets, request) = (Arc::clone(&targets), Arc::clone(&request));
+        let targets = Arc::clone(&targets);
+        let request = Arc::clone(&request);
         async move {
             let Ok(mut connection) = targets.connect(targets.node(number).1).await else { return };
             let parts = [0, 5, request.len() / 2, request.len() - 1, request.len()];
@@ -121,7 +125,8 @@ pub(super) async fn pipelining(targets: Arc<Targets>) {
     let rows = [small_get(), status.to_owned(), format!("{}{wrong}", small_get())];
     let rows = Arc::new(rows.map(|row| (row.repeat(REQUESTS) + close).into_bytes()));
     repeat(4, Duration::from_secs(1), move |number| {
-        let (targets, rows) = (Arc::clone(&targets), Arc::clone(&rows));
+        let targets = Arc::clone(&targets);
+        let rows = Arc::clone(&rows);
         async move {
             let row = &rows[usize::try_from(number % 3).expect("a remainder fits")];
             targets.exchange(targets.node(number).1, row).await;
@@ -151,7 +156,8 @@ pub(super) async fn header_flood(targets: Arc<Targets>) {
     requests.push(post(&format!("/get?{}", "q=1&".repeat(10_000)), r#"{"key":"a"}"#));
     let requests = Arc::new(requests);
     repeat(4, Duration::from_millis(100), move |number| {
-        let (targets, requests) = (Arc::clone(&targets), Arc::clone(&requests));
+        let targets = Arc::clone(&targets);
+        let requests = Arc::clone(&requests);
         async move {
             let place = usize::try_from(number % requests.len() as u64).expect("a remainder fits");
             targets.exchange(targets.node(number / 3).1, &requests[place]).await;
@@ -177,7 +183,8 @@ pub(super) async fn garbage(targets: Arc<Targets>) {
         b"POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n1;".iter().copied().chain(noise(50_000)).collect(),
     ]);
     repeat(6, Duration::from_millis(50), move |number| {
-        let (targets, inputs) = (Arc::clone(&targets), Arc::clone(&inputs));
+        let targets = Arc::clone(&targets);
+        let inputs = Arc::clone(&inputs);
         async move {
             let place = usize::try_from(number % inputs.len() as u64).expect("a remainder fits");
             let Ok(mut connection) = targets.connect(targets.node(number / 10).1).await else { return };

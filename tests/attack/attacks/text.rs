@@ -14,9 +14,11 @@ const WORKERS: u64 = 4;
 async fn send_all(targets: Arc<Targets>, requests: Vec<Vec<u8>>, every: Duration) {
     let requests = Arc::new(requests);
     repeat(WORKERS, every, move |number| {
-        let (targets, requests) = (Arc::clone(&targets), Arc::clone(&requests));
+        let targets = Arc::clone(&targets);
+        let requests = Arc::clone(&requests);
         async move {
-            let (turn, place) = (number / requests.len() as u64, number % requests.len() as u64);
+            let turn = number / requests.len() as u64;
+            let place = number % requests.len() as u64;
             let request = &requests[usize::try_from(place).expect("a remainder of a length fits")];
             // Each request reaches each node in the end, whatever the lengths of the two lists are.
             let (_, node) = targets.node(turn + number);

@@ -28,7 +28,9 @@ pub(super) async fn websockets(targets: Arc<Targets>) {
     ]);
     let connections = targets.nodes.len() as u64 * DESCRIPTORS_MAX as u64;
     repeat(connections, Duration::from_secs(1), move |number| {
-        let (targets, opening, messages) = (Arc::clone(&targets), Arc::clone(&opening), Arc::clone(&messages));
+        let targets = Arc::clone(&targets);
+        let opening = Arc::clone(&opening);
+        let messages = Arc::clone(&messages);
         async move {
             let Ok(mut connection) = targets.connect_unread(targets.node(number).1).await else { return };
             if connection.send(opening.as_bytes()).await.is_err() {

@@ -46,10 +46,12 @@ impl Moments {
     }
 
     pub(crate) fn intersect(&self, other: &Moments) -> Moments {
-        let (mut left, mut right) = (self.0.iter().peekable(), other.0.iter().peekable());
+        let mut left = self.0.iter().peekable();
+        let mut right = other.0.iter().peekable();
         let mut both = Vec::new();
         while let (Some(a), Some(b)) = (left.peek(), right.peek()) {
-            let (start, end) = (a.0.max(b.0), a.1.min(b.1));
+            let start = a.0.max(b.0);
+            let end = a.1.min(b.1);
             if start <= end {
                 both.push((start, end));
             }

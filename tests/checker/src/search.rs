@@ -183,13 +183,15 @@ impl Links {
     }
 
     fn unlink(&mut self, index: usize) {
-        let (previous, next) = (self.previous[index], self.next[index]);
+        let previous = self.previous[index];
+        let next = self.next[index];
         self.next[previous] = next;
         self.previous[next] = previous;
     }
 
     fn relink(&mut self, index: usize) {
-        let (previous, next) = (self.previous[index], self.next[index]);
+        let previous = self.previous[index];
+        let next = self.next[index];
         self.next[previous] = index;
         self.previous[next] = index;
     }

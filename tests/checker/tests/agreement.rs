@@ -26,7 +26,8 @@ fn on_random_histories() {
     let mut legal = 0;
     for seed in 0..60_000 {
         let mut rng = Rng::with_seed(seed);
-        let (calls, span) = (rng.usize(1..=6), rng.u64(1..12));
+        let calls = rng.usize(1..=6);
+        let span = rng.u64(1..12);
         legal += u32::from(agreed(seed, &random(&mut rng, calls, span)));
     }
     assert!((5_000..55_000).contains(&legal), "both kinds must be common, but {legal} of 60000 are legal");
@@ -52,7 +53,8 @@ fn on_recorded_histories_and_corrupted_ones() {
 /// Too long for brute force, short enough for the search.
 #[test]
 fn on_longer_histories() {
-    let (mut legal_ones, mut decided) = (0, 0);
+    let mut legal_ones = 0;
+    let mut decided = 0;
     for seed in 0..600 {
         let mut rng = Rng::with_seed(seed);
         let load = Load::one_key(rng.usize(1..=6), rng.usize(20..=120), rng.u32(2..10));

@@ -69,7 +69,9 @@ fn facts(help: &str) -> Vec<String> {
         .map(|pattern| Regex::new(pattern).unwrap())
     });
     let [flag, positional, choices, variable] = &*PATTERNS;
-    let (mut facts, mut subject, mut position) = (Vec::new(), String::new(), 0);
+    let mut facts = Vec::new();
+    let mut subject = String::new();
+    let mut position = 0;
     for line in help.lines() {
         if let Some(found) = flag.captures(line) {
             subject = found[2].to_owned();

@@ -38,7 +38,8 @@ async fn nothing_of_a_release_is_gone() {
         let broken = release.join("broken.txt");
         let known = if broken.exists() { Surface::read(&broken) } else { Surface::default() };
         let name = release.file_name().unwrap().display();
-        let (lost, mended) = (gone.without(&known), known.without(&gone));
+        let lost = gone.without(&known);
+        let mended = known.without(&gone);
         if !lost.is_empty() {
             report += &format!("\nrelease {name} has this, and today's program does not:\n{lost}");
         }
@@ -75,7 +76,8 @@ struct Surface(BTreeMap<String, BTreeSet<String>>);
 impl Surface {
     fn read(path: &Path) -> Self {
         let text = std::fs::read_to_string(path).unwrap();
-        let (mut surface, mut heading) = (Self::default(), "");
+        let mut surface = Self::default();
+        let mut heading = "";
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match line.strip_prefix("  ") {
                 Some(fact) => surface.add(heading, fact),

@@ -102,7 +102,8 @@ impl Prober {
 
     async fn run(&mut self, arguments: &[&str]) -> Vec<String> {
         let output = output(&mut self.command(arguments)).await;
-        let (out, error) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+        let out = String::from_utf8(output.stdout).unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
         if ["unrecognized subcommand", "unexpected argument"].iter().any(|text| error.contains(text)) {
             return Vec::new();
         }

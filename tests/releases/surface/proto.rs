@@ -2,7 +2,9 @@
 
 /// The methods, fields and values of enums in a file, each after the full name of what contains it.
 pub(super) fn declarations(text: &str) -> Vec<String> {
-    let (mut package, mut scopes, mut found) = ("", Vec::new(), Vec::new());
+    let mut package = "";
+    let mut scopes = Vec::new();
+    let mut found = Vec::new();
     for line in text.lines().map(str::trim) {
         // Options such as `[deprecated = true]` may come and go.
         let declaration = line.split(['[', '{', ';']).next().unwrap().trim_end();

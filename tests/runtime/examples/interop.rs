@@ -141,7 +141,8 @@ fn code<T>(result: RpcResult<T>) -> Option<Code> {
 }
 
 async fn custom_metadata(stub: &TestServiceStub) -> RpcResult<()> {
-    let (initial, trailing) = (HeaderValue::from_static("initial value"), encode_binary(&[0xab; 3]));
+    let initial = HeaderValue::from_static("initial value");
+    let trailing = encode_binary(&[0xab; 3]);
     let options = CallOptions::new().header(INITIAL, initial.clone()).header(TRAILING, trailing.clone());
     let both = [ReplyMetadata::default(), ReplyMetadata::default()];
     let [unary, duplex] = both.clone().map(|metadata| stub.with(options.clone().extension(metadata)));
@@ -155,7 +156,8 @@ async fn custom_metadata(stub: &TestServiceStub) -> RpcResult<()> {
 
 /// Runs a case as the client. It panics if the server answers otherwise than the case says.
 async fn run(url: &str, case: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let (stub, cancel) = (TestServiceStub::connect_grpc(url), RpcError::new(Code::Canceled, "the caller gives up"));
+    let stub = TestServiceStub::connect_grpc(url);
+    let cancel = RpcError::new(Code::Canceled, "the caller gives up");
     match case {
         "empty_unary" => stub.empty_call().await?,
         "large_unary" => {
@@ -170,7 +172,8 @@ async fn run(url: &str, case: &str) -> Result<(), Box<dyn std::error::Error>> {
             assert_eq!(sizes(stub.streaming_output_call(wishes).await?).await?, SIZES.map(|(_, size)| size));
         }
         "ping_pong" | "cancel_after_first_response" => {
-            let ((sender, wishes), cancels) = (channel(), case != "ping_pong");
+            let (sender, wishes) = channel();
+            let cancels = case != "ping_pong";
             let mut replies = stub.full_duplex_call(wishes).await?;
             for sizes in &SIZES[..if cancels { 1 } else { 4 }] {
                 sender.send(Ok(wish(*sizes, None))).await?;

@@ -413,7 +413,8 @@ async fn all_see_their_deadline(stub: WorkStub) {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let calls: Vec<_> = (0..64)
         .map(|_| {
-            let (stub, seen) = (stub.clone(), Arc::clone(&seen));
+            let stub = stub.clone();
+            let seen = Arc::clone(&seen);
             tokio::spawn(async move {
                 let (left_ms, _) = stub.left().await.unwrap();
                 seen.lock().unwrap().push(left_ms);

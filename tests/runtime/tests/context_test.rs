@@ -162,7 +162,8 @@ fn http_client() -> reqwest::Client {
 #[tokio::test]
 async fn a_layer_passes_the_user_to_the_handler_of_each_call() {
     let library = LibraryStub::connect(start(&Arc::default()).await);
-    let (ada, bob) = (library.with(as_user("Ada")), library.with(as_user("Bob")));
+    let ada = library.with(as_user("Ada"));
+    let bob = library.with(as_user("Bob"));
     // Enough calls at once that they travel in batches.
     let calls = (0..60).map(|i| {
         let (caller, name) = [(&ada, Some("Ada")), (&bob, Some("Bob")), (&library, None)][i % 3];
@@ -284,26 +285,24 @@ async fn an_axum_application_embeds_a_server_and_shuts_it_down() {
     let who = soon(library.whoami()).await.unwrap();
     assert_eq!(who, (Some("the application".to_owned()), Some("127.0.0.1".to_owned())));
 
-    let (waiting, shutdown) = (
-        tokio::spawn({
-            let library = library.clone();
-            async move { library.wait().await }
-        }),
-        async {
-            soon(books.began.notified()).await;
-            let finishing = tokio::spawn(async move { rpc.shutdown().await });
-            let refused = loop {
-                match soon(library.order(0)).await {
-                    Ok(_) => tokio::task::yield_now().await,
-                    Err(error) => break error,
-                }
-            };
-            assert_eq!((refused.code(), refused.executed()), (Code::Unavailable, Executed::No));
-            assert!(!finishing.is_finished(), "a call is still under way");
-            books.go.notify_one();
-            soon(finishing).await.unwrap();
-        },
-    );
+    let waiting = tokio::spawn({
+        let library = library.clone();
+        async move { library.wait().await }
+    });
+    let shutdown = async {
+        soon(books.began.notified()).await;
+        let finishing = tokio::spawn(async move { rpc.shutdown().await });
+        let refused = loop {
+            match soon(library.order(0)).await {
+                Ok(_) => tokio::task::yield_now().await,
+                Err(error) => break error,
+            }
+        };
+        assert_eq!((refused.code(), refused.executed()), (Code::Unavailable, Executed::No));
+        assert!(!finishing.is_finished(), "a call is still under way");
+        books.go.notify_one();
+        soon(finishing).await.unwrap();
+    };
     shutdown.await;
     assert_eq!(soon(waiting).await.unwrap(), Ok(()));
 }

@@ -58,7 +58,8 @@ impl Running {
     fn start(limits: Limits) -> Self {
         let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (address, (stop, stopped)) = (listener.local_addr().unwrap(), oneshot::channel());
+        let address = listener.local_addr().unwrap();
+        let (stop, stopped) = oneshot::channel();
         let server = HttpServer::new(DoorServer::new(Silent)).limits(limits);
         Self { address, stop, task: runtime.spawn(server.serve(listener, async { _ = stopped.await })), runtime }
     }
@@ -119,7 +120,8 @@ fn a_stub_that_has_not_noticed_a_shutdown_is_not_in_doubt() {
 fn a_farewell_follows_whole_responses_and_spares_other_clients() {
     let server = Running::start(Limits::default());
     let unused = server.connect();
-    let (idle, streaming) = (server.call("knock", "farewell"), server.call("listen", "keep-alive, Farewell"));
+    let idle = server.call("knock", "farewell");
+    let streaming = server.call("listen", "keep-alive, Farewell");
     let others = [server.call("knock", "keep-alive"), server.call("listen", "keep-alive")];
     server.stop();
     assert_eq!(rest(unused), "");
@@ -156,7 +158,8 @@ fn serve_in_memory() -> impl Fn() -> DuplexStream {
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_makes_room_begins_no_call() {
     let connect = serve_in_memory();
-    let (mut idle, mut answers) = (connect(), String::new());
+    let mut idle = connect();
+    let mut answers = String::new();
     idle.write_all(&request("knock", "farewell")).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1)).await;
     let _next = connect();
@@ -168,7 +171,8 @@ async fn a_connection_that_makes_room_begins_no_call() {
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_refuses_a_first_request_that_is_on_its_way() {
     let connect = serve_in_memory();
-    let (mut unused, mut answer) = (connect(), String::new());
+    let mut unused = connect();
+    let mut answer = String::new();
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     unused.write_all(&request("knock", "keep-alive")).await.unwrap();
     soon(unused.read_to_string(&mut answer)).await.unwrap();

@@ -749,7 +749,8 @@ impl Outcomes for Echo {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_are_counted_and_can_be_watched_at_an_address_of_its_own() {
     let [listener, monitoring] = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await];
-    let (listener, monitoring) = (listener.unwrap(), monitoring.unwrap());
+    let listener = listener.unwrap();
+    let monitoring = monitoring.unwrap();
     let [url, watched] = [&listener, &monitoring].map(|it| format!("http://{}", it.local_addr().unwrap()));
     let echo = Arc::new(Echo::default());
     let server = HttpServer::new(OutcomesServer::new(Arc::clone(&echo))).metrics(|_| {}).monitoring_on(monitoring);

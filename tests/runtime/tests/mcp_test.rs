@@ -111,7 +111,8 @@ fn call(name: &str, arguments: &str) -> String {
 
 #[tokio::test]
 async fn arguments_and_replies_fit_plain_schemas() {
-    let (client, list) = (Client::start(true).await, Catalogue::new(&[&LAB_SERVICE]).unwrap().tool_list().unwrap());
+    let client = Client::start(true).await;
+    let list = Catalogue::new(&[&LAB_SERVICE]).unwrap().tool_list().unwrap();
     assert_eq!(client.post(&[], &request("tools/list", "{}")).await.1["result"], list);
     for unwanted in ["uint", r#""type":["#, "$defs/Shape"] {
         assert!(!list.to_string().contains(unwanted), "{unwanted} in {list}");
@@ -124,7 +125,8 @@ async fn arguments_and_replies_fit_plain_schemas() {
         ("{}", r#"{"result":null}"#),
     ];
     for (place, (arguments, expected)) in cases.into_iter().enumerate() {
-        let (tool, parsed) = (&list["tools"][place], |text| serde_json::from_str::<Value>(text).unwrap());
+        let tool = &list["tools"][place];
+        let parsed = |text| serde_json::from_str::<Value>(text).unwrap();
         let (_, reply) = client.post(&[], &call(tool["name"].as_str().unwrap(), arguments)).await;
         let content = json!([{ "type": "text", "text": expected }]);
         assert_eq!(reply["result"], json!({ "structuredContent": parsed(expected), "content": content }));
@@ -138,7 +140,8 @@ async fn arguments_and_replies_fit_plain_schemas() {
 
 #[tokio::test]
 async fn callers_see_what_they_may_call_and_learn_whether_it_ran() {
-    let (client, reader) = (Client::start(false).await, &[("role", "reader")][..]);
+    let client = Client::start(false).await;
+    let reader = &[("role", "reader")][..];
     assert_eq!(client.names(&[]).await, ["lab_tree", "lab_shape", "lab_fill"]);
     assert_eq!(client.names(reader).await, ["lab_tree", "lab_shape"]);
     for (headers, body, begin, outcome) in [
@@ -161,7 +164,8 @@ async fn requests_get_the_errors_of_the_protocol() {
         "io.modelcontextprotocol/clientCapabilities": {},
     });
     let stateless = |method| request(method, &json!({ "name": "lab_tree", "_meta": meta }).to_string());
-    let (revision, method) = (("mcp-protocol-version", "2026-07-28"), ("mcp-method", "tools/call"));
+    let revision = ("mcp-protocol-version", "2026-07-28");
+    let method = ("mcp-method", "tools/call");
     let cases: &[(Headers<'_>, &str, u16, i64)] = &[
         (&[revision, method, ("mcp-name", "=?base64?bGFiX3RyZWU=?=")], &stateless("tools/call"), 200, 0),
         (&[revision, method], &stateless("tools/call"), 400, -32020),

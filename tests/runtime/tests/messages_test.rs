@@ -183,7 +183,8 @@ impl Ways {
         let max_batch_calls = limits.max_batch_calls;
         let limits = limits.max_inflight_batches(1).min_batch_calls(max_batch_calls);
         let client = |limits| RpcClient::with_transport(Arc::new(HttpTransport::new(&url, limits))).build();
-        let (alone, together) = (client(CoalesceLimits::disabled()), client(limits));
+        let alone = client(CoalesceLimits::disabled());
+        let together = client(limits);
         let in_process = RpcClient::with_transport(Arc::new(InProcessTransport::new(Arc::new(services())))).build();
         let websocket = way::over_websocket(&url).await;
         Self { alone, together, in_process, websocket, url, http: reqwest::Client::new() }

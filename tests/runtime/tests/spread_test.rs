@@ -41,7 +41,8 @@ impl Work for Worker {
 }
 
 async fn serve() -> (String, Arc<Worker>) {
-    let (listener, worker) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::<Worker>::default());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let worker = Arc::<Worker>::default();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(traitwire::serve(listener, WorkServer::from_arc(worker.clone()), std::future::pending()));
     (url, worker)
@@ -81,7 +82,8 @@ fn a_call_does_not_wait_for_a_runtime_that_stands_still() {
 
 #[tokio::test]
 async fn servers_take_turns_and_a_dead_one_fails_no_call() {
-    let ((one, first), (other, second)) = (serve().await, serve().await);
+    let (one, first) = serve().await;
+    let (other, second) = serve().await;
     let work = WorkStub::new(RpcClient::builder_for_any([one, "http://127.0.0.1:1".to_owned(), other]).build());
     assert!(soon(join_all((0..30).map(|_| work.count()))).await.iter().all(Result::is_ok));
     let counts = [first, second].map(|worker| worker.counted.load(Ordering::Relaxed));
@@ -93,7 +95,8 @@ async fn servers_take_turns_and_a_dead_one_fails_no_call() {
 
 #[tokio::test]
 async fn a_server_that_hangs_is_left_out() {
-    let ((url, _), silent) = (serve().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let (url, _) = serve().await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let urls = [url, format!("http://{}", silent.local_addr().unwrap())];
     let work = WorkStub::new(RpcClient::builder_for_any(urls).timeout(Duration::from_secs(1)).build());
     let failed = async || soon(join_all((0..10).map(|_| work.count()))).await.iter().filter(|it| it.is_err()).count();
@@ -123,7 +126,8 @@ impl Place for Worker {
 
 #[tokio::test]
 async fn the_threads_of_a_server_work_side_by_side_share_its_limits_and_end_with_it() {
-    let (listener, worker) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::<Worker>::default());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let worker = Arc::<Worker>::default();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let server = HttpServer::new(WorkServer::from_arc(worker.clone())).limits(Limits::default().concurrent_calls(3));
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
@@ -145,7 +149,8 @@ async fn the_threads_of_a_server_work_side_by_side_share_its_limits_and_end_with
 #[tokio::test]
 async fn the_websocket_of_a_peer_returns_to_the_runtime_of_the_server() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, worker) = (format!("http://{}", listener.local_addr().unwrap()), Arc::<Worker>::default());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let worker = Arc::<Worker>::default();
     let client = RpcClient::builder(&url).websockets(1);
     let services = traitwire::Services::new().mount(WorkServer::from_arc(worker.clone()));
     let server =

@@ -240,7 +240,8 @@ async fn a_stream_continues_wherever_its_connection_breaks() {
 async fn raw(url: &str, request: String, end: &str) -> String {
     let mut socket = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
     socket.write_all(request.as_bytes()).await.unwrap();
-    let (mut reply, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut reply = Vec::new();
+    let mut buffer = [0; 4096];
     while !String::from_utf8_lossy(&reply).contains(end) {
         match soon(socket.read(&mut buffer)).await.unwrap() {
             0 => break,

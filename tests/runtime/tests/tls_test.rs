@@ -119,7 +119,8 @@ fn refused(answer: RpcResult<Option<String>>, case: &str) {
 
 #[tokio::test]
 async fn only_valid_certificates_get_in() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let valid = authority.sign("spiffe://test/client/ada", |_| {});
     let url = Program::new(&authority.pem, &authority.sign("spiffe://test/node/1", |_| {})).serve().await;
     let ada = Program::new(&authority.pem, &valid);
@@ -167,7 +168,8 @@ async fn slow_handshakes_hold_up_nobody() {
 
 #[tokio::test]
 async fn files_are_replaced_while_the_program_runs() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let node = Program::new(&old.pem, &old.sign("spiffe://test/node/1", |_| {}));
     let ada = Program::new(&old.pem, &old.sign("spiffe://test/client/ada", |_| {}));
     let url = node.serve().await;
@@ -237,7 +239,8 @@ fn files_that_cannot_be_used_are_named_with_the_reason() {
         let error = Tls::open(program.files()).unwrap_err().to_string();
         assert!(error.contains(file) && error.contains(reason), "{error}");
     };
-    let (certificate, key) = (&*valid.0, &*valid.1);
+    let certificate = &*valid.0;
+    let key = &*valid.1;
     check(&expired.0, &expired.1, &authority.pem, "own.pem", "has expired");
     check(&early.0, &early.1, &authority.pem, "own.pem", "not valid yet");
     check(&never.0, &never.1, &authority.pem, "own.pem", "expires before it becomes valid");
@@ -258,10 +261,12 @@ fn files_that_cannot_be_used_are_named_with_the_reason() {
 /// A caller that loses the right to connect also loses its open connection, at the next request at the latest.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_connection_ends_when_its_certificate_is_no_longer_accepted() {
-    let (authority, next) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let next = Authority::new();
     let node = Program::new(&authority.pem, &authority.sign("spiffe://test/node/1", |_| {}));
     let ada = Program::new(&authority.pem, &authority.sign("spiffe://test/client/ada", |_| {}));
-    let (url, client) = (node.serve().await, ada.client());
+    let url = node.serve().await;
+    let client = ada.client();
     assert!(who(client.clone(), &url).await.is_ok());
     node.write("ca.pem", &next.pem);
     until_refused(&client, &url).await;
@@ -353,7 +358,8 @@ async fn the_newest_list_counts_for_every_certificate_of_a_chain() {
     let department = Authority::from_params(named("department", 7), Some(&root));
     let (certificate, key) = department.sign("spiffe://test/client/ada", |_| {});
     let ada = Program::new(&root.pem, &(certificate + &department.pem, key));
-    let (before, revoking) = (root.list(9, &[]), root.list(300, &[7]));
+    let before = root.list(9, &[]);
+    let revoking = root.list(300, &[7]);
     for (lists, revoked) in [(before.clone(), 0), (format!("{before}{revoking}"), 1), (revoking + &before, 1)] {
         let server = Program::new(&format!("{}{lists}", root.pem), &root.sign("spiffe://test/node/1", |_| {}));
         assert_eq!(Tls::open(server.files()).unwrap().revoked_count(), revoked);

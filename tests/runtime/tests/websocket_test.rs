@@ -111,8 +111,10 @@ struct Client {
 impl Client {
     async fn connect(limits: Limits) -> Self {
         let counter = Counter::default();
-        let (go, stop) = (counter.go.clone(), Arc::new(Notify::new()));
-        let (ended, changes) = (counter.ended.clone(), counter.changes.clone());
+        let go = counter.go.clone();
+        let stop = Arc::new(Notify::new());
+        let ended = counter.ended.clone();
+        let changes = counter.changes.clone();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stopped = stop.clone();
@@ -313,7 +315,8 @@ async fn a_shutdown_waits_for_calls_and_says_goodbye() {
 /// A server with a client whose calls go over a WebSocket.
 async fn connected(limits: Limits) -> (NumbersStub, Arc<Notify>, String, impl Future<Output = ()>) {
     let counter = Counter::default();
-    let (go, stop) = (counter.go.clone(), Arc::new(Notify::new()));
+    let go = counter.go.clone();
+    let stop = Arc::new(Notify::new());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let stopped = stop.clone();

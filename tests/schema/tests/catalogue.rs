@@ -116,7 +116,8 @@ fn a_type_that_reads_otherwise_than_it_writes_is_two_and_so_is_what_holds_it() {
     static SET: MethodDescriptor =
         MethodDescriptor { name: "set", arguments: schema_of::<Shelf>, reply: schema_of::<Shelf>, ..METHOD };
     let catalogue = catalogue(&[&SET]);
-    let (read, written) = (["Holder", "Settings", "Shelf"], ["Holder.written", "Settings.written", "Shelf.written"]);
+    let read = ["Holder", "Settings", "Shelf"];
+    let written = ["Holder.written", "Settings.written", "Shelf.written"];
     let mut expected: Vec<&str> = read.into_iter().chain(written).chain(["Entry"]).collect();
     expected.sort_unstable();
     assert_eq!(names(&catalogue), expected);

@@ -124,7 +124,8 @@ fn instances_of_a_generic_type_are_called_after_their_arguments() {
 
 #[test]
 fn a_type_of_several_services_is_not_called_after_one() {
-    let (first, second) = (schema_of::<Page<u64>> as SchemaOf, schema_of::<Page<String>> as SchemaOf);
+    let first = schema_of::<Page<u64>> as SchemaOf;
+    let second = schema_of::<Page<String>> as SchemaOf;
     let both: Vec<_> = vec![method("both.one", first, first), method("both.two", second, second)];
     let both = Box::leak(Box::new(ServiceDescriptor { name: "Both", prefix: "both", methods: both.leak(), ..SERVICE }));
     check(&[echo("One", "one", first), both], &["Page_of_string", "Page_of_uint64"]);

@@ -114,7 +114,8 @@ impl Invariants {
 
     /// A node has taken a step.
     pub(crate) fn after_step(&mut self, place: NodeId, core: &Core, effects: &Effects) -> Result<(), Violation> {
-        let (id, folder) = (core.id(), self.current[at(place)]);
+        let id = core.id();
+        let folder = self.current[at(place)];
         let newest = self.folders[folder].newest_membership;
         self.check_progress(folder, core)?;
         for op in effects.persist.iter().flat_map(|persist| &persist.ops) {
@@ -145,7 +146,9 @@ impl Invariants {
     }
 
     fn check_progress(&mut self, folder: FolderId, core: &Core) -> Result<(), Violation> {
-        let (id, term, commit) = (core.id(), core.term(), core.commit_index());
+        let id = core.id();
+        let term = core.term();
+        let commit = core.commit_index();
         let state = &mut self.folders[folder];
         ensure(term >= state.term, Rule::NeverBack, || {
             format!("node {id} was in term {} and is in {term}", state.term)
@@ -234,7 +237,9 @@ impl Invariants {
     fn note_vote(&mut self, voter: FolderId, term: Term, vote: FolderId) -> Result<(), Violation> {
         let first = *self.history_mut(voter).votes.entry((voter, term)).or_insert(vote);
         ensure(first == vote, Rule::OneVote, || {
-            let (voter, first, vote) = (voter + 1, first + 1, vote + 1);
+            let voter = voter + 1;
+            let first = first + 1;
+            let vote = vote + 1;
             format!("node {voter} has voted for {first} in term {term}, and says that it votes for {vote}")
         })
     }
@@ -325,7 +330,8 @@ impl Invariants {
     }
 
     fn check_snapshot(&self, folder: FolderId, id: NodeId, snapshot: &SnapshotMeta) -> Result<(), Violation> {
-        let (index, term) = (snapshot.last_index, snapshot.last_term);
+        let index = snapshot.last_index;
+        let term = snapshot.last_term;
         let committed = self.history(folder).committed.get(place(index)).map(|committed| committed.term);
         ensure(committed == Some(term), Rule::CommittedForever, || {
             format!("node {id} installs a snapshot of entry {index} of term {term}; committed is {committed:?}")

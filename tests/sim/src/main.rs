@@ -123,7 +123,9 @@ fn main() -> ExitCode {
 
 fn run(start: u64, seeds: u64, changes: Changes, json: bool) -> bool {
     let begun = Instant::now();
-    let (mut events, mut simulated_us, mut changed) = (0, 0, 0);
+    let mut events = 0;
+    let mut simulated_us = 0;
+    let mut changed = 0;
     let mut broken = Vec::new();
     for seed in start..start.saturating_add(seeds) {
         let outcome = run_brief(changes.plan(seed, None));

@@ -219,7 +219,8 @@ impl Cluster {
         if to == from {
             return;
         }
-        let (slow_us, lasts_us) = (self.random.u64(5_000..300_000), self.random.u64(50_000..3_000_000));
+        let slow_us = self.random.u64(5_000..300_000);
+        let lasts_us = self.random.u64(50_000..3_000_000);
         if fault == Fault::SlowLink {
             self.network.slow_down(from, to, slow_us);
         } else {
@@ -291,7 +292,8 @@ impl Cluster {
     /// Shuts a node down. A leader hands over first.
     pub(crate) fn stop_soon(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(life) = self.life(id) else { return Ok(()) };
-        let (number, leads) = (life.number, life.core.role() == RaftRole::Leader);
+        let number = life.number;
+        let leads = life.core.role() == RaftRole::Leader;
         let after_us = if leads { 100_000 } else { 0 };
         self.add_for(id, after_us, NodeEvent::Stop(number));
         if leads { self.step(id, Input::Transfer(None)).map(drop) } else { Ok(()) }

@@ -101,11 +101,14 @@ fn request(request: &Request) -> String {
         Request::Vote(args) => format!("vote t{} last {}@{}", args.term, args.last_index, args.last_term),
         Request::Append(args) => {
             let terms: Vec<_> = args.entries.iter().map(|entry| entry.term).collect();
-            let (term, round, commit) = (args.term, args.round, args.commit);
+            let term = args.term;
+            let round = args.round;
+            let commit = args.commit;
             format!("append t{term} r{round} prev {}@{} t{terms:?} c{commit}", args.prev_index, args.prev_term)
         }
         Request::Snapshot(args) => {
-            let (snapshot, bytes) = (&args.snapshot, args.data.0.len());
+            let snapshot = &args.snapshot;
+            let bytes = args.data.0.len();
             let place = format!("{}@{} {}+{bytes}", snapshot.last_index, snapshot.last_term, args.offset);
             format!("snapshot t{} r{} {place} {}", args.term, args.round, args.last)
         }

@@ -43,7 +43,12 @@ fn all_rules_hold_while_the_membership_changes() {
 #[test]
 #[ignore = "slow: many cases"]
 fn the_runs_reach_what_they_are_for() {
-    let (mut crashes, mut pieces, mut restores, mut conflicts, mut leaders, mut loads) = (0, 0, 0, 0, 0, 0);
+    let mut crashes = 0;
+    let mut pieces = 0;
+    let mut restores = 0;
+    let mut conflicts = 0;
+    let mut leaders = 0;
+    let mut loads = 0;
     for seed in 1..=100 {
         let counts = run_seed(seed, None).counts;
         crashes += counts.crashes;

@@ -58,9 +58,12 @@ fn round_robin(machines: &Machines, ids: &[u64]) -> RpcClient {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_run_once_and_only_probes_go_to_urls_that_have_never_answered() {
-    let (machines, firewall) = (Machines::bootstrapped(3).await, Arc::new(Firewall::default()));
+    let machines = Machines::bootstrapped(3).await;
+    let firewall = Arc::new(Firewall::default());
     for ids in [&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2], &[1], &[2], &[3]] {
-        let (balancer, member, key) = (round_robin(&machines, ids), client(firewall.clone()), format!("{ids:?}"));
+        let balancer = round_robin(&machines, ids);
+        let member = client(firewall.clone());
+        let key = format!("{ids:?}");
         let connect = move |url: &str| if url == BALANCER { balancer.clone() } else { member.clone() };
         let kv = ClusterKvClient::connecting([BALANCER.to_owned()], connect);
         for version in 0..5 {
@@ -93,7 +96,8 @@ async fn a_client_leaves_connections_to_a_node_without_a_leader() {
     let [ready, unready] = [1, 2].map(|id| machines.url(id).replace("http://", ""));
     tokio::spawn(async move {
         for node in std::iter::repeat_n(&unready, 10).chain(std::iter::repeat(&ready)) {
-            let (mut caller, mut node) = (listener.accept().await.unwrap().0, TcpStream::connect(node).await.unwrap());
+            let mut caller = listener.accept().await.unwrap().0;
+            let mut node = TcpStream::connect(node).await.unwrap();
             tokio::spawn(async move { tokio::io::copy_bidirectional(&mut caller, &mut node).await });
         }
     });

@@ -34,7 +34,8 @@ async fn counters(options: &[&str]) -> Machines {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_holds_at_every_node_in_every_protocol_and_on_a_wiped_node() {
-    let (options, key) = (["--snapshot-log-bytes=1000", "--snapshot-ratio=0"], [("idempotency-key", "order-17")]);
+    let options = ["--snapshot-log-bytes=1000", "--snapshot-ratio=0"];
+    let key = [("idempotency-key", "order-17")];
     let mut machines = counters(&options).await;
     let follower = machines.leader().await % 3 + 1;
     assert_eq!(add(&machines, follower, &key, 5).await, (json!(5), false));
@@ -89,11 +90,14 @@ async fn a_key_holds_at_every_node_in_every_protocol_and_on_a_wiped_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn callers_at_followers_learn_every_outcome_when_the_leader_dies() {
     let mut machines = counters(&[]).await;
-    let (leader, mut callers) = (machines.leader().await, JoinSet::new());
-    let (added, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    let leader = machines.leader().await;
+    let mut callers = JoinSet::new();
+    let added = Arc::new(AtomicU64::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
     for caller in 0..16 {
         let client = RpcClient::builder(machines.url((leader + caller % 2) % 3 + 1)).timeout(PATIENCE).build();
-        let (added, stop) = (added.clone(), stop.clone());
+        let added = added.clone();
+        let stop = stop.clone();
         callers.spawn(async move {
             while !stop.load(Ordering::Relaxed) {
                 match client.try_call::<_, u64>("counter.add", &json!({ "name": "paid", "by": 1 })).await {

@@ -111,7 +111,8 @@ async fn an_empty_follower_receives_a_snapshot_over_a_slow_link_under_load() {
         // New snapshots come meanwhile.
         client.try_put("load", &"l".repeat(20_000), version, Duration::from_secs(10)).await.unwrap();
         version += 1;
-        let (new, leads) = (machines.status(3).await, machines.status_of(leader.0).await);
+        let new = machines.status(3).await;
+        let leads = machines.status_of(leader.0).await;
         assert_eq!((leads.leader, leads.term), (Some(leader.0), leader.1));
         if new.as_ref().is_some_and(|it| it.snapshot_index > 0 && it.applied_index + 10 > leads.commit_index) {
             return;

@@ -105,7 +105,9 @@ async fn a_majority_has_synced_each_put_before_it_is_acknowledged() {
     for place in 0..CLIENTS {
         let client = machines.client(machines.ids());
         putting.spawn(async move {
-            let (key, mut acknowledged, mut version) = (format!("k{place}"), Vec::new(), 0);
+            let key = format!("k{place}");
+            let mut acknowledged = Vec::new();
+            let mut version = 0;
             while acknowledged.len() < PUTS {
                 let value = format!("<put {place}.{version}.{}>", fastrand::u32(..));
                 let result = soon(client.put(&key, &value, version)).await;

@@ -44,7 +44,8 @@ fn flip(folder: &Path, parts: &[&str]) {
     assert!(!files.is_empty(), "{parts:?}");
     // A running node may have replaced one, or be about to write it.
     for file in files.iter().filter_map(|path| std::fs::File::options().read(true).write(true).open(path).ok()) {
-        let (offset, mut byte) = (file.metadata().unwrap().len() / 3, [0]);
+        let offset = file.metadata().unwrap().len() / 3;
+        let mut byte = [0];
         if file.read_exact_at(&mut byte, offset).is_ok() {
             file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
         }
@@ -56,7 +57,8 @@ pub(super) async fn is_sound(folder: &Path) -> bool {
 }
 
 async fn outlive_kills(count: usize) {
-    let (mut machines, mut random) = (cluster(3).await, crate::common::random());
+    let mut machines = cluster(3).await;
+    let mut random = crate::common::random();
     let load = Load::begin(&machines);
     for kill in 0..count {
         load.advance(random.usize(1..200)).await;

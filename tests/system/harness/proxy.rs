@@ -151,7 +151,8 @@ async fn a_blocked_client_is_alone() {
 
 #[tokio::test]
 async fn a_cut_loses_everything_and_a_retarget_finds_the_new_server() {
-    let (first, second) = (Echo::start().await, Echo::start().await);
+    let first = Echo::start().await;
+    let second = Echo::start().await;
     let proxy = Proxy::start(&first.url, NetworkConfig::reliable()).await;
     let http = http_client();
     proxy.cut();
@@ -252,7 +253,8 @@ async fn late_replies_are_overtaken() {
     let took = tokio::join!(took(), took(), took(), took(), took(), took());
     let took: [Duration; EXCHANGES] = took.into();
     assert!(took.iter().filter(|took| **took >= LATE).count() >= expected, "{took:?}");
-    let (first, last) = (took.iter().min().unwrap(), took.iter().max().unwrap());
+    let first = took.iter().min().unwrap();
+    let last = took.iter().max().unwrap();
     assert!(*last - *first >= LATE / 2, "{took:?}");
 }
 

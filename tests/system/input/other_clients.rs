@@ -28,7 +28,8 @@ async fn an_event_source_tries_again_at_a_node_that_is_unavailable() {
 #[tokio::test]
 async fn headers_mean_what_their_standards_say() {
     let server = ServerProcess::start(["--memory"]).await;
-    let (http, url) = (Client::new(), server.url());
+    let http = Client::new();
+    let url = server.url();
     let call = r#"{"jsonrpc":"2.0","method":"get","params":{"key":"k"},"id":1}"#;
     let post = |kind: &str| http.post(url).header("content-type", kind).body(call);
     assert!(answer(post("application/json-rpc"), "").await.2.contains("NoKey"));

@@ -130,7 +130,8 @@ fn smuggled() -> String {
 #[tokio::test]
 async fn the_end_of_a_body_is_never_in_doubt() {
     let mut target = Target::start().await;
-    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    let descriptors = target.process.descriptors();
+    let resident = target.process.resident_bytes().unwrap();
     let hidden = smuggled();
     let get = r#"{"key":"a"}"#;
     let chunked = format!("{:x}\r\n{get}\r\n0\r\n\r\n", get.len());
@@ -179,7 +180,8 @@ async fn the_end_of_a_body_is_never_in_doubt() {
 #[tokio::test]
 async fn malformed_chunks_end_the_connection() {
     let mut target = Target::start().await;
-    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    let descriptors = target.process.descriptors();
+    let resident = target.process.resident_bytes().unwrap();
     let head = "POST /get HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n";
     let long = format!("1;{}\r\n ", "e".repeat(100_000));
     let trailers = format!("0\r\n{}\r\n", "t: v\r\n".repeat(10_000));
@@ -218,7 +220,8 @@ async fn malformed_chunks_end_the_connection() {
 #[tokio::test]
 async fn odd_heads_are_answered_or_refused() {
     let mut target = Target::start().await;
-    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    let descriptors = target.process.descriptors();
+    let resident = target.process.resident_bytes().unwrap();
     let long = format!("GET /{} HTTP/1.1\r\nhost: x\r\n\r\n", "p".repeat(500_000));
     let many = format!("GET /status HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(100_000));
     let heads = [
@@ -270,11 +273,13 @@ async fn damaged_requests_hurt_nobody() {
     let mut random = Rng::with_seed(seed);
     println!("TRAITWIRE_TEST_SEED={seed}");
     let mut target = Target::start().await;
-    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    let descriptors = target.process.descriptors();
+    let resident = target.process.resident_bytes().unwrap();
     for _ in 0..ROUNDS {
         let mut running = JoinSet::new();
         for _ in 0..AT_ONCE {
-            let (url, bytes) = (target.process.url().to_owned(), damaged(&mut random));
+            let url = target.process.url().to_owned();
+            let bytes = damaged(&mut random);
             let cuts: Vec<usize> = (0..random.usize(0..4)).map(|_| random.usize(0..=bytes.len())).collect();
             running.spawn(async move {
                 let mut cuts = cuts;
@@ -311,7 +316,8 @@ async fn damaged_requests_for_streams_hurt_nobody() {
     let mut random = Rng::with_seed(seed);
     println!("TRAITWIRE_TEST_SEED={seed}");
     let mut target = Target::start().await;
-    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    let descriptors = target.process.descriptors();
+    let resident = target.process.resident_bytes().unwrap();
     for _ in 0..200 {
         let mut message = ARGUMENTS.as_bytes().to_vec();
         damage(&mut random, &mut message);
@@ -326,7 +332,9 @@ async fn damaged_requests_for_streams_hurt_nobody() {
         damage(&mut random, &mut position);
         position.retain(u8::is_ascii_graphic);
         position.extend(b"\r\n\r\n");
-        let (path, host, length) = ("/traitwire.kv_watch.KvWatch/Watch", "HTTP/1.1\r\nhost: 127.0.0.1", envelope.len());
+        let path = "/traitwire.kv_watch.KvWatch/Watch";
+        let host = "HTTP/1.1\r\nhost: 127.0.0.1";
+        let length = envelope.len();
         let content = format!("content-type: application/connect+json\r\ncontent-length: {length}");
         for (head, rest) in [
             (format!("POST {path} {host}\r\n{content}\r\n\r\n"), envelope),
@@ -358,7 +366,8 @@ async fn damaged_frames_hurt_nobody() {
     let mut random = Rng::with_seed(seed);
     println!("TRAITWIRE_TEST_SEED={seed}");
     let mut target = Target::start().await;
-    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    let descriptors = target.process.descriptors();
+    let resident = target.process.resident_bytes().unwrap();
     for protocol in ["traitwire.stub", "other"].repeat(150) {
         let upgrade = format!(
             "GET / HTTP/1.1\r\nhost: 127.0.0.1\r\nupgrade: websocket\r\nconnection: upgrade\r\n\

@@ -62,7 +62,8 @@ impl Target {
             let acts: JoinSet<()> = (0..AT_ONCE).map(|_| act()).collect();
             soon(acts.join_all()).await;
         }
-        let (client, get) = ((self.connect)(self.node.url()), json!({ "key": KEY }));
+        let client = (self.connect)(self.node.url());
+        let get = json!({ "key": KEY });
         let found: serde_json::Value = soon(client.try_call("get", &get)).await.unwrap();
         assert_eq!(found["value"], SECRET);
         assert!(self.node.is_running());
@@ -97,10 +98,12 @@ async fn damaged_handshakes_hurt_nobody() {
     const ROUNDS: usize = 100;
     let mut random = random();
     let target = Target::start().await;
-    let (hello, address) = (client_hello(&target.credentials).await, target.address.clone());
+    let hello = client_hello(&target.credentials).await;
+    let address = target.address.clone();
     target
         .survives(ROUNDS, || {
-            let (mut bytes, address) = (hello.clone(), address.clone());
+            let mut bytes = hello.clone();
+            let address = address.clone();
             damage(&mut random, &mut bytes);
             let cut = random.usize(0..=bytes.len());
             async move {
@@ -118,11 +121,13 @@ async fn damaged_tokens_open_nothing() {
     let mut random = random();
     let target = Target::start().await;
     let connector = connector(&target.credentials.file("ca.pem"));
-    let (address, token) = (target.address.clone(), target.token.clone());
+    let address = target.address.clone();
+    let token = target.token.clone();
     target
         .survives(ROUNDS, || {
             let request = damaged_request(&mut random, &token);
-            let (connector, address) = (connector.clone(), address.clone());
+            let connector = connector.clone();
+            let address = address.clone();
             async move {
                 let reply = send_secured(&connector, &address, &request).await;
                 assert!(!has_secret(&reply), "{}", String::from_utf8_lossy(&request));
@@ -150,7 +155,8 @@ async fn damaged_pages_and_headers_open_nothing() {
     target
         .survives(ROUNDS, || {
             let method = random.choice(["GET /", "GET /", "HEAD /", "OPTIONS /"]).unwrap();
-            let (path, header) = (random.choice(PATHS).unwrap(), random.choice(HEADERS).unwrap());
+            let path = random.choice(PATHS).unwrap();
+            let header = random.choice(HEADERS).unwrap();
             let mut parts = [format!("{method}{path}"), "127.0.0.1:7101".into(), header.into()].map(String::into_bytes);
             let damaged = random.usize(..parts.len());
             damage(&mut random, &mut parts[damaged]);

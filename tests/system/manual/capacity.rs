@@ -16,7 +16,8 @@ fn block<'a>(page: &'a str, language: &str) -> &'a str {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nginx and PostgreSQL"]
 async fn tenants_are_spread_over_clusters_and_exported() {
-    let (port, folder) = (free_ports(7), tempfile::tempdir().unwrap());
+    let port = free_ports(7);
+    let folder = tempfile::tempdir().unwrap();
     let mut page = follow_comments(&read("docs/one-group.md"));
     for (old, new) in PORTS.into_iter().zip(port..) {
         page = page.replace(&format!(":{old}"), &format!(":{new}")).replace(&format!(" {old}"), &format!(" {new}"));

@@ -126,7 +126,8 @@ fn link(text: &str, command: &str) -> String {
 
 /// Text as one line of Markdown, in which only backticks are markup.
 fn escape(text: &str) -> String {
-    let (mut escaped, mut is_code) = (String::new(), false);
+    let mut escaped = String::new();
+    let mut is_code = false;
     for character in text.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
         is_code ^= character == '`';
         if !is_code && matches!(character, '\\' | '<' | '*' | '~' | '$') {

@@ -114,7 +114,9 @@ fn the_page_on_axum_quotes_its_example() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn change_a_service() {
-    let (page, port, folder) = (read("docs/change-a-service.md"), free_ports(3), tempfile::tempdir().unwrap());
+    let page = read("docs/change-a-service.md");
+    let port = free_ports(3);
+    let folder = tempfile::tempdir().unwrap();
     assert!(page.contains(&read("examples/counter_v2.rs")), "copy examples/counter_v2.rs into the page");
     let [old, new] = ["counter", "counter_v2"].map(|name| example(name).parent().unwrap().display().to_string());
     let path = format!("PATH={old}:{new}:$PATH\n");
@@ -137,7 +139,8 @@ async fn program() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state() {
-    let (port, directory) = (free_ports(3), tempfile::tempdir().unwrap());
+    let port = free_ports(3);
+    let directory = tempfile::tempdir().unwrap();
     let path = link_examples(&["jobs"], directory.path());
     let commands = local_script(&follow_comments(&read("docs/operating/state.md")), port);
     let (out, _) = run_script(&(path + &commands + STOP_SERVER), directory.path(), port).await;

@@ -68,7 +68,8 @@ impl Page {
     fn new() -> Self {
         let port = free_ports(1);
         let folder = tempfile::tempdir().unwrap();
-        let (running, environment) = (BTreeMap::new(), Vec::new());
+        let running = BTreeMap::new();
+        let environment = Vec::new();
         Self { port, folder, starts: 0, running, environment, out: String::new() }
     }
 
@@ -122,7 +123,8 @@ impl Page {
         command.args(["-euc", &line]).env("PATH", path).envs(self.environment.iter().cloned());
         command.current_dir(self.folder.path()).stdin(Stdio::null()).kill_on_drop(true);
         let output = within(COMMAND_TIME, format!("`{line}` to end"), command.output()).await.unwrap();
-        let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let out = String::from_utf8_lossy(&output.stdout);
+        let err = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{line}\n{out}\n{err}");
         self.out.push_str(&out);
     }
@@ -190,7 +192,8 @@ async fn a_cluster_is_upgraded() {
 async fn ten_commands_suffice_for_a_secured_cluster() {
     let commands = shell_lines(include_str!("../../../docs/operating/install.md"));
     assert!(commands.len() <= 10, "{commands:?}");
-    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let port = free_ports(3);
+    let folder = tempfile::tempdir().unwrap();
     let commands = commands.join("\n").replace("7201", &port.to_string());
     let script = format!("set -eux; trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
     let (out, _) = run_script(&script, folder.path(), port).await;

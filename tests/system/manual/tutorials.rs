@@ -55,7 +55,8 @@ fn script_of(page: &str) -> String {
 /// Runs such a script, which makes the crate `name`, with these settings of cargo. The crate shares the lock of this
 /// repository, and depends on it by path: on the code of this folder, and not on that of the last commit.
 async fn run(mut script: String, name: &str, settings: &str) -> (String, String) {
-    let (port, folder) = (free_ports(4), tempfile::tempdir().unwrap());
+    let port = free_ports(4);
+    let folder = tempfile::tempdir().unwrap();
     let cargo = folder.path().join(".cargo");
     std::fs::create_dir(&cargo).unwrap();
     std::fs::write(cargo.join("config.toml"), format!("[net]\noffline = true\n{settings}")).unwrap();

@@ -48,7 +48,8 @@ async fn run(program: PathBuf, arguments: &[impl AsRef<OsStr>], input: &[u8]) ->
     let mut command = new_command(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().unwrap();
-    let (mut stdin, input) = (child.stdin.take().unwrap(), input.to_vec());
+    let mut stdin = child.stdin.take().unwrap();
+    let input = input.to_vec();
     tokio::spawn(async move { stdin.write_all(&input).await });
     let output = within(PATIENCE, "a command", child.wait_with_output()).await.unwrap();
     let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());

@@ -357,7 +357,8 @@ async fn a_leader_that_was_down_a_moment_ago_is_called_again() {
     let client = world.client([1, 2, 3]);
     put(&client, 0).await;
     for round in 0..20 {
-        let (next, after_ms) = (round % 3 + 2, 200 + round * 250);
+        let next = round % 3 + 2;
+        let after_ms = 200 + round * 250;
         let next = if next > 3 { 1 } else { next };
         world.change(|facts| {
             facts.down = [url(facts.leader)].into();

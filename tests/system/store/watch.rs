@@ -121,7 +121,8 @@ async fn a_lock_is_free_after_its_holder_has_died() {
     let lock = LeasedLock::new(kv.clone(), "lock", ttl);
     let began = Instant::now();
     let dead = soon(lock.acquire()).await.unwrap();
-    let (first, late) = (dead.token(), dead.kv());
+    let first = dead.token();
+    let late = dead.kv();
     soon(late.put("guarded", "by the first", 0)).await.unwrap();
     // From now on, nobody renews the lease.
     drop(dead);
@@ -156,7 +157,8 @@ async fn those_who_wait_get_a_lock_in_the_order_in_which_they_came() {
     let (won, mut order) = tokio::sync::mpsc::unbounded_channel();
     let mut waiting = Vec::new();
     for waiter in 0..12 {
-        let (lock, won) = (lock.clone(), won.clone());
+        let lock = lock.clone();
+        let won = won.clone();
         waiting.push(tokio::spawn(async move {
             let guard = lock.acquire().await.unwrap();
             won.send((waiter, guard.token())).unwrap();

@@ -76,7 +76,8 @@ impl Point {
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { sweep, x, median, .. } = self;
-        let (errors, rate) = (median.errors, median.calls_per_second);
+        let errors = median.errors;
+        let rate = median.calls_per_second;
         write!(f, "{sweep} {x}, {}: {errors} errors, {rate:.0} a second", self.name())
     }
 }
@@ -108,7 +109,8 @@ impl Point {
             client_cpu_us: figure,
             servers_cpu_us: figure,
         };
-        let (system, operation) = (system.to_owned(), operation.to_owned());
+        let system = system.to_owned();
+        let operation = operation.to_owned();
         Self { sweep: Sweep::Concurrency, system, operation, x, concurrency: x, median }
     }
 }
@@ -124,7 +126,9 @@ mod tests {
     #[test]
     fn errors_and_a_rate_of_zero_are_bad() {
         let good = point(Sweep::Log, 10);
-        let (mut failed, mut nothing, mut unknown) = (good.clone(), good.clone(), good.clone());
+        let mut failed = good.clone();
+        let mut nothing = good.clone();
+        let mut unknown = good.clone();
         failed.median.errors = 1;
         nothing.median.calls_per_second = 0.0;
         unknown.median.client_cpu_us = f64::NAN;

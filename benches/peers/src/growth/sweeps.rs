@@ -118,7 +118,8 @@ fn stores(arguments: &Arguments) -> Vec<Subject> {
 
 /// Measures each operation once, on new servers.
 async fn run_one(arguments: &Arguments, case: Case) -> Result<Vec<Point>> {
-    let (concurrency, time) = (case.concurrency(arguments.fixed_concurrency), arguments.repeat.timing());
+    let concurrency = case.concurrency(arguments.fixed_concurrency);
+    let time = arguments.repeat.timing();
     let system = match case.subject {
         Subject::Store(system) => system,
         Subject::Calls(peer) => {
@@ -141,7 +142,8 @@ async fn run_one(arguments: &Arguments, case: Case) -> Result<Vec<Point>> {
 
 /// Fills a cluster for each case, and measures each operation on all of them in turns.
 async fn run_filled(arguments: &Arguments, cases: &[Case], rounds: usize) -> Result<Vec<Point>> {
-    let (stores, workers) = (&arguments.stores, arguments.fixed_concurrency);
+    let stores = &arguments.stores;
+    let workers = arguments.fixed_concurrency;
     let mut clusters = Vec::new();
     for case in cases {
         let filled = match case.subject {
@@ -151,7 +153,8 @@ async fn run_filled(arguments: &Arguments, cases: &[Case], rounds: usize) -> Res
         };
         clusters.push((case, filled.with_context(|| case.name())?));
     }
-    let (time, mut points) = (arguments.repeat.timing(), Vec::new());
+    let time = arguments.repeat.timing();
+    let mut points = Vec::new();
     for &op in &arguments.op {
         for (case, filled) in &clusters {
             filled.settle().await.with_context(|| case.name())?;

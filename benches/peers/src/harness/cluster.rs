@@ -160,7 +160,8 @@ impl Cluster {
 
     /// The same, once all follow one leader. That of the leader comes first.
     pub async fn leader_first(&self) -> Result<Vec<String>> {
-        let (leader, mut urls) = (self.leader_known_to_all().await?, self.urls());
+        let leader = self.leader_known_to_all().await?;
+        let mut urls = self.urls();
         urls.sort_by_key(|url| *url != self.nodes[&leader].url);
         Ok(urls)
     }

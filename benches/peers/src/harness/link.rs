@@ -38,7 +38,8 @@ impl Links {
         }
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let delayed = format!("http://{}", listener.local_addr()?);
-        let (target, delay) = (url.trim_start_matches("http://").to_owned(), self.round_trip / 2);
+        let target = url.trim_start_matches("http://").to_owned();
+        let delay = self.round_trip / 2;
         self.accepting.spawn(async move {
             loop {
                 // The node may not listen yet. Its peer then sees a closed connection and tries again.
@@ -52,7 +53,8 @@ impl Links {
 async fn accept(listener: &TcpListener, target: &str, delay: Duration) -> io::Result<()> {
     let (peer, _) = listener.accept().await?;
     let node = tokio::net::TcpStream::connect(target).await?;
-    let (peer, node) = (peer.into_std()?, node.into_std()?);
+    let peer = peer.into_std()?;
+    let node = node.into_std()?;
     for stream in [&peer, &node] {
         stream.set_nonblocking(false)?;
         stream.set_nodelay(true)?;

@@ -49,7 +49,8 @@ impl Watch {
                 // too short.
                 let asked = Instant::now();
                 if let Ok(status) = node.status().await {
-                    let (applied, snapshot) = (status.applied_index, status.snapshot_index);
+                    let applied = status.applied_index;
+                    let snapshot = status.snapshot_index;
                     let seen = &mut *all.lock().unwrap_or_else(PoisonError::into_inner);
                     if seen.last().is_some_and(|last: &Seen| last.snapshot != snapshot) {
                         seen.push(Seen { at: Instant::now(), applied, snapshot });

@@ -51,8 +51,10 @@ pub fn serve(serve: &Serve) -> Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     println!("{}", listener.local_addr()?);
     let mut caller = BufReader::new(without_delay(listener.accept()?.0)?);
-    let (mut buffer, mut offset) = (vec![0; 4 + PIECE_BYTES], 0);
-    let (mut delayed, mut second_owes_reply) = (Vec::new(), false);
+    let mut buffer = vec![0; 4 + PIECE_BYTES];
+    let mut offset = 0;
+    let mut delayed = Vec::new();
+    let mut second_owes_reply = false;
     loop {
         caller.read_exact(&mut buffer[..4])?;
         let end = 4 + u32::from_le_bytes(buffer[..4].try_into()?) as usize;
@@ -90,7 +92,8 @@ fn without_delay(stream: TcpStream) -> io::Result<TcpStream> {
 pub async fn measure(folder: &Path, shape: Shape, load: &Load) -> Result<Sample> {
     let folder = server::temporary_folder(folder)?;
     let mut links = Links::new(shape.round_trip);
-    let (mut processes, mut followers) = (Vec::new(), Vec::new());
+    let mut processes = Vec::new();
+    let mut followers = Vec::new();
     for name in ["first", "second"] {
         let (process, address) = start(&folder.path().join(name), &[]).await?;
         followers.push(links.open(&address).await?.trim_start_matches("http://").to_owned());
@@ -106,7 +109,8 @@ pub async fn measure(folder: &Path, shape: Shape, load: &Load) -> Result<Sample>
     let message = |piece: &[u8]| [&(piece.len() as u32).to_le_bytes(), piece].concat();
     let client = Client { leader, messages: values.chunks(PIECE_BYTES).map(message).collect() };
     let pids: Vec<_> = processes.iter().map(Process::pid).collect();
-    let (round, puts) = (load::run(vec![client], &pids, load.time).await?, load.concurrency as f64);
+    let round = load::run(vec![client], &pids, load.time).await?;
+    let puts = load.concurrency as f64;
     Ok(Sample {
         calls_per_second: round.calls_per_second * puts,
         client_cpu_us: round.client_cpu_us / puts,

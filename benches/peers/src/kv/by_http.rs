@@ -58,7 +58,8 @@ struct Connection {
 impl Client {
     /// Opens `count` connections to the node at this URL.
     pub async fn connect(api: Api, url: &str, count: usize, tls: Option<&Certificates>) -> Result<Vec<Self>> {
-        let (host, mut clients) = (url.rsplit('/').next().unwrap_or(url), Vec::new());
+        let host = url.rsplit('/').next().unwrap_or(url);
+        let mut clients = Vec::new();
         for _ in 0..count {
             let socket = TcpStream::connect(host).await?;
             socket.set_nodelay(true)?;

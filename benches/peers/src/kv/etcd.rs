@@ -134,7 +134,8 @@ impl Cluster {
 
     /// Waits until all members follow one leader, and returns the clients that workers share.
     pub async fn clients(&mut self, etcd: &Etcd) -> Result<Vec<Client>> {
-        let (urls, mut clients) = (self.leader_first().await?, Vec::new());
+        let urls = self.leader_first().await?;
+        let mut clients = Vec::new();
         for number in 0..etcd.etcd_clients {
             let place = match etcd.etcd_target {
                 Target::Leader => 0,

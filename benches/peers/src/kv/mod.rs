@@ -181,7 +181,8 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     let name = |case: &Case| format!("{} at {}", case.system.name(), case.concurrency);
     let runs = turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| {
         let stores = if case.system == System::Baseline { &baseline } else { &arguments.stores };
-        let (shape, loads) = (Shape::with_round_trip_ms(case.round_trip_ms), arguments.loads(case));
+        let shape = Shape::with_round_trip_ms(case.round_trip_ms);
+        let loads = arguments.loads(case);
         match case.callers {
             Callers::Shared => stores.measure(case.system, shape, &loads).await,
             Callers::AtLeader | Callers::AtFollower => stores.measure_apart(case, shape, &loads).await,

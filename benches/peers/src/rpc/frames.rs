@@ -60,7 +60,8 @@ pub async fn serve(listener: TcpListener) -> Result<()> {
 }
 
 async fn answer_all(mut stream: TcpStream) -> Result<()> {
-    let (mut input, mut output) = (Vec::new(), Vec::new());
+    let mut input = Vec::new();
+    let mut output = Vec::new();
     while read(&mut stream, &mut input, |frame| frame.write(&mut output)).await?.is_some() {
         stream.write_all(&output).await?;
         output.clear();

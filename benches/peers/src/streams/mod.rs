@@ -192,7 +192,8 @@ async fn rate(open: &Open, server: &Process, count: usize, time: Timing) -> Resu
     let received = Arc::new(AtomicU64::new(0));
     let mut reading = JoinSet::new();
     for _ in 0..count {
-        let (mut items, received) = (open(true).await?, received.clone());
+        let mut items = open(true).await?;
+        let received = received.clone();
         reading.spawn(async move {
             while let Some(item) = items.next().await {
                 item?;

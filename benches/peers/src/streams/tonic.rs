@@ -64,7 +64,8 @@ pub async fn connect(address: SocketAddr) -> Result<Open> {
             let request = Request::new(Message::numbered(u64::from(endless)));
             let mut grpc = client::Grpc::new(channel);
             grpc.ready().await?;
-            let (path, codec) = (PathAndQuery::from_static("/bench.Peer/Follow"), ProstCodec::default());
+            let path = PathAndQuery::from_static("/bench.Peer/Follow");
+            let codec = ProstCodec::default();
             let items: Streaming<Message> = grpc.server_streaming(request, path, codec).await?.into_inner();
             Ok(items.map(|item| Ok(item?)).boxed())
         })

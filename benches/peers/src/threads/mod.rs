@@ -164,7 +164,9 @@ impl Arguments {
         let leader = cluster.leader_known_to_all().await?;
         let term = cluster.status(leader).await?.term;
         let place = (leader as usize - 1 + usize::from(way == Way::Follower)) % shape.nodes;
-        let (url, pid, tls) = (&cluster.urls()[place], cluster.pids()[place], cluster.tls.as_ref());
+        let url = &cluster.urls()[place];
+        let pid = cluster.pids()[place];
+        let tls = cluster.tls.as_ref();
         let times = if way == Way::Grpc {
             self.load(&try_join_all((0..self.concurrency).map(|_| by_grpc::Client::connect(url))).await?, pid).await?
         } else {

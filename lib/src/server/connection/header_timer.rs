@@ -59,7 +59,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_request_has_its_whole_time() {
-        let (timer, second) = (HeaderTimer::default(), Duration::from_secs(1));
+        let timer = HeaderTimer::default();
+        let second = Duration::from_secs(1);
         for _ in 0..3 {
             tokio::time::timeout(7 * second, timer.sleep(10 * second)).await.unwrap_err();
         }

@@ -50,7 +50,8 @@ mod tests {
     #[test]
     fn only_a_protocol_error_before_any_response_is_a_refusal() {
         let frame = |kind: u8, code: u8| [0, 0, 4, kind, 0, 0, 0, 0, 1, 0, 0, 0, code];
-        let (window_update, refusal) = (frame(8, 1), frame(RST_STREAM, 1));
+        let window_update = frame(8, 1);
+        let refusal = frame(RST_STREAM, 1);
         assert_eq!(is_refusal(&window_update), None);
         assert_eq!(is_refusal(&[window_update, refusal].concat()), Some(true));
         assert_eq!(is_refusal(&[frame(HEADERS, 1), refusal].concat()), Some(false));

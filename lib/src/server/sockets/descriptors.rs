@@ -92,7 +92,8 @@ mod tests {
     #[test]
     fn held_descriptors_are_not_for_connections() {
         // Servers of other tests see these numbers too, so they are small.
-        let (one, other) = (HeldDescriptors::default(), HeldDescriptors::default());
+        let one = HeldDescriptors::default();
+        let other = HeldDescriptors::default();
         one.set(9);
         one.set(4);
         other.set(3);

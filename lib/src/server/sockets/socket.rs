@@ -242,7 +242,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reply_in_the_buffer_of_a_lower_layer_is_unread() {
-        let (open, (ours, _theirs)) = (Connections::new().add(1).unwrap(), duplex(1));
+        let open = Connections::new().add(1).unwrap();
+        let (ours, _theirs) = duplex(1);
         let mut socket = Socket::new(BufWriter::new(ours), Arc::clone(&open.connection), Duration::from_secs(1));
         socket.write_all(b"reply").await.unwrap();
         assert!(socket.flush().now_or_never().is_none());

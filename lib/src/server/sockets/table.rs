@@ -442,7 +442,8 @@ mod tests {
     #[test]
     fn quiet_web_sockets_make_room() {
         let all = Connections::new();
-        let (quiet, busy) = (all.add(2).unwrap(), all.add(2).unwrap());
+        let quiet = all.add(2).unwrap();
+        let busy = all.add(2).unwrap();
         let _sockets = [&quiet, &busy].map(|one| one.connection.begin_request());
         quiet.connection.set_quiet(true);
         assert!(all.add(2).is_some() && is_aborted(&quiet) && !is_aborted(&busy));
@@ -453,7 +454,8 @@ mod tests {
     fn a_slow_reader_outlasts_those_who_never_read() {
         let since = Instant::now().checked_sub(3 * STALL_MAX).unwrap();
         let all = Arc::new(Connections { since, ..Arc::into_inner(Connections::new()).unwrap() });
-        let (slow, never) = (all.add(9).unwrap(), all.add(9).unwrap());
+        let slow = all.add(9).unwrap();
+        let never = all.add(9).unwrap();
         slow.connection.stalled_us.store(1, Ordering::Relaxed);
         slow.connection.set_stalled(true);
         slow.connection.stalled_us.store(1, Ordering::Relaxed);
@@ -466,7 +468,8 @@ mod tests {
     fn a_reader_whose_progress_has_not_shown_yet_outlasts_those_who_hold_more() {
         let since = Instant::now().checked_sub(2 * STALL_MAX).unwrap();
         let all = Arc::new(Connections { since, ..Arc::into_inner(Connections::new()).unwrap() });
-        let (slow, never) = (all.add(9).unwrap(), all.add(9).unwrap());
+        let slow = all.add(9).unwrap();
+        let never = all.add(9).unwrap();
         for (one, bytes, stalled_us) in [(&slow, 400_000, 1), (&never, 2_700_000, 500_000)] {
             one.connection.unwritten_bytes.store(bytes, Ordering::Relaxed);
             one.connection.stalled_us.store(stalled_us, Ordering::Relaxed);
@@ -480,8 +483,10 @@ mod tests {
     fn stalled_connections_make_room_after_a_while() {
         let since = Instant::now().checked_sub(2 * STALL_MAX).unwrap();
         let all = Arc::new(Connections { since, ..Arc::into_inner(Connections::new()).unwrap() });
-        let (stalled, sending) = (all.add(9).unwrap(), all.add(9).unwrap());
-        let (_one, _two) = (stalled.connection.begin_request(), sending.connection.begin_request());
+        let stalled = all.add(9).unwrap();
+        let sending = all.add(9).unwrap();
+        let _one = stalled.connection.begin_request();
+        let _two = sending.connection.begin_request();
         stalled.connection.set_stalled(true);
         let _body = sending.connection.begin_body();
         all.close_most_stalled();

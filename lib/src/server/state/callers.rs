@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn connections_from_one_address_have_one_share() {
-        let (callers, limits) = (Callers::default(), Limits::default().concurrent_calls(3));
+        let callers = Callers::default();
+        let limits = Limits::default().concurrent_calls(3);
         let unread = Budget::new(limits.unread_reply_bytes);
         let quota = |address| callers.quota(&connection(address), &limits, &unread);
         let first = quota("10.0.0.1:1").unwrap();

@@ -46,7 +46,9 @@ fn answer(calls: &Calls, requests: &Value) {
 #[tokio::test(start_paused = true)]
 async fn calls_share_messages_and_those_withdrawn_in_time_are_not_sent() {
     let calls = Calls::new(CoalesceLimits::default());
-    let (first, second, third) = (begin(&calls, &call("a")), begin(&calls, &call("b")), begin(&calls, &call("c")));
+    let first = begin(&calls, &call("a"));
+    let second = begin(&calls, &call("b"));
+    let third = begin(&calls, &call("c"));
     drop(second);
     let requests = sent(&calls);
     assert_eq!(requests.as_array().unwrap().iter().map(|it| &it["method"]).collect::<Vec<_>>(), ["a", "c"]);
@@ -196,7 +198,8 @@ async fn damaged_replies_cause_no_panic() {
         r#"{"jsonrpc":"2.0","id":1,"length":2,"result":{}}]"#
     );
     for (at, character) in REPLIES.char_indices() {
-        let (before, after) = (&REPLIES[..at], &REPLIES[at + character.len_utf8()..]);
+        let before = &REPLIES[..at];
+        let after = &REPLIES[at + character.len_utf8()..];
         for other in ["", "0", "2", "99", "-1", "18446744073709551615", "ä", "\"", ",", "}", "]"] {
             for text in [format!("{before}{other}"), format!("{before}{other}{after}")] {
                 let calls = Calls::new(CoalesceLimits::default());

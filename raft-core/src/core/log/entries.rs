@@ -159,7 +159,9 @@ mod tests {
     #[test]
     fn entries_behave_like_a_queue_across_chunks() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut entries, mut model, mut term) = (Entries::default(), VecDeque::new(), 0);
+        let mut entries = Entries::default();
+        let mut model = VecDeque::new();
+        let mut term = 0;
         for _ in 0..volume(60, 300) {
             let to_chunk_end = CHUNK_ENTRIES - entries.end % CHUNK_ENTRIES;
             let count = [0, 1, to_chunk_end, CHUNK_ENTRIES, random.usize(..2 * CHUNK_ENTRIES)][random.usize(..5)];
@@ -183,7 +185,8 @@ mod tests {
             }
             assert!(entries.range(0..usize::MAX).eq(&model));
             assert_eq!(entries.held_bytes, held_bytes(&entries));
-            let (offset, up_to) = (random.usize(..=model.len()), random.u64(..=term));
+            let offset = random.usize(..=model.len());
+            let up_to = random.u64(..=term);
             assert_eq!((entries.len(), entries.get(offset)), (model.len(), model.get(offset)));
             assert_eq!(entries.partition_point(|it| it.term <= up_to), model.partition_point(|it| it.term <= up_to));
         }
@@ -192,7 +195,8 @@ mod tests {
     #[test]
     fn compacted_entries_are_freed_a_little_faster_than_new_ones_arrive() {
         for (old_bytes, new_bytes) in [(10, 10), (10, 5_000), (5_000, 10)] {
-            let (old, new) = (entry(1, old_bytes), entry(2, new_bytes));
+            let old = entry(1, old_bytes);
+            let new = entry(2, new_bytes);
             let mut entries = Entries::default();
             (0..1_000_000 / entry_bytes(&old)).for_each(|_| entries.push(old.clone()));
             let before = held_bytes(&entries);

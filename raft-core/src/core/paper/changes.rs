@@ -7,7 +7,8 @@ use crate::services::raft::{
 };
 
 fn member(id: NodeId) -> Member {
-    let (incarnation, url) = (Some(Incarnation(id.into())), format!("http://n{id}"));
+    let incarnation = Some(Incarnation(id.into()));
+    let url = format!("http://n{id}");
     Member { id, incarnation, url, goal: Goal::Vote }
 }
 

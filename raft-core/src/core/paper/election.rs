@@ -20,7 +20,8 @@ fn requests(term: Term) -> [Request; 5] {
 fn in_every_role() -> [Node; 3] {
     let log = [1, 1];
     let follower = Node::new(3, 4, &log);
-    let (mut candidate, mut leader) = (Node::new(3, 3, &log), Node::new(3, 3, &log));
+    let mut candidate = Node::new(3, 3, &log);
+    let mut leader = Node::new(3, 3, &log);
     candidate.campaign();
     leader.lead();
     [follower, candidate, leader]
@@ -33,7 +34,9 @@ pub(super) fn a_request_of_an_old_term_is_refused() {
         for request in requests(3) {
             let node = &mut in_every_role()[index];
             node.ops.clear();
-            let (role, log, deadline) = (node.core.role(), node.log(), node.core.next_deadline());
+            let role = node.core.role();
+            let log = node.log();
+            let deadline = node.core.next_deadline();
             let reply = node.ask(2, request).unwrap();
             let is_refused = match reply {
                 Reply::PreVote(reply) | Reply::Vote(reply) => reply.term == 4 && !reply.granted,
@@ -42,7 +45,8 @@ pub(super) fn a_request_of_an_old_term_is_refused() {
                 Reply::TimeoutNow(reply) => reply.term == 4 && !reply.campaigns,
             };
             assert!(is_refused);
-            let (term, after) = (node.core.term(), node.core.next_deadline());
+            let term = node.core.term();
+            let after = node.core.next_deadline();
             assert_eq!((node.core.role(), term, node.log(), after), (role, 4, log, deadline));
             assert_eq!(node.ops, []);
         }

@@ -53,7 +53,8 @@ fn a_node_catches_up_although_entries_are_evicted_during_each_load() {
             node.matched(3, node.core.last_index());
         };
         commit(&mut node, 100);
-        let (mut loads, mut count) = (node.matched(2, 0).loads, 0);
+        let mut loads = node.matched(2, 0).loads;
+        let mut count = 0;
         while let Some((to, span)) = loads.pop() {
             count += 1;
             assert_eq!(count, 1, "{commits_per_load} commits during each load");

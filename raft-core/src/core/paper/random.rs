@@ -66,7 +66,8 @@ impl History {
             };
             let (offset, end) = *random.choice([(0, 4), (4, 8), (0, 8)].iter()).unwrap();
             let data = SnapshotBytes(SNAPSHOT[offset..end].into());
-            let (offset, last) = (offset as u64, end == SNAPSHOT.len());
+            let offset = offset as u64;
+            let last = end == SNAPSHOT.len();
             return Request::Snapshot(InstallSnapshotArgs { term, round: 1, snapshot, offset, data, last });
         }
         let prev = random.usize(0..=log.len());
@@ -160,7 +161,9 @@ pub(super) fn a_follower_keeps_what_it_has_acknowledged() {
         let committed = history.committed();
         let mut peer = Peer::new(1, seed, 0, &[]);
         // The committed entries that this disk must keep, and what the node has acknowledged to this term's leader.
-        let (mut safe, mut promised, mut commit) = (0, (0, 0), 0);
+        let mut safe = 0;
+        let mut promised = (0, 0);
+        let mut commit = 0;
         for _ in 0..60 {
             let effects = match random.u8(..10) {
                 0 => {

@@ -90,7 +90,8 @@ impl Cluster {
                 }
             }
             let core = Core::new(config.clone(), Disk::default().written, cluster.now);
-            let (disk, asked) = (Disk::default(), BTreeMap::new());
+            let disk = Disk::default();
+            let asked = BTreeMap::new();
             cluster.nodes.insert(id, Machine { config, identity, core: Some(core), disk, applied: 0, asked });
         }
         cluster
@@ -348,11 +349,13 @@ impl Machine {
 
     fn status(&self, id: NodeId) -> String {
         let Some(core) = &self.core else { return format!("n{id} is down") };
-        let (base, commit) = (core.base_index(), core.commit_index());
+        let base = core.base_index();
+        let commit = core.commit_index();
         let log =
             |indexes: std::ops::RangeInclusive<Index>| words::entries(indexes.filter_map(|index| core.entry(index)));
         let compacted = if base > 0 { format!("..{base} ") } else { String::new() };
-        let (committed, rest) = (log(base + 1..=commit), log(commit + 1..=core.last_index()));
+        let committed = log(base + 1..=commit);
+        let rest = log(commit + 1..=core.last_index());
         let role = words::role(core.role());
         let standing = identity::standing(core, &self.identity);
         format!("n{id}@{} {role}{standing} [{compacted}{committed} | {rest}]", core.term())

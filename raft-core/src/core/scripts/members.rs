@@ -12,7 +12,8 @@ const CLUSTERS: u128 = 0xc0;
 
 impl Machine {
     fn member(&self, goal: Goal) -> Member {
-        let (id, incarnation) = (self.config.id, self.identity.incarnation);
+        let id = self.config.id;
+        let incarnation = self.identity.incarnation;
         Member { id, incarnation, url: format!("http://n{id}"), goal }
     }
 

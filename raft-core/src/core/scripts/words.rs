@@ -39,11 +39,13 @@ pub(super) fn request(request: &Request) -> String {
         Request::PreVote(args) => format!("PreVote {}", candidate(args)),
         Request::Vote(args) => format!("Vote {}", candidate(args)),
         Request::Append(args) => {
-            let (round, prev) = (args.round, format!("{}@{}", args.prev_index, args.prev_term));
+            let round = args.round;
+            let prev = format!("{}@{}", args.prev_index, args.prev_term);
             format!("Append #{round} after={prev} [{}] commit={}", entries(&args.entries), args.commit)
         }
         Request::Snapshot(args) => {
-            let (round, snapshot) = (args.round, &args.snapshot);
+            let round = args.round;
+            let snapshot = &args.snapshot;
             format!(
                 "Snapshot #{round} of={}@{} bytes={}..{}{}",
                 snapshot.last_index,

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn only_another_process_with_the_same_incarnation_is_a_copy() {
-        let (folder, runs) = (Incarnation(1), [None, Some(RunId(1)), Some(RunId(2))]);
+        let folder = Incarnation(1);
+        let runs = [None, Some(RunId(1)), Some(RunId(2))];
         for theirs in runs {
             let reply = IdentifyReply { incarnation: Some(folder), run: theirs, ..IdentifyReply::default() };
             for own in runs {

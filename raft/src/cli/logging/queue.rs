@@ -93,7 +93,8 @@ mod tests {
     #[test]
     fn each_line_is_written_or_counted_and_none_waits_for_the_reader() {
         let (mut reader, writer) = io::pipe().unwrap();
-        let (queue, line) = (LineQueue::start(writer).unwrap(), "x".repeat(1_023) + "\n");
+        let queue = LineQueue::start(writer).unwrap();
+        let line = "x".repeat(1_023) + "\n";
         (0..5_000).for_each(|_| queue.push(line.as_bytes()));
         assert!(queue.dropped() > 0 && !queue.flush(Duration::ZERO));
         let expected = line.repeat(5_000 - queue.dropped() as usize);

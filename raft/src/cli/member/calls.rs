@@ -179,7 +179,7 @@ impl Calls {
     /// The overview of a member, from the first given node that relays it in time.
     pub(super) async fn overview(&self, member: NodeId) -> Option<OverviewReply> {
         let args = OverviewArgs::new(Some(member), None);
-        let ask = async |stub: &MembersStub| RsmStub::new(stub.client().clone()).overview(args).await;
+        let ask = async |client: &RpcClient| RsmStub::new(client.clone()).overview(args).await;
         let mut asked: FuturesUnordered<_> = self.given.iter().map(|(_, client)| ask(client)).collect();
         let end = Instant::now() + OVERVIEW_TIME;
         loop {

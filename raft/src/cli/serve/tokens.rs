@@ -270,7 +270,8 @@ mod tests {
             let mut call = call.clone();
             file.recognize(&mut call).map(|_| call.extensions.get::<Caller>().cloned()).map_err(|error| error.code())
         };
-        let (admin, client) = (Caller::Admin("ada".to_owned()), Caller::Client("bob".to_owned()));
+        let admin = Caller::Admin("ada".to_owned());
+        let client = Caller::Client("bob".to_owned());
         grant("a", &admin);
         grant("b", &client);
         let mut call = Call::new("get", "{}");

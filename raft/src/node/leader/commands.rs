@@ -415,7 +415,8 @@ mod tests {
             let key = lifetime_s.map(|lifetime_s| CommandKey { text: "k".to_owned(), fingerprint: 0, lifetime_s });
             let limits = CallContext::from(&call).scope(async { TimeLimits::new(0, key.as_ref()) }).await;
             let request_id = has_ticket.then_some(Ticket { session: 1, number: 1, answered_below: 1 });
-            let (command, origin) = (RawValue::NULL, CommandOrigin { caller: None, key });
+            let command = RawValue::NULL;
+            let origin = CommandOrigin { caller: None, key };
             let pending = Pending::new(command, None, origin, request_id, limits);
             let ends = [limits.submit_by, pending.end_of_copy(), limits.repeat_by, limits.settle_by];
             assert_eq!(

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn timers_are_a_problem_once_the_leader_has_had_time_to_run_them() {
-        let (mut watch, began) = (OverdueWatch::default(), Instant::now());
+        let mut watch = OverdueWatch::default();
+        let began = Instant::now();
         for (second, late_s, is_problem) in [
             (0, Some(3_600), false),
             (9, Some(3_600), false),

@@ -302,7 +302,9 @@ mod tests {
             let reports = (1..).zip(nodes).filter_map(|(node, it)| Some((node, report(it?)))).collect();
             decide_panic(&reports, &Membership::from_voters(1..=3), settled)
         };
-        let (panicked, ran, behind) = (Some((6, Some(7))), Some((9, None)), Some((5, None)));
+        let panicked = Some((6, Some(7)));
+        let ran = Some((9, None));
+        let behind = Some((5, None));
         assert_eq!(ending([panicked, ran, panicked], 0), Some(Decision::Abort { index: 7, nodes: vec![1, 3] }));
         assert_eq!(ending([panicked, ran, ran], 0), Some(Decision::Ran { index: 7 }));
         assert_eq!((ending([panicked, ran, None], 0), ending([panicked, behind, behind], 0)), (None, None));

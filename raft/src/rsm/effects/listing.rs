@@ -103,7 +103,8 @@ mod tests {
         // The other node has set more timers, so its numbers differ.
         other_node.set("0", Queue::Time, 0, "");
         for key in 0..200 {
-            let ((queue, _), due_ms) = (QUEUES[random.usize(..3)], random.u64(..12));
+            let (queue, _) = QUEUES[random.usize(..3)];
+            let due_ms = random.u64(..12);
             for node in [&mut timers, &mut other_node] {
                 node.date_offset_ms = 4;
                 node.set(&key.to_string(), queue, due_ms, "");

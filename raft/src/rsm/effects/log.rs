@@ -160,13 +160,15 @@ mod tests {
     #[test]
     fn events_of_any_size_come_back_and_waste_little_memory() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut log, mut expected) = (EventLog::<u8>::default(), VecDeque::new());
+        let mut log = EventLog::<u8>::default();
+        let mut expected = VecDeque::new();
         let bytes = |events: &VecDeque<(u64, u8, String)>| -> usize {
             events.iter().map(|(.., text)| EventLog::<u8>::OVERHEAD_BYTES + text.len()).sum()
         };
         for revision in 1..2_000 {
             let longest = [0, 30, COPIED_BYTES_MAX, 2 * CHUNK_BYTES][random.usize(..4)];
-            let (head, text) = (random.u8(..), "é".repeat(random.usize(..=longest)));
+            let head = random.u8(..);
+            let text = "é".repeat(random.usize(..=longest));
             expected.push_back((revision, head, text.clone()));
             log.push(revision, head, text);
             let bytes_max = random.usize(..64 * CHUNK_BYTES);

@@ -404,9 +404,11 @@ mod tests {
     #[test]
     fn timers_run_in_the_order_of_a_sorted_list() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut timers, mut list) = (Timers::default(), Vec::<(u64, String, String)>::new());
+        let mut timers = Timers::default();
+        let mut list = Vec::<(u64, String, String)>::new();
         for step in 0..20_000_u64 {
-            let (key, now) = (random.u8(..40).to_string(), step / 10);
+            let key = random.u8(..40).to_string();
+            let now = step / 10;
             match random.u8(..4) {
                 0 => {
                     timers.cancel(&key);

@@ -16,12 +16,15 @@ fn copy(keys: &IdempotencyCache, now_ms: u64) -> IdempotencyCache {
 #[test]
 fn keys_agree_with_a_map_across_expiry_and_snapshots() {
     let mut random = fastrand::Rng::with_seed(1);
-    let (mut keys, mut model, mut now_ms) =
-        (IdempotencyCache::default(), BTreeMap::<u64, (u64, u64, String)>::new(), 0);
+    let mut keys = IdempotencyCache::default();
+    let mut model = BTreeMap::<u64, (u64, u64, String)>::new();
+    let mut now_ms = 0;
     let mut frozen = (keys.save(), model.clone(), now_ms);
     for step in 0..40_000 {
         now_ms += 10 * random.u64(..10);
-        let (id, fingerprint, lifetime_s) = (random.u64(..200), random.u64(..2), 1 << random.u32(..9));
+        let id = random.u64(..200);
+        let fingerprint = random.u64(..2);
+        let lifetime_s = 1 << random.u32(..9);
         let key = key(id, fingerprint, lifetime_s);
         match model.get(&id).filter(|(end_ms, ..)| now_ms < *end_ms) {
             Some((_, first, _)) if *first != fingerprint => assert!(keys.find(key, now_ms).is_err()),
@@ -61,11 +64,15 @@ fn keys_agree_with_a_map_across_expiry_and_snapshots() {
 #[test]
 fn nodes_refuse_the_same_keys_whatever_they_have_freed_or_restored() {
     let mut random = fastrand::Rng::with_seed(1);
-    let (mut one, mut two) = (IdempotencyCache::default(), IdempotencyCache::default());
-    let (mut now_ms, mut refused, limit) = (0, 0, 100_000);
+    let mut one = IdempotencyCache::default();
+    let mut two = IdempotencyCache::default();
+    let mut now_ms = 0;
+    let mut refused = 0;
+    let limit = 100_000;
     for _ in 0..30_000 {
         now_ms += random.u64(..40);
-        let (caller, key) = (CALLERS[random.usize(..3)], key(random.u64(..3_000), 0, 1 << random.u32(..9)));
+        let caller = CALLERS[random.usize(..3)];
+        let key = key(random.u64(..3_000), 0, 1 << random.u32(..9));
         assert_eq!(one.find(key, now_ms), two.find(key, now_ms));
         let room = one.check_room(caller, limit, now_ms);
         assert_eq!(room, two.check_room(caller, limit, now_ms));
@@ -86,7 +93,9 @@ fn nodes_refuse_the_same_keys_whatever_they_have_freed_or_restored() {
 
 #[test]
 fn a_caller_that_fills_its_keys_leaves_room_until_they_are_dropped() {
-    let (mut keys, reply, limit) = (IdempotencyCache::default(), "r".repeat(3 << 20), 8 << 20);
+    let mut keys = IdempotencyCache::default();
+    let reply = "r".repeat(3 << 20);
+    let limit = 8 << 20;
     let mut count = 0;
     while keys.check_room(Some("reader"), limit, 0).is_ok() {
         keys.keep(key(count, 0, 60), Some("reader"), 0, &reply);

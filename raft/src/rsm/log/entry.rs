@@ -329,7 +329,8 @@ mod tests {
             let command = serde_json::value::to_raw_value(&serde_json::json!({ "put": { "key": text } })).unwrap();
             let action = Action::Run { ticket, key: None, frees_space: false, command: &command };
             let entry = encode(id, None, at, &action);
-            let (stamp, key) = (Stamp { at, ..Stamp::default() }, key.map(LoggedKey::from_words));
+            let stamp = Stamp { at, ..Stamp::default() };
+            let key = key.map(LoggedKey::from_words);
             let run = || RunEntry { id, stamp, ticket, key: None, frees_space: false, command: command.get() };
             prop_assert_eq!(RunEntry::recognize(&entry), Some(run()));
             prop_assert_eq!(RunEntry::encode(&[run(), run()]), [entry.clone(), entry.clone()]);

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn the_node_waits_only_for_the_running_query() {
-        let (lock, checks) = (StateLock::new(Vec::new()), AtomicUsize::new(0));
+        let lock = StateLock::new(Vec::new());
+        let checks = AtomicUsize::new(0);
         let wait_for = |counter: &AtomicUsize, count| {
             while counter.load(Ordering::Relaxed) < count {
                 std::thread::yield_now();

@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_method_is_refused_for_a_time_that_grows_with_its_panics() {
-        let (mut panics, mut now) = (Panics::default(), 5_000);
+        let mut panics = Panics::default();
+        let mut now = 5_000;
         for seconds in [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 256] {
             assert_eq!(panics.refusal(SHARE, None, now), None);
             panics.note_panic(SHARE, None, now);

@@ -106,13 +106,15 @@ proptest! {
 
     #[test]
     fn no_gap_hides_a_row(seed: u64) {
-        let (directory, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(seed));
+        let directory = tempfile::tempdir().unwrap();
+        let mut random = fastrand::Rng::with_seed(seed);
         let backend = in_directory(directory.path());
         let mut model: BTreeSet<Row> = (0..3_000).map(|it| (1 + it % 3, it / 3)).collect();
         let mut node = filled(&backend, &Vec::from_iter(model.clone()));
         model.extend([(0, 0), (u32::MAX, 0)]);
         for index in 2..80 {
-            let (tenant, first) = (random.u32(1..4), random.u32(..1_000));
+            let tenant = random.u32(1..4);
+            let first = random.u32(..1_000);
             let mut rows: Vec<Row> = (first..first + random.u32(..400)).map(|number| (tenant, number)).collect();
             random.shuffle(&mut rows);
             let inserts_in_8 = [0, 0, 1, 7][random.usize(..4)];

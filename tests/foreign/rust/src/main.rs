@@ -32,7 +32,8 @@ macro_rules! echo {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let mut arguments = std::env::args().skip(1);
-    let (url, file) = (arguments.next().expect("a URL"), arguments.next().expect("a file"));
+    let url = arguments.next().expect("a URL");
+    let file = arguments.next().expect("a file");
     let messages = serde_json::from_str(&std::fs::read_to_string(file).expect("a file with messages")).expect("JSON");
     call_with_openapi_generator(&url, &messages).await;
     call_with_progenitor(&url, &messages).await;

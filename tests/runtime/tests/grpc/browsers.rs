@@ -43,7 +43,8 @@ async fn an_allowed_page_sends_credentials_and_reads_headers_and_refusals() {
 #[tokio::test]
 async fn only_native_calls_without_a_trace_of_a_browser_have_any_host_and_origin() {
     let server = Running::start(Limits::default()).await;
-    let (mut raw, host) = (server.connect().await, ("host", "upstream"));
+    let mut raw = server.connect().await;
+    let host = ("host", "upstream");
     let cases: [(&[_], _); 8] = [
         (&[host], "0"),
         (&[("origin", "billing")], "0"),

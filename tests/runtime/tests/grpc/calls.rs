@@ -95,7 +95,8 @@ async fn a_deadline_reaches_the_handler_and_ends_the_call() {
 #[tokio::test]
 async fn bad_requests_get_a_clear_status_and_nothing_is_executed() {
     let server = Running::start(Limits::default().body_bytes(10_000)).await;
-    let (mut raw, zipped) = (server.connect().await, [("grpc-encoding", "gzip")]);
+    let mut raw = server.connect().await;
+    let zipped = [("grpc-encoding", "gzip")];
     let deep = (0..100).fold(Vec::new(), |inner, _| delimited(&inner));
     let cases: [(_, &[_], _); 15] = [
         ("Record", &[], Vec::new()),
@@ -147,7 +148,8 @@ async fn connect_and_grpc_web_work_over_http_1() {
         let response = post(&server, &format!("lab.v1.Lab/{method}"), &headers, body).await;
         (response.status().as_u16(), response.bytes().await.unwrap().to_vec())
     };
-    let (hi, trailers) = (delimited(b"hi"), envelope(0x80, b"x-last:7\r\ngrpc-status:0\r\n"));
+    let hi = delimited(b"hi");
+    let trailers = envelope(0x80, b"x-last:7\r\ngrpc-status:0\r\n");
     assert_eq!(call("Echo", "proto", hi.clone()).await, (200, hi.clone()));
     assert_eq!(call("Repeat", "json", r#"{"text":"hi"}"#.into()).await, (200, r#"{"value":"hi"}"#.into()));
     assert_eq!(call("Divide", "json", r#"{"dividend":"6","divisor":3}"#.into()).await.1, br#"{"value":"2"}"#);
@@ -230,7 +232,8 @@ async fn json_calls_are_compressed_in_both_directions() {
 #[tokio::test]
 async fn health_knows_the_services() {
     let server = Running::start(Limits::default()).await;
-    let (mut raw, path) = (server.connect().await, "grpc.health.v1.Health/Check");
+    let mut raw = server.connect().await;
+    let path = "grpc.health.v1.Health/Check";
     for service in ["", "lab.v1.Lab"] {
         assert_eq!(raw.call(path, &[], envelope(0, &delimited(service.as_bytes()))).await.body, number(1));
     }

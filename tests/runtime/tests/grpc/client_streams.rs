@@ -86,7 +86,8 @@ async fn each_item_and_the_number_of_streams_are_bounded() {
 #[tokio::test]
 async fn json_callers_send_lines_or_use_the_websocket() {
     let mut server = Running::start(Limits::default()).await;
-    let (uri, socket) = (format!("ws://{}", server.address), TcpStream::connect(server.address).await.unwrap());
+    let uri = format!("ws://{}", server.address);
+    let socket = TcpStream::connect(server.address).await.unwrap();
     let (mut socket, _) = ClientBuilder::from_uri(uri.parse().unwrap()).connect_on(socket).await.unwrap();
     let mut exchange = async |requests: Value| {
         for mut request in requests.as_array().unwrap().clone() {
@@ -95,8 +96,8 @@ async fn json_callers_send_lines_or_use_the_websocket() {
         }
         serde_json::from_str::<Value>(soon(socket.next()).await.unwrap().unwrap().as_text().unwrap()).unwrap()
     };
-    let (open, item) =
-        (json!({ "id": 1, "method": "sum" }), json!({ "method": "rpc.item", "params": { "call": 1, "item": 20 } }));
+    let open = json!({ "id": 1, "method": "sum" });
+    let item = json!({ "method": "rpc.item", "params": { "call": 1, "item": 20 } });
     let end = |cancel: bool| json!({ "method": "rpc.end", "params": { "call": 1, "cancel": cancel } });
     assert_eq!(exchange(json!([open, item, end(true)])).await["error"]["data"]["code"], "canceled");
     assert_eq!([server.seen().await, server.seen().await], ["Ok(Some(20))", "Err(Canceled)"]);

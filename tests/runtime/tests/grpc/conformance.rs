@@ -91,7 +91,8 @@ async fn a_service_without_the_option_says_so() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(traitwire::serve(listener, WayServer::new(Arrival), std::future::pending()));
     let methods = traitwire::schema::Catalogue::new(&[&WAY_SERVICE]).unwrap().connect_methods();
-    let (path, hint) = (methods.keys().next().unwrap(), "this service has no option `grpc`");
+    let path = methods.keys().next().unwrap();
+    let hint = "this service has no option `grpc`";
     let status = Raw::connect(address).await.call(path, &[], envelope(0, b"")).await.status();
     assert!(status.starts_with("12 ") && status.contains(hint), "{status}");
     let request = reqwest::Client::new().post(format!("http://{address}/{path}"));

@@ -57,7 +57,8 @@ async fn connections_without_requests_are_closed() {
 #[tokio::test]
 async fn requests_beyond_the_memory_for_them_are_refused_unexecuted() {
     let mut server = Running::start(Limits::default().http2_request_bytes(1)).await;
-    let (mut raw, mut open) = (server.connect().await, Vec::new());
+    let mut raw = server.connect().await;
+    let mut open = Vec::new();
     let refusal = loop {
         let mut response = raw.send("Wait", &[], envelope(0, b""));
         tokio::select! {
@@ -187,7 +188,8 @@ async fn a_refused_body_that_never_ends_is_reset_without_an_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn windows_full_of_tiny_items_stop_their_callers_and_nothing_else() {
     let server = Running::start(Limits::default()).await;
-    let (mut frames, streams) = (Frames::connect(&server).await, [3, 5, 7, 9]);
+    let mut frames = Frames::connect(&server).await;
+    let streams = [3, 5, 7, 9];
     let items = Limits::default().http2_stream_window_bytes / number(1).len();
     frames.send(&head_frame(1, "lab.v1.Lab/Double")).await;
     for stream in streams {

@@ -82,7 +82,8 @@ impl Shop {
         configure: fn(HttpServer) -> HttpServer,
         on_sent: impl Fn() + Send + Sync + 'static,
     ) -> Self {
-        let (permits, (sender, ended)) = (Arc::new(Semaphore::new(0)), mpsc::unbounded_channel());
+        let permits = Arc::new(Semaphore::new(0));
+        let (sender, ended) = mpsc::unbounded_channel();
         let clerk = Clerk { on_sent: Box::new(on_sent), permits: permits.clone(), ended: sender };
         let server = HttpServer::new(Services::new().mount(TillServer::new(clerk)).mount(WayServer::new(Arrival)));
         let address = listener.local_addr().unwrap();

@@ -143,9 +143,12 @@ impl Running {
     pub(super) async fn start_with(configure: impl FnOnce(HttpServer) -> HttpServer) -> Self {
         let (sender, seen) = mpsc::unbounded_channel();
         let bench = Bench { records: Arc::default(), seen: sender, go: Arc::default() };
-        let (records, go, stop) = (bench.records.clone(), bench.go.clone(), Arc::new(Notify::new()));
+        let records = bench.records.clone();
+        let go = bench.go.clone();
+        let stop = Arc::new(Notify::new());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, server) = (listener.local_addr().unwrap(), configure(HttpServer::new(LabServer::new(bench))));
+        let address = listener.local_addr().unwrap();
+        let server = configure(HttpServer::new(LabServer::new(bench)));
         let serving = tokio::spawn(server.serve(listener, stop.clone().notified_owned()));
         Self { address, url: format!("http://{address}"), records, go, stop, serving, seen }
     }
@@ -248,7 +251,8 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8>
 
 /// The frame that begins a gRPC call.
 pub(super) fn head_frame(stream: u32, path: &str) -> Vec<u8> {
-    let (method_and_scheme, others) = (b"\x83\x86", b"\x01\x09localhost\x0f\x10\x10application/grpc");
+    let method_and_scheme = b"\x83\x86";
+    let others = b"\x01\x09localhost\x0f\x10\x10application/grpc";
     frame(1, 4, stream, &[&method_and_scheme[..], &[4, path.len() as u8 + 1, b'/'], path.as_bytes(), others].concat())
 }
 

@@ -34,7 +34,8 @@ fn to_json(name: &str, binary: &[u8], role: Role) -> Result<String, String> {
 fn every_shape_comes_back_equal_and_prost_reflect_agrees() {
     let mut random = random();
     for (method, shape) in SHAPES.iter().enumerate().cycle().take(SHAPES.len() * VALUES) {
-        let ((at, descriptor), json) = (ORACLE.message(method), (shape.random)(&mut random));
+        let (at, descriptor) = ORACLE.message(method);
+        let json = (shape.random)(&mut random);
         let ours = binary(method, &json);
         let theirs = DynamicMessage::decode(descriptor.clone(), &ours[..]).unwrap();
         assert_eq!(theirs.unknown_fields().count(), 0, "{json}");
@@ -52,7 +53,8 @@ fn every_shape_comes_back_equal_and_prost_reflect_agrees() {
         let read =
             DynamicMessage::deserialize(descriptor.clone(), &mut serde_json::Deserializer::from_slice(&proto_json));
         assert_eq!(read.unwrap(), theirs, "{json}");
-        let (proto_json, mut read) = (serde_json::to_vec(&theirs).unwrap(), Vec::new());
+        let proto_json = serde_json::to_vec(&theirs).unwrap();
+        let mut read = Vec::new();
         ORACLE.proto_json.to_binary(at, &proto_json, Role::Request, &mut read).unwrap();
         assert_eq!(DynamicMessage::decode(descriptor, &read[..]).unwrap(), theirs, "{json}");
     }
@@ -61,7 +63,8 @@ fn every_shape_comes_back_equal_and_prost_reflect_agrees() {
 /// The short run of what `.ci/fuzz` does for long.
 #[test]
 fn merged_and_damaged_messages_are_read_as_prost_reflect_reads_them() {
-    let (mut random, mut compared) = (random(), 0);
+    let mut random = random();
+    let mut compared = 0;
     for (method, shape) in SHAPES.iter().enumerate().cycle().take(SHAPES.len() * MUTANTS) {
         let [one, other] = [(); 2].map(|()| (shape.random)(&mut random));
         let mut input = match random.u8(..4) {

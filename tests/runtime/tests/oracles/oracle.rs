@@ -25,7 +25,8 @@ pub(crate) struct Oracle {
 
 pub(crate) static ORACLE: LazyLock<Oracle> = LazyLock::new(|| {
     let package = Package::all(&[SERVICE]).unwrap().remove(0);
-    let (pool, table) = (compile(&package), package.tables[0].clone());
+    let pool = compile(&package);
+    let table = package.tables[0].clone();
     Oracle { codec: Codec::new(table.types.clone()), proto_json: Codec::new(table.types_in_proto_json()), table, pool }
 });
 
@@ -96,7 +97,8 @@ impl Oracle {
 /// transcoder does, and prost-reflect takes it for a pair.
 fn has_mistyped_map(message: &MessageDescriptor, mut bytes: &[u8]) -> bool {
     while let Ok((number, wire_type)) = decode_key(&mut bytes) {
-        let (field, before) = (message.get_field(number), bytes);
+        let field = message.get_field(number);
+        let before = bytes;
         if skip_field(wire_type, number, &mut bytes, DecodeContext::default()).is_err() {
             return false;
         }

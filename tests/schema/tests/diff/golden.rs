@@ -73,7 +73,8 @@ fn report(setup: &str) -> String {
     let mut report = String::new();
     for (full, backward) in full.iter().zip(&backward) {
         let nothing = || "-".to_owned();
-        let (old, new) = (full.old.clone().unwrap_or_else(nothing), full.new.clone().unwrap_or_else(nothing));
+        let old = full.old.clone().unwrap_or_else(nothing);
+        let new = full.new.clone().unwrap_or_else(nothing);
         writeln!(
             report,
             "{} {} {}/{} {} [{old} -> {new}] {}",

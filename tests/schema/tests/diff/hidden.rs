@@ -119,7 +119,8 @@ fn hide(random: &mut Random, depth: usize, old: Value, new: Value) -> (Value, Va
             json!({ "allOf": [object(json!({ "inner": inner }), &["inner"]), object(json!({ "more": beside }), &[])] })
         }
     };
-    let (old, new) = (wrap(old), wrap(new));
+    let old = wrap(old);
+    let new = wrap(new);
     hide(random, depth - 1, old, new)
 }
 

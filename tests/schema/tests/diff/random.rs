@@ -82,7 +82,8 @@ pub(crate) fn schema(random: &mut Random, depth: usize) -> Value {
 }
 
 fn object(random: &mut Random, depth: usize) -> Value {
-    let (mut properties, mut required) = (Map::new(), Vec::new());
+    let mut properties = Map::new();
+    let mut required = Vec::new();
     for name in ["a", "b", "c", "d"].iter().take(random.below(5)) {
         properties.insert((*name).to_owned(), schema(random, depth));
         if random.once_in(2) {
@@ -184,7 +185,8 @@ fn said_otherwise(random: &mut Random, mut words: Map<String, Value>) -> Value {
         && !words.contains_key("oneOf")
         && random.once_in(3)
     {
-        let (mut own, mut flattened) = (Map::new(), Map::new());
+        let mut own = Map::new();
+        let mut flattened = Map::new();
         for (name, field) in fields {
             if random.once_in(2) { &mut own } else { &mut flattened }.insert(name, field);
         }

@@ -45,7 +45,8 @@ fn check_rewritten(seeds: Range<u64>) {
         let old_schema = schema(&mut random, 4);
         let (new_schema, new_types) = rewrite(&mut random, &old_schema, &old_types);
         rewritten += usize::from(old_schema != new_schema);
-        let (old, new) = (contract(&old_schema, &old_types), contract(&new_schema, &new_types));
+        let old = contract(&old_schema, &old_types);
+        let new = contract(&new_schema, &new_types);
         let context = || format!("seed {seed}:\n{old_schema}\n{old_types}\n->\n{new_schema}\n{new_types}");
         assert_eq!(findings(&old, &new), [], "{}", context());
         assert_eq!(findings(&new, &old), [], "backwards, {}", context());

@@ -416,7 +416,8 @@ fn the_author_chooses_what_the_documents_say_about_the_program() {
         .server("https://test.example.com/api")
         .bearer_security();
     let catalogue = kv().with_info(info);
-    let (openapi, openrpc) = (catalogue.openapi(), catalogue.openrpc());
+    let openapi = catalogue.openapi();
+    let openrpc = catalogue.openrpc();
     check(&openapi_validator(), &openapi);
     check(&openrpc_validator(), &openrpc);
     for document in [&openapi, &openrpc] {
@@ -433,7 +434,8 @@ fn the_author_chooses_what_the_documents_say_about_the_program() {
     assert!(catalogue.html().contains("<h1>Corner shop</h1>\n<div class=\"prose\">"));
     assert!(catalogue.markdown().starts_with("# Corner shop\n\nSells a *little* of everything.\n"));
     // Without any of it, clients call the server that the document comes from, and need no token.
-    let (openapi, openrpc) = (kv().openapi(), kv().openrpc());
+    let openapi = kv().openapi();
+    let openrpc = kv().openrpc();
     assert_eq!((&openapi["servers"][0]["url"], openapi.get("security")), (&json!(".."), Some(&json!([]))));
     assert_eq!(
         (&openrpc["info"]["version"], openrpc.get("servers")),

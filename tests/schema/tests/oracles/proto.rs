@@ -117,7 +117,8 @@ fn as_protobuf(value: &Value) -> Value {
 
 #[test]
 fn protobuf_reads_and_writes_the_json_of_serde() {
-    let (catalogue, pool) = (hard(), compiled(hard().proto_files()));
+    let catalogue = hard();
+    let pool = compiled(hard().proto_files());
     let methods = catalogue.connect_methods();
     for sample in samples() {
         let (path, connect) = methods.iter().find(|(_, method)| method.descriptor.name == sample.method).unwrap();

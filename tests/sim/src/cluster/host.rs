@@ -88,7 +88,8 @@ impl Cluster {
         self.counts.requests += 1;
         self.counts.vote_requests += u64::from(matches!(request, Request::Vote(_) | Request::PreVote(_)));
         let id = self.clients.next_id();
-        let (now, sent) = (self.now, request.sent());
+        let now = self.now;
+        let sent = request.sent();
         let Some(life) = self.life(from) else { return Ok(()) };
         let timeout_us = life.core.time_limit_us(to, &request);
         let piece_bytes = life.core.piece_bytes(to);
@@ -125,7 +126,8 @@ impl Cluster {
         match self.network.request(&mut self.random, Letter { from, to, bytes, now }) {
             Fate::Arrives { after_us, again_after_us } => {
                 if let Some(after_us) = again_after_us {
-                    let (request, sender) = (request.clone(), sender.clone());
+                    let request = request.clone();
+                    let sender = sender.clone();
                     self.add_for(to, after_us, NodeEvent::Request { from, call: id, request, sender });
                 }
                 self.add_for(to, after_us, NodeEvent::Request { from, call: id, request, sender });

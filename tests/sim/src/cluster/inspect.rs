@@ -277,7 +277,9 @@ impl Cluster {
         for place in self.plan.node_ids() {
             let folder = self.invariants.folder(place) + 1;
             let Some(core) = self.nodes[at(place)].core() else { continue };
-            let (role, term, index) = (core.role(), core.term(), core.membership_index());
+            let role = core.role();
+            let term = core.term();
+            let index = core.membership_index();
             let members = crate::report::membership(core.membership());
             let id = core.id();
             self.trace.line(self.now, || {

@@ -29,7 +29,8 @@ impl Cluster {
         let early = self.plan.has(HostBug::ApplyBeforeCommitted);
         let Some(life) = self.life(id) else { return Ok(()) };
         life.applying = false;
-        let (next, commit) = (life.applied + 1, life.core.commit_index());
+        let next = life.applied + 1;
+        let commit = life.core.commit_index();
         let committed = match life.core.evicted(next).filter(|_| next <= commit) {
             Some(span) => {
                 let entries = self.load(id, EntrySpan { last: span.last.min(commit), ..span })?;
@@ -108,10 +109,11 @@ impl Cluster {
     }
 
     fn save_if_due(&mut self, id: NodeId) -> Result<(), Violation> {
-        let (every, ballast_bytes) = (self.plan.host.snapshot_every, self.plan.host.ballast_bytes);
+        let every = self.plan.host.snapshot_every;
+        let ballast_bytes = self.plan.host.ballast_bytes;
         let save_us = self.plan.host.save_us.draw(&mut self.random);
-        let (early, ahead) =
-            (self.plan.has(HostBug::SnapshotReportedEarly), self.plan.has(HostBug::SnapshotNamedAhead));
+        let early = self.plan.has(HostBug::SnapshotReportedEarly);
+        let ahead = self.plan.has(HostBug::SnapshotNamedAhead);
         let without_versions = self.plan.has(HostBug::SnapshotWithoutVersions);
         let Some(life) = self.life(id) else { return Ok(()) };
         if every == 0 || life.applied < life.saved + every || life.saving.is_some() {

@@ -113,7 +113,8 @@ impl ClusterHistory {
             return Ok(());
         };
         ensure(*membership == *snapshot.membership, Rule::NewestConfiguration, || {
-            let (last, named) = (snapshot.last_index, &snapshot.membership.voters);
+            let last = snapshot.last_index;
+            let named = &snapshot.membership.voters;
             format!(
                 "node {id} has a snapshot of entry {last} with the voters {named:?}; entry {index} says {membership:?}"
             )
@@ -223,7 +224,8 @@ impl Invariants {
         newest: Index,
         term: Term,
     ) -> Result<(), Violation> {
-        let (id, membership) = (core.id(), &membership_when_begun(core, newest));
+        let id = core.id();
+        let membership = &membership_when_begun(core, newest);
         let names = |it: &Membership| it.is_voter(id) && it.member(id).and_then(folder_of) == Some(folder);
         // A voter that an uncommitted configuration removes may be the only node that has it.
         let is_removed = || {
@@ -296,7 +298,8 @@ impl Invariants {
 
     /// A node uses the newest configuration in its log.
     pub(super) fn check_membership(&self, folder: FolderId, core: &Core, effects: &Effects) -> Result<(), Violation> {
-        let (index, newest) = (core.membership_index(), self.folders[folder].newest_membership);
+        let index = core.membership_index();
+        let newest = self.folders[folder].newest_membership;
         let in_snapshot = core.snapshot().map_or(0, |snapshot| snapshot.last_index);
         let fits = if newest > in_snapshot { index == newest } else { index <= in_snapshot.max(newest) };
         ensure(fits, Rule::NewestConfiguration, || {

@@ -15,7 +15,8 @@ pub fn first_leader(seed: u64, bug: Option<SeededBug>) -> Result<u64> {
     let after_us = cluster.now_us();
     let term = cluster.term();
     cluster.run_for(60 * SECOND_US)?;
-    let (later, leads) = (cluster.term(), cluster.leader());
+    let later = cluster.term();
+    let leads = cluster.leader();
     bar(later == term && leads == Some(leader), || {
         format!("node {leader} led term {term}; after a minute of rest {leads:?} leads term {later}")
     })?;
@@ -123,7 +124,8 @@ pub fn idle_under_heavy_loss(seed: u64, bug: Option<SeededBug>) -> Result<(u64, 
         cluster.run_for(STEP_US)?;
         with_leader += u64::from(cluster.leader_of_majority().is_some());
     }
-    let (thousandths, changes) = (with_leader * 1_000 / STEPS, cluster.term() - begun);
+    let thousandths = with_leader * 1_000 / STEPS;
+    let changes = cluster.term() - begun;
     bar(thousandths >= 950 && changes <= 6, || {
         format!("a leader for {thousandths} thousandths of the time, {changes} changes of the term in two minutes")
     })?;

@@ -49,7 +49,8 @@ pub fn large_entry(bytes: usize, bytes_per_s: u64, seed: u64) -> Result {
     let mut cluster = Cluster::new(Plan { profile, ..Plan::calm(3, seed) })?;
     let leader = led(&mut cluster, 5 * SECOND_US)?;
     cluster.run_for(SECOND_US)?;
-    let (term, before) = (cluster.term(), cluster.counts().bytes);
+    let term = cluster.term();
+    let before = cluster.counts().bytes;
     let (index, of) = cluster
         .propose_bytes(leader, bytes)?
         .ok_or_else(|| Violation::new(Rule::Liveness, "the entry is refused".to_owned()))?;
@@ -86,7 +87,8 @@ pub fn empty_follower(bytes: usize, profile: Profile, seed: u64) -> Result<u64> 
         cluster.run_for(SECOND_US / 10)?;
     }
     cluster.run_for(2 * SECOND_US)?;
-    let (term, before) = (cluster.term(), cluster.counts().bytes);
+    let term = cluster.term();
+    let before = cluster.counts().bytes;
     cluster.cut_off(away, false);
     let begun = cluster.now_us();
     let on_the_link = bytes as u64 * 4 / 3;
@@ -135,7 +137,8 @@ fn overtaking_in_window(seed: u64, window: usize, delay_us: Span) -> Result {
         cluster.run_for(SECOND_US / 20)?;
     }
     cluster.run_until(SECOND_US, "log that all have", Cluster::has_converged)?;
-    let (conflicts, bytes) = (cluster.counts().conflicts - before.conflicts, cluster.counts().bytes - before.bytes);
+    let conflicts = cluster.counts().conflicts - before.conflicts;
+    let bytes = cluster.counts().bytes - before.bytes;
     let once: u64 = 2 * cluster.bytes_of_last(leader, 100 * window as u64);
     bar(conflicts == 0 && bytes == once, || {
         format!("{conflicts} conflicts, and {bytes} bytes were sent instead of {once}")
@@ -171,7 +174,8 @@ pub fn late_piece(seed: u64, bug: Option<SeededBug>) -> Result {
     let piece_bytes = random.usize(1..1_000);
     let mut takes = |last_index, offset: usize, is_last| {
         let snapshot = SnapshotMeta { last_index, last_term: 1, membership: Box::new(Membership::from_voters(1..=3)) };
-        let (offset, data) = (offset as u64, SnapshotBytes(vec![7; piece_bytes].into()));
+        let offset = offset as u64;
+        let data = SnapshotBytes(vec![7; piece_bytes].into());
         let args = InstallSnapshotArgs { term: 1, round: 1, snapshot, offset, data, last: is_last };
         follower.step_and_write(Input::Request { from: 1, token: 1, request: Request::Snapshot(args) })
     };
@@ -220,7 +224,8 @@ pub fn snapshot_ahead_of_disk(seed: u64, bug: Option<SeededBug>) -> Result {
 pub fn late_snapshot(seed: u64, bug: Option<SeededBug>) -> Result {
     let mut node = core(2, seed, bug);
     let mut random = fastrand::Rng::with_seed(seed);
-    let (covered, later) = (random.u64(1..20), random.u64(1..20));
+    let covered = random.u64(1..20);
+    let later = random.u64(1..20);
     let entries = (0..covered + later).map(|_| Entry { term: 1, payload: Payload::Blank }).collect();
     let append = AppendEntriesArgs { term: 1, round: 2, prev_index: 0, prev_term: 0, entries, commit: 0, delay: None };
     node.step_and_write(Input::Request { from: 1, token: 1, request: Request::Append(append) });

@@ -37,7 +37,8 @@ pub fn backup(entries: u64, terms: u64, profile: Profile, seed: u64) -> Result<u
     // Messages are so slow that a link can be cut before the first one of a new leader arrives.
     cluster.set_profile(Profile { delay_us: Span::new(2_000, 3_000), ..Profile::REL });
     agree(&mut cluster, 5 * SECOND_US, 5)?;
-    let (first, second) = (1, 2);
+    let first = 1;
+    let second = 2;
     for _ in 0..terms / 2 {
         for (leads, away) in [(first, second), (second, first)] {
             cluster.cut_off(away, true);
@@ -110,7 +111,8 @@ pub fn many_entries(entries: u64, submitters: u64, seed: u64) -> Result<(u64, u6
     cluster.run_until(5 * SECOND_US, "log that all have applied", Cluster::has_converged)?;
     let committed = cluster.committed_index();
     bar(committed == last.0, || format!("{committed} entries are committed, and {} were proposed", last.0))?;
-    let (first, last) = (tenths[0], tenths[9]);
+    let first = tenths[0];
+    let last = tenths[9];
     bar(last <= 2 * first, || format!("the first tenth took {first} us and the last one {last} us"))?;
     Ok((cluster.counts().requests, first, last))
 }

@@ -78,8 +78,10 @@ pub fn run(seed: u64, bug: Option<Bug>, with_lines: bool) -> Outcome {
         let mut run = Run { log: log.clone(), beats: Beats::new(log.clone()), tokens, counts: [0; 3], rpcs: 0 };
         let late = |_| Err(Violation::new(Rule::Liveness, format!("the run has not ended after {RUN_MAX:?}")));
         let result = tokio::time::timeout(RUN_MAX, run.whole(plan(seed))).await.unwrap_or_else(late);
-        let ([calls, maybes, unknown], (trace, lines)) = (run.counts, log.trace());
-        let (violation, lock_cycles) = (log.check().and(result).err(), run.tokens.count());
+        let [calls, maybes, unknown] = run.counts;
+        let (trace, lines) = log.trace();
+        let violation = log.check().and(result).err();
+        let lock_cycles = run.tokens.count();
         Outcome {
             violation,
             simulated_us: log.now_us(),
@@ -169,7 +171,8 @@ impl Run {
         history: &Arc<RunHistory>,
         random: &mut fastrand::Rng,
     ) -> Result<(), Violation> {
-        let (work, last) = (work(world), last_client(world));
+        let work = work(world);
+        let last = last_client(world);
         let mut working = begin_work(world, history, &Arc::default());
         let watchers = Watchers::begin(world, last - 1..last, work, &mut working);
         for _ in 0..3 {

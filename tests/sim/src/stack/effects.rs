@@ -90,7 +90,8 @@ impl Expected {
 
     /// Checks that a command sees a time that neither goes back nor passes a pending timer.
     pub(super) fn check_time(&mut self, cx: &ApplyContext) -> Result<(), Violation> {
-        let (time, before) = (cx.time(), std::mem::replace(&mut self.time, cx.time()));
+        let time = cx.time();
+        let before = std::mem::replace(&mut self.time, cx.time());
         self.date_offset = date_of(cx).saturating_sub(cx.entry_time());
         let most = first_in(&self.timers).map_or(Duration::MAX, |(_, (due, _))| due.max(before));
         let what = || format!("index {} has the time {time:?}, not {before:?} to {most:?}", cx.revision());
@@ -148,7 +149,8 @@ impl Expected {
 
     /// Checks that a subscriber has each event once and in order, at least up to an index.
     pub(super) fn check_events(&self, subscriber: &Subscriber, through: Index) -> Result<(), Violation> {
-        let (stream, received) = (subscriber.stream, subscriber.received.lock());
+        let stream = subscriber.stream;
+        let received = subscriber.received.lock();
         let emitted = self.events.get(stream).map_or(&[][..], Vec::as_slice);
         let due = emitted.partition_point(|item| item["revision"].as_u64() <= Some(through));
         let wrong = (0..received.len().max(due)).find(|place| received.get(*place) != emitted.get(*place));

@@ -54,7 +54,8 @@ pub(super) trait Boot {
 impl Boot for Program {
     fn start(&self, host: &mut Host, plan: &StackPlan, net: &Arc<Net>) -> Result<(), OpenError> {
         let disk = Arc::new(host.next_life());
-        let (id, number) = (host.id, host.lives);
+        let id = host.id;
+        let number = host.lives;
         let identity = Identity { cluster: CLUSTER.to_owned(), node: id };
         let wal_config = WalConfig { segment_bytes: SEGMENT_BYTES, cache_bytes: plan.log_cache_bytes };
         let opened = Wal::open(disk, identity, wal_config)?;

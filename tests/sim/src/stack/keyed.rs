@@ -50,7 +50,8 @@ impl KeyedCaller {
     }
 
     async fn repeat(&self, call: &Call) -> RpcResult<Bytes> {
-        let (began, mut result) = (Instant::now(), self.attempt(call.clone()).await);
+        let began = Instant::now();
+        let mut result = self.attempt(call.clone()).await;
         for _ in 1..ATTEMPTS_MAX {
             let is_uncertain = match &result {
                 Err(error) if error.code() == Code::Unavailable && self.is_kept(began) => {
@@ -111,7 +112,8 @@ impl Transport for KeyedCaller {
         }
         self.sent.lock().count += 1;
         call.set_header(IDEMPOTENCY_KEY.clone(), self.sent.lock().count.into());
-        let (began, result) = (Instant::now(), self.repeat(&call).await);
+        let began = Instant::now();
+        let result = self.repeat(&call).await;
         match &result {
             Ok(reply) => self.sent.lock().answered.push((began, call, reply.clone())),
             Err(error) if is_taken(error) => {

@@ -24,7 +24,8 @@ pub(super) fn compare_timers<Old: Replicated, New: Replicated>(
     mut old: Old::State,
     mut new: New::State,
 ) -> Result<(), Violation> {
-    let (mut expected, mut last) = (Expected::new(&Old::tasks()), None);
+    let mut expected = Expected::new(&Old::tasks());
+    let mut last = None;
     // The old release takes part until a version rises or a new command runs.
     for (cx, step) in witness.steps() {
         let Step::Command { method, arguments, is_timer, outcome } = step else { break };

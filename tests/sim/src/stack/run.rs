@@ -211,7 +211,8 @@ pub(super) fn begin_work(world: &World, history: &Arc<RunHistory>, contest: &Arc
             } else {
                 Arc::new(single_client(world, id, random.u64(1..=nodes)))
             };
-            let (contest, log) = (contest.clone(), world.log.clone());
+            let contest = contest.clone();
+            let log = world.log.clone();
             working.spawn(async move { contest.contend(kv, &log, work.end).await });
             continue;
         }

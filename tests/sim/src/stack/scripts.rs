@@ -44,7 +44,8 @@ pub fn reused_index(seed: u64) -> Result<(), Violation> {
         world.cut(|from, to| from == second || to == second || pair.contains(&from) != pair.contains(&to));
         let two = submit(&world, second, "two");
         sleep(A_WHILE).await;
-        let (index_one, index_two) = (last_index(&world, first), last_index(&world, second));
+        let index_one = last_index(&world, first);
+        let index_two = last_index(&world, second);
         ensure(index_one == index_two, Rule::Bar, || format!("the script does not work: {index_one} and {index_two}"))?;
 
         // Without the second leader, the log with the first command is the longest.

@@ -191,7 +191,8 @@ impl<R: Replicated> Simulation<R> {
     /// one of them has. That includes the timers that are still pending.
     pub fn upgraded_from<Old: Replicated>(self, first: impl Fn() -> Old::State + Send + Sync + 'static) -> Self {
         let first: First<Old> = Arc::new(first);
-        let (old, new) = (first.clone(), self.first.clone());
+        let old = first.clone();
+        let new = self.first.clone();
         let compare_timers: CompareTimers = Box::new(move |it| later::compare_timers::<Old, R>(it, old(), new()));
         let older: MakeNodes = Box::new(move |witness, seed| {
             let functions = Old::tasks().into_iter().map(|task| (task, made_up_function(task, seed))).collect();
@@ -391,7 +392,8 @@ impl<R: Replicated> Simulation<R> {
         if !self.expects.panics {
             finish_tasks(world, witness, &R::tasks()).await?;
         }
-        let (through, end) = (witness.last_index(), Instant::now() + CATCH_UP_MAX);
+        let through = witness.last_index();
+        let end = Instant::now() + CATCH_UP_MAX;
         loop {
             let expected = witness.check_effects(&R::tasks())?;
             if let Some(now) = world.nodes().find_map(|node| node.log_time()).filter(|_| !self.expects.panics) {

@@ -95,7 +95,8 @@ impl Site {
     }
 
     fn search(&self, disk: Fenced, config: NodeConfig, damage: StorageError) {
-        let (id, log) = (config.id, self.log.clone());
+        let id = config.id;
+        let log = self.log.clone();
         let search = tokio::spawn(async move {
             let members = rejoin_from_peers(&(Arc::new(disk) as Arc<dyn Disk>), &config, damage).await;
             log.line(|| format!("n{id} has looked for a leader: {members:?}"));

@@ -104,7 +104,8 @@ pub fn put_after_the_leader_is_deaf(seed: u64, bytes: usize) -> Measured {
 /// For how long a leader that hears nobody keeps its role under load, a second after an outage of its predecessor.
 pub fn lead_while_deaf_after_an_outage(seed: u64) -> Measured {
     measure(StackPlan::calm(seed), async |world, first| {
-        let (kv, mut load) = (std::sync::Arc::new(cluster_client(world, CLIENT)), JoinSet::new());
+        let kv = std::sync::Arc::new(cluster_client(world, CLIENT));
+        let mut load = JoinSet::new();
         load.spawn(async move {
             let mut puts = JoinSet::new();
             for key in 0..400 {
@@ -117,7 +118,8 @@ pub fn lead_while_deaf_after_an_outage(seed: u64) -> Measured {
         sleep(Duration::from_secs(7)).await;
         world.net.heal();
         sleep(Duration::from_secs(1)).await;
-        let (leader, began) = (world.leader_besides(&[]).await?, Instant::now());
+        let leader = world.leader_besides(&[]).await?;
+        let began = Instant::now();
         world.cut(|_, to| to == leader);
         world.leader_besides(&[leader]).await?;
         Ok(began.elapsed())
@@ -127,7 +129,8 @@ pub fn lead_while_deaf_after_an_outage(seed: u64) -> Measured {
 /// From the cut of a node until ten watchers, each at a random node, have a change that the others have made.
 pub fn watchers_after_a_cut(seed: u64) -> Measured {
     measure(StackPlan::calm(seed), async |world, _| {
-        let (kv, mut watching) = (cluster_client(world, CLIENT), JoinSet::new());
+        let kv = cluster_client(world, CLIENT);
+        let mut watching = JoinSet::new();
         for _ in 0..10 {
             let reports = kv.watcher().watch(Vec::new(), None, false, false).await;
             let mut reports = reports.map_err(|error| Violation::new(Rule::Bar, error.to_string()))?;
@@ -170,7 +173,8 @@ pub fn put_after_a_blackout(seed: u64) -> Measured {
 pub fn put_under_heavy_loss(seed: u64) -> Measured {
     let plan = StackPlan { nodes: 5, between: Profile::U50, in_front: Profile::U50, ..StackPlan::calm(seed) };
     measure(plan, async |world, _| {
-        let (kv, mut times) = (cluster_client(world, CLIENT), Vec::new());
+        let kv = cluster_client(world, CLIENT);
+        let mut times = Vec::new();
         for put in 0..20 {
             let began = Instant::now();
             written(kv.put(&put.to_string(), "", 0).await)?;
@@ -198,7 +202,8 @@ pub fn lock_after_a_kill(seed: u64) -> Measured {
 pub fn lock_turn(seed: u64, clients: usize) -> Measured {
     const TIME: Duration = Duration::from_secs(3);
     measure(StackPlan::calm(seed), async |world, leader| {
-        let (kv, began) = (Arc::new(single_client(world, CLIENT, leader)), Instant::now());
+        let kv = Arc::new(single_client(world, CLIENT, leader));
+        let began = Instant::now();
         let contenders = (0..clients).map(|_| Lock::new(kv.clone(), "lock")).map(|lock| async move {
             let mut turns = 0;
             while began.elapsed() < TIME {

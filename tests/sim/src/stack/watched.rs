@@ -105,7 +105,8 @@ impl<R: Replicated> Replicated for Watched<R> {
                 resume_unwind(panic)
             })?;
         invariants.check(state, cx, method, witness);
-        let (method, arguments) = (method.to_owned(), arguments.to_owned());
+        let method = method.to_owned();
+        let arguments = arguments.to_owned();
         let step = Step::Command { is_timer: R::is_timer(&method), method, arguments, outcome: outcome.clone() };
         witness.applied(*node, before, (step, effects_in(cx)), state);
         Ok(outcome)

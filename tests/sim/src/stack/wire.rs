@@ -61,7 +61,8 @@ pub(super) struct Served {
 
 impl Net {
     pub(super) fn new(plan: &StackPlan, log: Arc<RunLog>, random: fastrand::Rng) -> Arc<Self> {
-        let (nodes, profiles) = (plan.nodes, [plan.between, plan.in_front]);
+        let nodes = plan.nodes;
+        let profiles = [plan.between, plan.in_front];
         let ends = nodes + plan.all_clients();
         let [between, in_front] = profiles.map(|profile| Network::new(ends, profile));
         let state = State { between, in_front, random, servers: BTreeMap::new(), calls: 0 };
@@ -171,7 +172,8 @@ impl Net {
         if let Some(again_after_us) = again_after_us
             && message.is_fit_to_repeat()
         {
-            let (net, copy) = (self.clone(), message.clone());
+            let net = self.clone();
+            let copy = message.clone();
             tokio::spawn(async move {
                 wait(again_after_us).await;
                 if let Some(served) = net.served(to) {

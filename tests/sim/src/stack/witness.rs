@@ -344,7 +344,8 @@ fn replay<M: Replicated>(
     }
     for applied in records.applied.values() {
         missed(&open, applied.at)?;
-        let (cx, mut alone) = (applied.cx.clone(), applied.step.clone());
+        let cx = applied.cx.clone();
+        let mut alone = applied.step.clone();
         match &mut alone {
             Step::Command { method, arguments, outcome, .. } => {
                 *outcome = M::run(&mut state, &cx, method, arguments).flatten();
@@ -401,7 +402,8 @@ fn answer_queries<M: Replicated>(open: &mut Vec<OpenQuery<'_>>, expects: Expects
 /// Fails if a query that ended before this moment has not been explained.
 fn missed(open: &[OpenQuery<'_>], now: Moment) -> Result<(), Violation> {
     let Some(query) = open.iter().find(|query| query.ended < now) else { return Ok(()) };
-    let (ClientCall { client, method, arguments, .. }, reply) = (query.call, query.reply);
+    let ClientCall { client, method, arguments, .. } = query.call;
+    let reply = query.reply;
     let known = if query.latest.is_empty() { "an earlier answer was newer" } else { &query.latest };
     let what = format!("client {client} received {reply} for {method} {arguments}; a single copy answers {known}");
     Err(Violation::new(Rule::Linearizable, what))
@@ -426,11 +428,13 @@ impl Layer for WatchedClient {
         }
         let Self { client, witness } = self;
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let (method, arguments) = (call.method.to_string(), text(&call.arguments));
+        let method = call.method.to_string();
+        let arguments = text(&call.arguments);
         witness.log.line(|| format!("c{client} calls {method} {arguments}"));
         let place = {
             let mut records = witness.records();
-            let (began, is_query) = (records.next_moment(), call.is_read_only());
+            let began = records.next_moment();
+            let is_query = call.is_read_only();
             records.calls.push(ClientCall { client: *client, method, arguments, is_query, began, ended: None });
             records.calls.len() - 1
         };

@@ -46,9 +46,11 @@ pub(super) fn add_task<R: Replicated>(replica: &Replica<R>, task: Task, witness:
 
 /// Lets subscribers follow each stream, until the returned tasks are dropped.
 pub(super) fn subscribe(world: &World, streams: &[&'static str]) -> (Vec<Subscriber>, JoinSet<()>) {
-    let (mut subscribers, mut following) = (Vec::new(), JoinSet::new());
+    let mut subscribers = Vec::new();
+    let mut following = JoinSet::new();
     for (stream, pause) in streams.iter().flat_map(|stream| PAUSES.map(|pause| (*stream, pause))) {
-        let (subscriber, client) = (Subscriber::new(stream), cluster_client(world, world.plan.nodes + 1).build());
+        let subscriber = Subscriber::new(stream);
+        let client = cluster_client(world, world.plan.nodes + 1).build();
         following.spawn_local(subscriber.clone().follow(client, pause, world.log.clone()));
         subscribers.push(subscriber);
     }

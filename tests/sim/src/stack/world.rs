@@ -126,7 +126,9 @@ impl World {
         log.line(|| format!("{plan:?}"));
         let net = Net::new(&plan, log.clone(), random.fork());
         let hosts = (1..=plan.nodes).map(|id| Host::new(id, plan.seed)).collect();
-        let (boot, queue, began) = (boot(&net), Queue::new(), Instant::now());
+        let boot = boot(&net);
+        let queue = Queue::new();
+        let began = Instant::now();
         let mut world = Self { plan, net, log, boot: boot.clone(), hosts, queue, random, began };
         for id in 1..=world.plan.nodes {
             world.start(id)?;
@@ -139,7 +141,9 @@ impl World {
     }
 
     pub(super) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
-        let (plan, boot, net) = (self.plan.clone(), self.boot.clone(), self.net.clone());
+        let plan = self.plan.clone();
+        let boot = self.boot.clone();
+        let net = self.net.clone();
         let host = self.host(id);
         if host.life.is_some() {
             return Ok(());
@@ -346,7 +350,8 @@ impl World {
     }
 
     fn lose_power(&mut self, id: NodeId) {
-        let (net, mut random) = (self.net.clone(), self.random.fork());
+        let net = self.net.clone();
+        let mut random = self.random.fork();
         self.host(id).lose_power(&net, &mut random);
     }
 

@@ -62,7 +62,8 @@ impl Holds for Hall {
 
 pub(crate) fn simulation() -> Simulation<HoldsCalls<Hall>> {
     let simulation = traitwire_sim::simulate::<HoldsCalls<Hall>>(Hall::default, async |client, mut random| {
-        let (holds, seat) = (HoldsStub::new(client), random.u8(..30));
+        let holds = HoldsStub::new(client);
+        let seat = random.u8(..30);
         match random.u8(..12) {
             0..8 => drop(holds.hold(seat, [0, 20, 400, 2_500][random.usize(..4)] + random.u64(..100)).await),
             8..11 => drop(holds.release(seat).await),

@@ -45,7 +45,8 @@ pub(crate) type InMemory = StockCalls<BTreeMap<u8, u64>>;
 
 pub(crate) fn simulation(panics: bool) -> Simulation<StockCalls<Table<u8, u64>>> {
     traitwire_sim::simulate(Table::new, async move |client, mut random| {
-        let (stock, item) = (StockStub::new(client), random.u8(..60));
+        let stock = StockStub::new(client);
+        let item = random.u8(..60);
         match random.u16(..300) {
             0 => drop(stock.clear().await),
             1..60 => drop(stock.take().await),

@@ -81,7 +81,8 @@ struct Provider(Arc<Mutex<BTreeMap<String, u64>>>);
 impl Provider {
     /// Books `cents` unless the key is known, and returns what the key has. Most calls go wrong in some way.
     async fn book(&self, key: &str, cents: u64) -> RpcResult<u64> {
-        let (provider, key) = (self.clone(), key.to_owned());
+        let provider = self.clone();
+        let key = key.to_owned();
         let book = move || *provider.0.lock().entry(key).or_insert(cents);
         match fastrand::u8(..10) {
             0 => Err(RpcError::unavailable("it is down").not_executed()),

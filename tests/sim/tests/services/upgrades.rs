@@ -16,7 +16,8 @@ type Fourth = fourth::SeatsCalls<fourth::Hall>;
 
 fn upgrade<Old: Replicated<State: Default>, New: Replicated<State: Default>>() -> Simulation<New> {
     let simulation = simulate::<New>(Default::default, async |client, mut random| {
-        let (seats, name) = (first::SeatsStub::new(client), ["ada", "bob", "cy"][random.usize(..3)]);
+        let seats = first::SeatsStub::new(client);
+        let name = ["ada", "bob", "cy"][random.usize(..3)];
         match random.u8(..8) {
             0..5 => drop(seats.book(name.to_owned(), random.u32(1..13)).await),
             5 => drop(seats.divide(name.to_owned(), 2).await),

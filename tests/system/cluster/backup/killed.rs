@@ -29,7 +29,8 @@ const ZEROS_LENGTH: &str = ", 32768, ";
 /// Runs a command that is killed at its n-th call of a kind, and advances `number` to the next call to try. False when
 /// it makes fewer, and so has ended well.
 async fn is_killed(desk: &Desk, call: &str, number: &mut usize, arguments: &[&str]) -> bool {
-    let (trace, inject) = (format!("trace={call}"), format!("inject={call}:signal=KILL:when={number}"));
+    let trace = format!("trace={call}");
+    let inject = format!("inject={call}:signal=KILL:when={number}");
     let strace = ["-f", "-qq", "-e", &trace, "-e", &inject, env!("CARGO_BIN_EXE_traitwire")];
     let output = soon(desk.command("strace", &[&strace, arguments].concat()).stdout(Stdio::null()).output()).await;
     let output = output.unwrap();

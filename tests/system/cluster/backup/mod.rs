@@ -114,8 +114,11 @@ struct Writing {
 
 impl Writing {
     fn start(cluster: &Cluster) -> Self {
-        let (acknowledged, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
-        let (count, stopped, client) = (acknowledged.clone(), stop.clone(), cluster.client());
+        let acknowledged = Arc::<AtomicU64>::default();
+        let stop = Arc::<AtomicBool>::default();
+        let count = acknowledged.clone();
+        let stopped = stop.clone();
+        let client = cluster.client();
         let task = tokio::spawn(async move {
             for number in 0.. {
                 if stopped.load(Ordering::Relaxed) {

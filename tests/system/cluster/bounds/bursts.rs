@@ -51,7 +51,8 @@ enum Target {
 
 async fn outlive(shape: Shape, target: Target, keys: Keys) {
     let mut machines = small_cluster(3, binary("model")).await;
-    let (caller, work) = (Caller::default(), shape.work());
+    let caller = Caller::default();
+    let work = shape.work();
     let count = CONNECTIONS_MAX.min(TOO_MANY_MEGABYTES * 1_000_000 / work.bytes());
     if shape == Shape::RewrittenRows {
         caller.insist(&machines, machines.leader().await, &work, 0..count, Keys::With).await;

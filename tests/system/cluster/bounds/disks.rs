@@ -131,7 +131,8 @@ async fn is_ready(machines: &Machines, id: u64) -> bool {
 
 async fn at_a_follower(fault: Fault) {
     let mut machines = small_cluster(3, binary("model")).await;
-    let (caller, work) = (Caller::default(), Work::rows(1, 1_000_000));
+    let caller = Caller::default();
+    let work = Work::rows(1, 1_000_000);
     let leader = machines.leader().await;
     let follower = leader % 3 + 1;
     let strace = fault.begin(&machines, follower).await;
@@ -149,7 +150,8 @@ async fn at_a_follower(fault: Fault) {
 
 async fn at_the_leader(fault: Fault) {
     let mut machines = small_cluster(3, binary("model")).await;
-    let (caller, work) = (Caller::default(), Work::rows(1, 500_000));
+    let caller = Caller::default();
+    let work = Work::rows(1, 500_000);
     caller.insist(&machines, 1, &work, 0..RING_ROWS / 2, Keys::With).await;
     super::super::jobs::tables(&machines, machines.leader().await).await;
     let failing = machines.leader().await;
@@ -159,7 +161,8 @@ async fn at_the_leader(fault: Fault) {
     let mut longest = Duration::ZERO;
     let mut rows = (0..RING_ROWS).step_by(8).cycle();
     let mut write = async || {
-        let (first, began) = (rows.next().unwrap(), Instant::now());
+        let first = rows.next().unwrap();
+        let began = Instant::now();
         caller.insist(&machines, healthy, &work, first..first + 8, Keys::With).await;
         longest = longest.max(began.elapsed());
     };

@@ -15,7 +15,8 @@ async fn the_store_outlives_400_keyed_reads_of_a_large_value() {
     let mut machines = small_cluster(3, traitwire()).await;
     machines.write(&[1, 2, 3], "before").await;
     put_document(&machines).await;
-    let (leader, read) = (machines.leader().await, json!({ "then": [{ "get": { "key": "doc" } }] }));
+    let leader = machines.leader().await;
+    let read = json!({ "then": [{ "get": { "key": "doc" } }] });
     let outcomes = burst((0..400).map(|key| Call::new(&machines, leader, "txn", read.clone()).with_key(key)).collect());
     let outcomes = outcomes.await;
     assert_all_run(&mut machines);

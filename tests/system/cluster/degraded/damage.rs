@@ -28,7 +28,8 @@ enum Place {
 
 /// The file and the offset. `None` if the folder has no such place yet.
 fn find(folder: &Path, place: Place) -> Option<(PathBuf, u64)> {
-    let (mut commands, mut whole_frames) = (Vec::new(), 0);
+    let mut commands = Vec::new();
+    let mut whole_frames = 0;
     let mut note = |line: Line| {
         let file = folder.join(format!("wal-{:016}.log", line.segment));
         commands.extend((line.kind == "command").then_some((line.frame, (file, line.offset + line.bytes / 2))));
@@ -46,7 +47,8 @@ fn find(folder: &Path, place: Place) -> Option<(PathBuf, u64)> {
 
 fn flip(folder: &Path, place: Place) {
     let (path, offset) = find(folder, place).unwrap();
-    let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
+    let file = std::fs::File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
 }
@@ -68,7 +70,8 @@ async fn cluster(count: u64) -> Machines {
 async fn cluster_with(count: u64, options: &[&str]) -> Machines {
     let mut machines = Machines::new(count).await;
     machines.start_all(options).await;
-    let (ids, kv) = (machines.ids(), machines.client(machines.ids()));
+    let ids = machines.ids();
+    let kv = machines.client(machines.ids());
     machines.write(&ids, "early").await;
     soon(kv.put("large", &"v".repeat(1 << 20), 0)).await.unwrap();
     for id in &ids {
@@ -209,7 +212,8 @@ async fn a_write_to_a_removed_segment_survives_a_crash() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_in_the_log_is_repaired_and_ignored_once_a_snapshot_covers_it() {
     let mut machines = Machines::bootstrapped(1).await;
-    let (kv, folder) = (machines.client([1]), machines.data(1));
+    let kv = machines.client([1]);
+    let folder = machines.data(1);
     for version in 0..10 {
         soon(kv.put("large", &"v".repeat(2 << 20), version)).await.unwrap();
     }
@@ -254,8 +258,10 @@ async fn a_damaged_node_keeps_the_second_of_two_copies() {
     let mut machines = Machines::new(3).await;
     machines.mount_small_disks().await;
     machines.start_all(&[]).await;
-    let (leader, kv) = (machines.leader().await, machines.client(1..=3));
-    let (full, damaged) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let leader = machines.leader().await;
+    let kv = machines.client(1..=3);
+    let full = leader % 3 + 1;
+    let damaged = (leader + 1) % 3 + 1;
     std::fs::write(machines.data(full).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
     for key in 0..9 {
         soon(kv.put(&key.to_string(), &"v".repeat(1 << 20), 0)).await.unwrap();

@@ -41,7 +41,8 @@ async fn add(url: &str, filling: Filling, round: u64) -> bool {
 
 /// Adds until several measurements in a row have found no room.
 async fn fill(add: impl AsyncFn(u64) -> bool) {
-    let (mut round, mut refusals) = (0, 0);
+    let mut round = 0;
+    let mut refusals = 0;
     while refusals < 4 {
         round += 1;
         refusals = if add(round).await { 0 } else { refusals + 1 };
@@ -76,7 +77,8 @@ async fn start(program: std::path::PathBuf) -> Machines {
 
 /// Takes a backup, kills the node, and returns the reply to a call after its restart.
 async fn outlive(mut machines: Machines, method: &str, arguments: Value) -> Value {
-    let (url, mut backup) = (machines.url(1), new_command(traitwire()));
+    let url = machines.url(1);
+    let mut backup = new_command(traitwire());
     backup.args(["backup", "--endpoints", &url, "--out"]).arg(machines.data(1).with_extension("backup"));
     let output = within(10 * PATIENCE, "a backup", backup.output()).await.unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -22,7 +22,8 @@ async fn run(endpoints: &str, arguments: &[&str]) -> (i32, Value) {
     let mut command = new_command(traitwire());
     command.args(arguments).arg("--json").env("TRAITWIRE_ENDPOINTS", endpoints).kill_on_drop(true);
     let Output { status, stdout, stderr } = soon(command.output()).await.unwrap();
-    let (stdout, stderr) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
+    let stdout = String::from_utf8(stdout).unwrap();
+    let stderr = String::from_utf8(stderr).unwrap();
     let last = stdout.lines().last().unwrap_or_else(|| panic!("{arguments:?} has printed nothing: {stderr}"));
     (status.code().unwrap(), serde_json::from_str(last).unwrap())
 }

@@ -116,7 +116,8 @@ async fn a_node_that_has_the_log_and_has_not_applied_it_does_not_keep_the_leader
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_state_takes_long_to_freeze_hands_over_first() {
-    let (folder, timeout) = (tempfile::tempdir().unwrap(), crate::common::machines::LONG_ELECTION_TIMEOUT);
+    let folder = tempfile::tempdir().unwrap();
+    let timeout = crate::common::machines::LONG_ELECTION_TIMEOUT;
     let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let listeners = [(1, bind().await), (2, bind().await)];
     let [one, two] = listeners.each_ref().map(|(_, listener)| format!("http://{}", listener.local_addr().unwrap()));

@@ -239,7 +239,8 @@ async fn the_room_of_a_dead_voter_does_not_count() {
     machines.start_all(&[]).await;
     machines.settled().await;
     let leader = machines.leader().await;
-    let (small, dead) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let small = leader % 3 + 1;
+    let dead = (leader + 1) % 3 + 1;
     machines.write(&[leader], "before").await;
     machines.kill(dead).await;
     std::fs::write(machines.data(small).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
@@ -270,7 +271,8 @@ async fn a_leader_outlives_a_disk_that_fills_during_a_burst() {
     machines.start(1, &[]).await;
     create(&machines, "old", 1).await.unwrap();
     let mut stalled = delay_syncs(&machines.process(1).pid().to_string(), PATIENCE).await;
-    let (kv, value) = (KvStub::new(RpcClient::new(machines.url(1), 0)), "v".repeat(2_000_000));
+    let kv = KvStub::new(RpcClient::new(machines.url(1), 0));
+    let value = "v".repeat(2_000_000);
     let puts = (0..14).map(async |key| kv.put(&key.to_string(), &value, 0, None, None).await);
     assert!(futures_util::future::join_all(puts).await.iter().all(Result::is_err));
     machines.shrink_disk(1).await;

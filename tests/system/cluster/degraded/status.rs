@@ -49,7 +49,8 @@ async fn a_follower_that_cannot_reach_a_peer_is_ready_and_fails_a_strict_status(
     assert_eq!(status(&machines.url(2), &[]).await, (exit::SUCCESS, None));
     assert_eq!(status(&machines.url(2), &["--strict"]).await, (exit::FAILED, Some("problem".to_owned())));
 
-    let (relay, args) = (RpcClient::builder(machines.url(2)).build(), json!({ "id": 3, "probe_ms": 5_000 }));
+    let relay = RpcClient::builder(machines.url(2)).build();
+    let args = json!({ "id": 3, "probe_ms": 5_000 });
     let overview: Value = relay.try_call("rsm.overview", &args).await.unwrap();
     assert_eq!([&overview["status"]["id"], &overview["unreachable"][0]["id"]], [3, 1]);
 }

@@ -39,7 +39,8 @@ async fn a_node_that_was_removed_ends_its_watches_and_begins_none() {
     let mut machines = Machines::bootstrapped(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let removed = machines.leader().await % 3 + 1;
-    let (url, other) = (machines.url(removed), machines.url(removed % 3 + 1));
+    let url = machines.url(removed);
+    let other = machines.url(removed % 3 + 1);
     let reports = watch_at(&url, "").await;
     let members = MembersStub::connect(&other);
     until(PATIENCE, "the removal", async || {

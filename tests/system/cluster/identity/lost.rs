@@ -12,7 +12,8 @@ async fn a_node_with_an_older_copy_of_its_log_does_not_vote_until_it_has_caught_
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     let leader = machines.leader().await;
-    let (node, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let node = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     machines.kill(node).await;
     let old = machines.data(node).with_extension("old");
     copy_directory(&machines.data(node), &old);
@@ -52,7 +53,8 @@ async fn a_node_whose_committed_log_contradicts_the_leader_says_so_and_can_rejoi
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     let leader = machines.leader().await;
-    let (witness, others) = (leader % 3 + 1, [leader, (leader + 1) % 3 + 1]);
+    let witness = leader % 3 + 1;
+    let others = [leader, (leader + 1) % 3 + 1];
     for id in others {
         machines.kill(id).await;
         copy_directory(&machines.data(id), &machines.data(id).with_extension("old"));
@@ -74,7 +76,8 @@ async fn a_node_whose_committed_log_contradicts_the_leader_says_so_and_can_rejoi
     }
     // A leader commits comparisons at any time, so the index is final only without one.
     let alone = machines.status_when(witness, "no leader", |status| status.leader.is_none()).await;
-    let (term, committed) = (alone.term, alone.commit_index);
+    let term = alone.term;
+    let committed = alone.commit_index;
     // The witness is stopped, not killed: it remembers what is committed.
     machines.process(witness).signal("STOP").await;
     for id in others {

@@ -9,7 +9,8 @@ async fn a_node_that_has_moved_is_followed_by_the_cluster_and_by_clients() {
     machines.write(&[1, 2, 3], "before").await;
     machines.settled().await;
     let leader = machines.leader().await;
-    let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let follower = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let client = machines.client([1, 2, 3]);
     for id in [follower, leader] {
         machines.kill(id).await;
@@ -34,7 +35,8 @@ async fn a_node_that_has_moved_is_followed_by_the_cluster_and_by_clients() {
 async fn a_node_that_moves_while_another_is_down_is_found_by_the_survivor() {
     let mut machines = Machines::bootstrapped(3).await;
     let survivor = machines.leader().await;
-    let (moved, dead) = (survivor % 3 + 1, (survivor + 1) % 3 + 1);
+    let moved = survivor % 3 + 1;
+    let dead = (survivor + 1) % 3 + 1;
     machines.kill(moved).await;
     machines.write(&[survivor, dead], "before").await;
     machines.kill(dead).await;

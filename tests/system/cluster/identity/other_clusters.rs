@@ -72,7 +72,8 @@ async fn a_follower_forwards_nothing_to_another_cluster() {
     let peers = own.peers([1, 2, 3]).replace(&own.url(leader), &wrong);
     own.start_with_peers(follower, &peers, &["--election-timeout", "10s"]).await;
     let client = RpcClient::builder(own.url(follower)).retry(Retry::only_declared()).timeout(PATIENCE).build();
-    let (kv, members) = (KvStub::new(client.clone()), MembersStub::new(client));
+    let kv = KvStub::new(client.clone());
+    let members = MembersStub::new(client);
     // Until a probe has found the mistake, it is the other cluster that refuses.
     kv.put("refused", "early", 0, None, None).await.unwrap_err();
     own.problem(follower, &[&format!("node {leader}"), &wrong, "belongs to another cluster"]).await;
@@ -160,7 +161,8 @@ async fn a_new_cluster_from_the_data_of_an_old_one_does_not_mix_with_it() {
     machines.write(&[1, 2, 3], "shared").await;
     let old = machines.settled().await[0].cluster_id.unwrap();
     let leader = machines.leader().await;
-    let (node, others) = (leader % 3 + 1, [leader, (leader + 1) % 3 + 1]);
+    let node = leader % 3 + 1;
+    let others = [leader, (leader + 1) % 3 + 1];
     let backup = machines.data(node).with_extension("backup");
     let backup = backup.to_str().unwrap();
     traitwire(&["backup", "--endpoints", &machines.url(leader), "--out", backup]).await;

@@ -102,7 +102,8 @@ async fn interrupted(machines: &Machines, arguments: &[&str]) -> String {
 async fn a_second_change_is_refused() {
     let mut machines = Machines::new(5).await;
     machines.start_cluster(3).await;
-    let (four, five) = (join(&mut machines, 4, 1).await, join(&mut machines, 5, 1).await);
+    let four = join(&mut machines, 4, 1).await;
+    let five = join(&mut machines, 5, 1).await;
     assert_eq!((four, five), (4, 4), "the cluster does not know about the first one yet");
     // The second one gets an id of its own.
     machines.kill(5).await;

@@ -25,7 +25,8 @@ async fn check(victim: Victim, after: Duration) {
     let old = machines.ids_running().into_iter().find(|id| *id != leader).unwrap();
     let rest: Vec<u64> = machines.ids_running().into_iter().filter(|id| *id != old).collect();
     assert_eq!(join(&mut machines, 4, 1).await, 4);
-    let (url, old_text) = (machines.url(4), old.to_string());
+    let url = machines.url(4);
+    let old_text = old.to_string();
     let replace = ["replace", &old_text, &url];
     let mut operator = command(&machines, &rest, &replace).spawn().unwrap();
     tokio::time::sleep(after).await;

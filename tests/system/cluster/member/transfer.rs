@@ -11,7 +11,8 @@ async fn the_leadership_goes_where_the_operator_wants_it() {
     machines.start_all(&[]).await;
     machines.settled().await;
     let first = machines.leader().await;
-    let (next, last) = (first % 3 + 1, (first + 1) % 3 + 1);
+    let next = first % 3 + 1;
+    let last = (first + 1) % 3 + 1;
     for _again in 0..2 {
         let done = member(&machines, &[last], &["transfer", &next.to_string()]).await;
         assert_eq!((done.code, done.out), (exit::SUCCESS, format!("node {next} leads\n")), "{}", done.err);

@@ -18,7 +18,9 @@ async fn an_admin_sees_the_holders_of_keys_and_drops_those_of_one() {
         let arguments = json!({ "ttl_ms": 600_000 });
         until(PATIENCE, "a lease", async || rpc.try_call::<_, Value>("lease.grant", &arguments).await.ok()).await
     };
-    let (of_ada, _, of_bob) = (grant("ada", "a").await, grant("ada", "b").await, grant("bob", "a").await);
+    let of_ada = grant("ada", "a").await;
+    let _ = grant("ada", "b").await;
+    let of_bob = grant("bob", "a").await;
     let status_with = async |name: &str, more: &[&str], text: &str| {
         let arguments = [&["status", "--timeout", "20"], more].concat();
         until(PATIENCE, text, async || Some(secured.run(name, &arguments).await.1).filter(|it| it.contains(text))).await

@@ -45,7 +45,8 @@ impl Secured {
     }
 
     async fn start_node(&mut self, id: u64, more: &[&str]) {
-        let (peers, files) = (self.machines.peers(self.machines.ids()), self.credentials.arguments(id));
+        let peers = self.machines.peers(self.machines.ids());
+        let files = self.credentials.arguments(id);
         let files: Vec<_> = files.iter().map(|argument| argument.to_str().unwrap()).collect();
         self.machines.start_with_peers(id, &peers, &[&files, more].concat()).await;
     }
@@ -254,7 +255,8 @@ async fn certificates_and_their_authority_are_renewed_under_load() {
     let is_done = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..4)
         .map(|writer| {
-            let (kv, is_done) = (secured.kv("ada"), is_done.clone());
+            let kv = secured.kv("ada");
+            let is_done = is_done.clone();
             tokio::spawn(async move {
                 let mut version = 0;
                 while !is_done.load(Ordering::Relaxed) {
@@ -293,7 +295,8 @@ async fn certificates_and_their_authority_are_renewed_under_load() {
     until(PATIENCE, "the new certificate of the client", async || (tls.expires() != first_expiry).then_some(())).await;
     // A call that is under way still uses the old certificates, and would end with their authority.
     for id in 1..=3 {
-        let (kv, key) = (secured.kv("ada"), format!("plain-{id}"));
+        let kv = secured.kv("ada");
+        let key = format!("plain-{id}");
         let version = async || kv.try_get(&key, PATIENCE).await.map_or(0, |(_, version)| version);
         let before = version().await;
         until(PATIENCE, "a call on a new connection", async || (version().await >= before + 2).then_some(())).await;

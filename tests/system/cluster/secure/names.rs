@@ -19,7 +19,8 @@ const SETUP: &str = r#"
 "#;
 
 async fn check(script: &str, expected: &[&str]) {
-    let (port, directory) = (free_ports(2), tempfile::tempdir().unwrap());
+    let port = free_ports(2);
+    let directory = tempfile::tempdir().unwrap();
     let (out, _) = run_script(&format!("ONE={port} TWO={}{SETUP}{script}", port + 1), directory.path(), port).await;
     for part in expected {
         assert!(out.contains(&part.replace("$ONE", &port.to_string())), "{part}: {out}");

@@ -29,7 +29,8 @@ async fn an_expired_certificate_is_a_problem_of_its_node_until_it_is_renewed() {
     let read = |name| std::fs::read_to_string(secured.credentials.file(name)).unwrap();
     let write = |pem: &str| std::fs::write(secured.credentials.file("node-1.pem"), pem).unwrap();
     let issuer = Issuer::from_ca_cert_pem(&read("ca.pem"), KeyPair::from_pem(&read("ca.key")).unwrap()).unwrap();
-    let (key, lasting) = (KeyPair::from_pem(&read("node-1.key")).unwrap(), read("node-1.pem"));
+    let key = KeyPair::from_pem(&read("node-1.key")).unwrap();
+    let lasting = read("node-1.pem");
     let has_logged = |part| secured.machines.process(1).lines().iter().any(|line| line.contains(part));
     // A node takes no certificate that has expired before it was read.
     until(PATIENCE, "a brief certificate in use", async || {

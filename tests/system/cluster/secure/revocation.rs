@@ -38,11 +38,13 @@ async fn answers_ping(socket: &mut reqwest::Upgraded) -> bool {
 async fn a_revoked_client_loses_its_open_connections() {
     let secured = Secured::start().await;
     secured.credentials.cert(&["client", "eve"]).await;
-    let (kv, url) = (secured.kv("node-1"), secured.machines.url(1));
+    let kv = secured.kv("node-1");
+    let url = secured.machines.url(1);
     kv.try_put("before", "", 0, PATIENCE).await.unwrap();
     // These clients keep their connections when the files change.
     let [eve, other] = ["eve", "node-2"].map(|name| secured.credentials.tls(Some(name)).http_client());
-    let (mut socket, mut other_socket) = (websocket(&eve, &url).await, websocket(&other, &url).await);
+    let mut socket = websocket(&eve, &url).await;
+    let mut other_socket = websocket(&other, &url).await;
     assert!(answers_ping(&mut socket).await);
     let rpc = RpcClient::builder(&url).http_client(eve.clone()).build();
     let everything = json!({ "ranges": [{ "prefix": "" }], "initial": true });
@@ -66,8 +68,10 @@ async fn a_revoked_client_loses_its_open_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_edit_of_the_file_takes_a_revocation_back() {
     let secured = Secured::start().await;
-    let (credentials, node) = (&secured.credentials, secured.machines.process(1));
-    let (ca, url) = (credentials.file("ca.pem"), format!("{}/status", secured.machines.url(1)));
+    let credentials = &secured.credentials;
+    let node = secured.machines.process(1);
+    let ca = credentials.file("ca.pem");
+    let url = format!("{}/status", secured.machines.url(1));
     let authority = std::fs::read_to_string(&ca).unwrap();
     for name in ["ada", "bob", "eve"] {
         credentials.cert(&["client", name]).await;
@@ -110,14 +114,16 @@ async fn check_revoked_node(choose: fn(u64) -> u64) {
     let mut secured = Secured { machines: Machines::secured(3).await, credentials: Credentials::create(3).await };
     let Secured { machines, credentials } = &mut secured;
     credentials.cert(&["client", "ada"]).await;
-    let (ca, peers) = (credentials.file("ca.pem"), machines.peers([1, 2, 3]));
+    let ca = credentials.file("ca.pem");
+    let peers = machines.peers([1, 2, 3]);
     let copy_for = |id: u64| {
         let copy = ca.with_file_name(format!("ca-{id}.pem"));
         std::fs::copy(&ca, &copy).unwrap();
         copy
     };
     for id in 1..=3 {
-        let (copy, files) = (copy_for(id), credentials.arguments(id));
+        let copy = copy_for(id);
+        let files = credentials.arguments(id);
         let files = files.iter().map(|file| if *file == ca { copy.to_str() } else { file.to_str() }.unwrap());
         machines.start_with_peers(id, &peers, &files.collect::<Vec<_>>()).await;
     }
@@ -158,7 +164,8 @@ fn append(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn revocations_hold_while_the_authority_is_replaced() {
-    let (old, new) = (Credentials::create(3).await, Credentials::create(3).await);
+    let old = Credentials::create(3).await;
+    let new = Credentials::create(3).await;
     let both = old.file("ca.pem");
     for name in ["node-2", "node-3"] {
         revoke(&old, name).await;

@@ -52,8 +52,9 @@ async fn without_client_auth_only_tokens_and_nodes_get_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_start_names_the_file_the_problem_and_the_remedy() {
-    let (machines, own, other) =
-        (Machines::secured(1).await, Credentials::create(2).await, Credentials::create(1).await);
+    let machines = Machines::secured(1).await;
+    let own = Credentials::create(2).await;
+    let other = Credentials::create(1).await;
     std::fs::copy(other.file("ca.pem"), own.file("other.pem")).unwrap();
     std::fs::write(own.file("text.txt"), "text").unwrap();
     let valid = "--id 1 --ca ca.pem --cert node-1.pem --key node-1.key --tokens tokens.json";
@@ -153,7 +154,8 @@ async fn a_local_cluster_prints_commands_that_work() {
         traitwire kv get colour --json || true
         kill $! && wait $!
     "#;
-    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let port = free_ports(3);
+    let folder = tempfile::tempdir().unwrap();
     let (out, _) = run_script(&format!("export TRAITWIRE_CLUSTER_PORT={port}{script}"), folder.path(), port).await;
     for expected in [r#""value":"blue""#, "-rw-------", "permission_denied", "unauthenticated"] {
         assert!(out.contains(expected), "{expected}: {out}");

@@ -97,7 +97,8 @@ impl Transport for Link {
         if !call.method.ends_with("_batch") {
             return self.node.forward(call).await;
         }
-        let (_under_way, reply) = (self.batches.clone(), self.node.forward(call));
+        let _under_way = self.batches.clone();
+        let reply = self.node.forward(call);
         let reply = match self.fault {
             Fault::None => reply.await,
             Fault::Before(code) => Err(RpcError::new(code, "refused").not_executed()),
@@ -217,7 +218,8 @@ async fn a_failure_is_the_same_as_alone_and_spares_its_neighbours() {
 async fn each_caller_keeps_its_deadline_and_the_batch_ends_with_the_last() {
     let (tally, link) = start(Fault::Hang).await;
     let add = async |caller: usize| {
-        let (time, began) = (Duration::from_millis(10 + 5 * caller as u64), Instant::now());
+        let time = Duration::from_millis(10 + 5 * caller as u64);
+        let began = Instant::now();
         let error = tally.with(CallOptions::new().timeout(time)).add("", 0).await.err()?;
         assert_eq!((began.elapsed(), error.executed()), (time, Executed::Unknown));
         Some(())
@@ -243,7 +245,8 @@ async fn a_node_accepts_batches_up_to_their_limit() {
     let rsm = RsmStub::new(link.node.clone());
     for items in [0, 1, BATCH_ITEMS_MAX, BATCH_ITEMS_MAX + 1] {
         let command = |number| json!({ "number": number, "command": { "tally.add": { "note": "", "length": 0 } } });
-        let (session, commands) = (rsm.open_session().await.unwrap().session, (1..=items).map(command));
+        let session = rsm.open_session().await.unwrap().session;
+        let commands = (1..=items).map(command);
         let commands = json!({ "session": session, "answered_below": 1, "commands": commands.collect::<Value>() });
         let queries = json!({ "questions": vec![json!({ "tally.read": { "length": 0 } }); items] });
         for (method, batch) in [("rsm.submit_batch", commands), ("rsm.query_batch", queries)] {

@@ -116,12 +116,14 @@ fn refusal<R: Replicated<State: Default>>(folder: &Path) -> String {
 
 #[tokio::test]
 async fn a_release_that_cannot_run_a_pending_timer_neither_starts_nor_restores() {
-    let (folder, restored) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let restored = tempfile::tempdir().unwrap();
     let (node, client) = open::<First>(&saving(folder.path()));
     for key in 0..2 {
         soon(lots(&node).open(key, DAY_MS)).await.unwrap();
     }
-    let (bytes, new) = (backup(client).await.unwrap(), NewNode { id: 1, cluster: "lots".to_owned() });
+    let bytes = backup(client).await.unwrap();
+    let new = NewNode { id: 1, cluster: "lots".to_owned() };
     stop_saved(node).await;
     let reader = || Reader::open(&bytes[..]).unwrap();
     let not_restored = restore::<Machine<Renamed>>(restored.path(), &mut reader(), &new).unwrap_err().to_string();
@@ -196,7 +198,8 @@ async fn a_skipped_timer_entry_takes_its_timer_along() {
     let (node, _) = open::<First>(&config(folder.path()));
     soon(lots(&node).open(0, 0)).await.unwrap();
     has_timers(&node, &[]).await;
-    let (raft, mut index) = (node.node().rsm().raft(), node.node().status().applied_index);
+    let raft = node.node().rsm().raft();
+    let mut index = node.node().status().applied_index;
     while !raft.get_committed(index).await.is_some_and(|entry| entry.json().ends_with(r#""timer"}"#)) {
         index -= 1;
     }
@@ -275,7 +278,8 @@ async fn a_failed_timer_runs_again_on_request_and_with_the_next_version() {
 
 #[tokio::test]
 async fn a_date_that_has_passed_during_an_outage_comes_before_the_first_command() {
-    let (folder, day) = (tempfile::tempdir().unwrap(), Duration::from_millis(DAY_MS));
+    let folder = tempfile::tempdir().unwrap();
+    let day = Duration::from_millis(DAY_MS);
     let (node, _) = open::<First>(&saving(folder.path()));
     soon(lots(&node).open_until(SystemTime::now() + day)).await.unwrap();
     soon(lots(&node).open(0, DAY_MS)).await.unwrap();

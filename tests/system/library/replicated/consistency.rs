@@ -45,7 +45,8 @@ async fn stale_queries_are_answered_without_a_majority() {
 
 #[tokio::test]
 async fn queries_that_wait_together_keep_their_own_deadlines() {
-    let (mut nodes, mut replicas) = (Nodes::new().await, Vec::new());
+    let mut nodes = Nodes::new().await;
+    let mut replicas = Vec::new();
     for place in 0..3 {
         replicas.push(NotesReplica::open(&nodes.config(place), Texts::default()).unwrap());
         nodes.serve(place, replicas[place].clone()).await;
@@ -60,7 +61,8 @@ async fn queries_that_wait_together_keep_their_own_deadlines() {
         replicas[place].stop().await;
     }
     tokio::time::pause();
-    let (began, client) = (Instant::now(), &client);
+    let began = Instant::now();
+    let client = &client;
     let refused = |ms: u64| async move {
         // A stub would try again until its deadline.
         let client = client.with(CallOptions::new().timeout(Duration::from_millis(ms)));

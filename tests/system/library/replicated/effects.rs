@@ -131,7 +131,8 @@ async fn subscribe(alarms: &AlarmsStub) -> RpcStream<Emitted<String>> {
 #[tokio::test(start_paused = true)]
 async fn timers_run_on_time_and_in_order_unless_they_are_replaced_or_cancelled() {
     for alarms in both().await {
-        let (mut events, began) = (subscribe(&alarms).await, Instant::now());
+        let mut events = subscribe(&alarms).await;
+        let began = Instant::now();
         let set = [("day", 86_400_000), ("moved", 10), ("gone", 20), ("b", 70), ("a", 70), ("moved", 1_234)];
         for (name, ms) in set {
             alarms.set(name, Some(ms)).await.unwrap();
@@ -214,7 +215,8 @@ async fn a_live_query_that_reads_the_time_follows_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_date_from_a_wrong_clock_is_reported_until_it_is_reset() {
-    let (node, wrong) = (node().await, SystemTime::now() + Duration::from_secs(300_000_000));
+    let node = node().await;
+    let wrong = SystemTime::now() + Duration::from_secs(300_000_000);
     let date = async || {
         let (_, date) = stub(&node).say(Vec::new()).await.unwrap();
         sleep(Duration::from_secs(1)).await;
@@ -231,7 +233,8 @@ async fn a_date_from_a_wrong_clock_is_reported_until_it_is_reset() {
 #[tokio::test(start_paused = true)]
 async fn the_replies_of_an_idle_session_expire_and_the_session_stays() {
     let node = node().await;
-    let (rsm, look) = (node.node().rsm(), serde_json::value::to_raw_value(&json!({ "alarms.look": {} })).unwrap());
+    let rsm = node.node().rsm();
+    let look = serde_json::value::to_raw_value(&json!({ "alarms.look": {} })).unwrap();
     let session = rsm.open_session().await.unwrap();
     let submit = async |number| {
         rsm.submit_raw(&look, Some(Ticket { session, number, answered_below: 1 })).await.map(|reply| reply.to_string())
@@ -259,7 +262,8 @@ async fn events_continue_after_a_revision_until_they_are_gone() {
         for texts in [&["a", "b"][..], &[], &["c"]] {
             alarms.say(texts.iter().map(|text| (*text).to_owned()).collect()).await.unwrap();
         }
-        let (first, second) = (next(&mut events).await.unwrap(), next(&mut events).await.unwrap());
+        let first = next(&mut events).await.unwrap();
+        let second = next(&mut events).await.unwrap();
         assert_eq!((first.events.concat(), second.events.concat()), ("ab".to_owned(), "c".to_owned()));
         assert_eq!(next(&mut alarms.events(Some(first.revision)).await.unwrap()).await, Ok(second.clone()));
         for _ in 0..3 {
@@ -287,8 +291,8 @@ async fn a_live_query_reports_each_different_answer_until_it_fails() {
 #[tokio::test(start_paused = true)]
 async fn a_thousand_followers_cost_one_evaluation_for_each_change() {
     let node = node().await;
-    let (alarms, evaluations) =
-        (stub(&node), || node.node().rsm().peek(|it| it.state().evaluations.swap(0, Ordering::Relaxed)));
+    let alarms = stub(&node);
+    let evaluations = || node.node().rsm().peek(|it| it.state().evaluations.swap(0, Ordering::Relaxed));
     let mut followers: Vec<_> =
         join_all((0..1_000).map(|_| alarms.rung_live(None))).await.into_iter().flatten().collect();
     for rung in 0..5 {
@@ -390,7 +394,8 @@ async fn commands_and_queries_know_their_callers_and_the_date() {
 
 #[tokio::test(start_paused = true)]
 async fn the_task_of_a_leader_starts_again_after_a_failure_and_ends_with_its_node() {
-    let (node, starts) = (node().await, Arc::new(AtomicUsize::new(0)));
+    let node = node().await;
+    let starts = Arc::new(AtomicUsize::new(0));
     let counted = starts.clone();
     node.while_leading(move |leading| {
         let starts = counted.clone();

@@ -132,7 +132,8 @@ async fn a_plain_service_takes_all_forms() {
 
 #[tokio::test]
 async fn a_replicated_service_takes_all_forms_and_replays_them() {
-    let (folder, (listener, url)) = (tempfile::tempdir().unwrap(), listen().await);
+    let folder = tempfile::tempdir().unwrap();
+    let (listener, url) = listen().await;
     let config = NodeConfig::new("tally", 1, folder.path());
     let node = TallyReplica::open(&config, 0).unwrap();
     tokio::spawn(node.serve(listener, std::future::pending()));
@@ -161,7 +162,8 @@ fn docs_from_files_reach_the_documents() {
 
 #[tokio::test]
 async fn a_node_of_the_same_program_passes_the_probe() {
-    let (folder, (listener, url)) = (tempfile::tempdir().unwrap(), listen().await);
+    let folder = tempfile::tempdir().unwrap();
+    let (listener, url) = listen().await;
     let node = TallyReplica::open(&NodeConfig::new("tally", 1, folder.path()), 0).unwrap();
     tokio::spawn(node.serve(listener, std::future::pending()));
     let probe = move |services: &'static [&'static ServiceDescriptor]| {

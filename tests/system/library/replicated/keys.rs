@@ -91,7 +91,8 @@ proptest! {
 
 #[test]
 fn entries_do_what_those_of_a_map_do() {
-    let (mut table, mut map) = (Table::new(), BTreeMap::new());
+    let mut table = Table::new();
+    let mut map = BTreeMap::new();
     for (name, number) in [("a", 1), ("b", 1), ("a", 1), ("a", 2)] {
         table.entry_by((name, &number)).and_modify(|count| *count += 10).or_insert(1);
         map.entry((name.to_owned(), number)).and_modify(|count| *count += 10).or_insert(1);

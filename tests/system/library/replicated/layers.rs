@@ -31,7 +31,8 @@ impl Layer for Guard {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guard_holds_for_calls_that_come_alone_wrapped_in_a_batch_or_forwarded() {
-    let (folder, guard) = (tempfile::tempdir().unwrap(), Guard::default());
+    let folder = tempfile::tempdir().unwrap();
+    let guard = Guard::default();
     let mut listeners = Vec::new();
     for _ in 0..2 {
         listeners.push(tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());

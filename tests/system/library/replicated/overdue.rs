@@ -33,7 +33,8 @@ trait Fees {
 /// The number of holds that have expired.
 impl Fees for u64 {
     fn start(&mut self, cx: &FeesContext, is_date: bool, ms: u64, step_ms: u64) {
-        let (timer, time) = (cx.timer("fee"), Duration::from_millis(ms));
+        let timer = cx.timer("fee");
+        let time = Duration::from_millis(ms);
         let due = if is_date { timer.at_date(SystemTime::UNIX_EPOCH + time) } else { timer.at(time) };
         due.charge(is_date, ms, step_ms);
     }

@@ -51,12 +51,14 @@ trait Counter {
 async fn each_command_takes_effect_once_although_leaders_die() {
     let kills = std::env::var("TRAITWIRE_LEADER_KILLS").map_or(4, |kills| kills.parse().unwrap());
     let mut cluster = start("counter").await;
-    let (acknowledged, uncertain) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let acknowledged = Arc::new(AtomicU64::new(0));
+    let uncertain = Arc::new(AtomicU64::new(0));
     let is_stopped = Arc::new(AtomicBool::new(false));
     let mut workers = JoinSet::new();
     for _ in 0..4 {
         let counter = CounterStub::cluster(cluster.urls()).with(patient());
-        let (acknowledged, uncertain) = (acknowledged.clone(), uncertain.clone());
+        let acknowledged = acknowledged.clone();
+        let uncertain = uncertain.clone();
         let is_stopped = is_stopped.clone();
         workers.spawn(async move {
             while !is_stopped.load(Ordering::SeqCst) {
@@ -82,7 +84,8 @@ async fn each_command_takes_effect_once_although_leaders_die() {
     // A method that is called by name reaches the leader too.
     let by_name = soon(counter.client().try_call::<_, i64>("counter.value", &json!({"name": "n"}))).await;
     assert_eq!(by_name, Ok(count));
-    let (acknowledged, uncertain) = (acknowledged.load(Ordering::SeqCst), uncertain.load(Ordering::SeqCst));
+    let acknowledged = acknowledged.load(Ordering::SeqCst);
+    let uncertain = uncertain.load(Ordering::SeqCst);
     println!("{acknowledged} acknowledged, {uncertain} uncertain, {count} counted after {kills} kills");
     let count = count.unsigned_abs();
     assert!((acknowledged..=acknowledged + uncertain).contains(&count), "{acknowledged} + {uncertain}: {count}");

@@ -125,7 +125,8 @@ async fn timers_events_and_results_outlive_their_leaders() {
     let mut cluster = Machines::with_program(3, Program::Example("jobs")).await;
     cluster.start_all(&arguments).await;
     let client = || JobsStub::cluster(cluster.urls()).with(CallOptions::new().timeout(PATIENCE));
-    let (jobs, mut tasks) = (client(), JoinSet::new());
+    let jobs = client();
+    let mut tasks = JoinSet::new();
     let (deliveries, asked, seen): (Shared<_>, Shared<_>, [Shared<_>; 3]) = Default::default();
     cluster.leader().await;
     tasks.spawn(webhook(listener, deliveries.clone()));
@@ -175,7 +176,8 @@ async fn timers_events_and_results_outlive_their_leaders() {
 /// Checks that each job is added, then taken and late in turn, and finished once. Returns how many timers have run.
 fn check_lives(events: &[(JobEvent, Instant)], asked: &BTreeMap<u64, Instant>, count: u64) -> u64 {
     use JobEvent::{Added, Finished, Late, Taken};
-    let (mut last, mut timers) = (BTreeMap::new(), 0);
+    let mut last = BTreeMap::new();
+    let mut timers = 0;
     for (event, at) in events {
         let (Added(number) | Taken(number) | Late(number) | Finished(number)) = *event;
         match (last.insert(number, *event), event) {

@@ -35,7 +35,8 @@ impl Hall {
         machines.start_all(&[&option]).await;
         let releases = machines.ids().into_iter().map(|id| (id, option.clone())).collect();
         let seats = SeatsStub::cluster(machines.urls()).with(CallOptions::new().timeout(PATIENCE));
-        let (answers, is_over) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
+        let answers = Arc::<AtomicU64>::default();
+        let is_over = Arc::<AtomicBool>::default();
         let mut workers = JoinSet::new();
         for asked in ASKED {
             workers.spawn(book(seats.clone(), asked, answers.clone(), is_over.clone()));
@@ -135,7 +136,9 @@ impl Hall {
 
 /// Books until it is over. Rules only get stricter, so no booking succeeds after one was refused.
 async fn book(seats: SeatsStub, asked: u32, answers: Arc<AtomicU64>, is_over: Arc<AtomicBool>) -> (String, u32, bool) {
-    let (name, mut granted, mut was_refused) = (format!("{asked:02}"), 0, false);
+    let name = format!("{asked:02}");
+    let mut granted = 0;
+    let mut was_refused = false;
     while !is_over.load(Ordering::SeqCst) {
         match seats.book(name.clone(), asked).await {
             Ok(booking) if !was_refused => granted += booking.seats,

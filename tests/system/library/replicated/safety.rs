@@ -184,7 +184,8 @@ async fn a_row_that_cannot_be_read_back_never_spoils_a_backup() {
 /// While other members may have maps, a table stores such a row, as release 0.1.3 did.
 #[tokio::test]
 async fn an_unreadable_row_from_before_is_reported_kept_and_repaired() {
-    let (folder, restored) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let restored = tempfile::tempdir().unwrap();
     let (node, client) = open::<BookCalls<InMap>>(&config(folder.path()));
     soon(BookStub::new(client).write(1, tags(1))).await.unwrap();
     stop_saved(node).await;

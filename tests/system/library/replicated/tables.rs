@@ -142,14 +142,17 @@ async fn a_command_that_changes_too_much_has_no_effect_and_rows_count_toward_a_q
 
 #[tokio::test]
 async fn a_backup_and_a_recovery_have_all_rows() {
-    let (folder, restored) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let restored = tempfile::tempdir().unwrap();
     let (node, client) = open::<OnDisk>(&config(folder.path()));
     for (count, bytes) in [(100, 50_000), (1, 1)] {
         until(PATIENCE, "a write", async || notes(&node).write(count, bytes).await.ok()).await;
     }
-    let (bytes, sizes) = (backup(client).await.unwrap(), (100, 4_950_001));
+    let bytes = backup(client).await.unwrap();
+    let sizes = (100, 4_950_001);
     stop_with(node, sizes).await;
-    let (reader, new) = (|| Reader::open(&bytes[..]).unwrap(), NewNode { id: 1, cluster: "notes".to_owned() });
+    let reader = || Reader::open(&bytes[..]).unwrap();
+    let new = NewNode { id: 1, cluster: "notes".to_owned() };
     // A binary that cannot decode the rows still restores them whole.
     restore::<Machine<Retyped>>(restored.path(), &mut reader(), &new).unwrap();
     recover(folder.path(), Machine::<OnDisk>::default()).unwrap();
@@ -157,7 +160,8 @@ async fn a_backup_and_a_recovery_have_all_rows() {
         stop_with(open::<OnDisk>(&config(path)).0, sizes).await;
     }
 
-    let (file, mut book) = (folder.path().join("backup"), Book::<Table<u32, String>>::default());
+    let file = folder.path().join("backup");
+    let mut book = Book::<Table<u32, String>>::default();
     std::fs::write(&file, &bytes).unwrap();
     Contents::read(&file, |state| book.restore(state)).unwrap();
     assert_eq!(book.sizes(), sizes);

@@ -246,7 +246,8 @@ async fn tasks_that_wait_cost_no_entry_and_hold_up_no_other_method() {
         post.write(first, 250, Kind::Fails).await.unwrap();
     }
     let last_index = || node.node().rsm().applied_index();
-    let (index_before, attempts_before) = (last_index(), carrier.attempts());
+    let index_before = last_index();
+    let attempts_before = carrier.attempts();
     sleep(Duration::from_secs(70)).await;
     let attempts = carrier.attempts() - attempts_before;
     // Four places, each for 100 ms. Besides those entries, a check each second has two.

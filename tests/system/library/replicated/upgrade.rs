@@ -61,7 +61,8 @@ fn repeat<F: Future<Output = ()> + Send>(
     is_stopped: &Arc<AtomicBool>,
     mut call: impl FnMut() -> F + Send + 'static,
 ) -> (Arc<AtomicUsize>, JoinHandle<()>) {
-    let (count, is_stopped) = (Arc::new(AtomicUsize::new(0)), is_stopped.clone());
+    let count = Arc::new(AtomicUsize::new(0));
+    let is_stopped = is_stopped.clone();
     let counted = count.clone();
     let task = tokio::spawn(async move {
         while !is_stopped.load(Ordering::SeqCst) {

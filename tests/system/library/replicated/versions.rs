@@ -77,7 +77,8 @@ async fn an_old_backup_is_upgraded_once_and_refused_without_its_rules() {
     node.stop().await;
 
     let config = NodeConfig::new("seats", 1, folder.path().join("new"));
-    let (new, reader) = (NewNode { id: 1, cluster: "seats".to_owned() }, || Reader::open(&bytes[..]).unwrap());
+    let new = NewNode { id: 1, cluster: "seats".to_owned() };
+    let reader = || Reader::open(&bytes[..]).unwrap();
     let refused = restore::<Machine<Fourth>>(&config.data, &mut reader(), &new).unwrap_err().to_string();
     assert!(refused.contains("version 1 of `seats`") && refused.contains("before version 3"), "{refused}");
     restore::<Machine<Third>>(&config.data, &mut reader(), &new).unwrap();
@@ -136,13 +137,15 @@ async fn a_state_that_json_cannot_hold_comes_back_from_snapshots_and_backups() {
     for value in [Value::Null, (0..125).fold(json!(7), |inner, _| json!([inner]))] {
         assert_eq!(soon(shelf.keep(value, 0.0)).await, Ok(4), "a new cluster has the version of its program");
     }
-    let (kept, applied) = (shelf.kept().await.unwrap(), node.node().status().applied_index);
+    let kept = shelf.kept().await.unwrap();
+    let applied = node.node().status().applied_index;
     assert!(kept.contains("(Some(Null), inf)"), "{kept}");
     until(PATIENCE, "a snapshot", async || (node.node().status().snapshot_index >= applied).then_some(())).await;
     let bytes = backup(client).await.unwrap();
     node.stop().await;
 
-    let (restored, new) = (folder.path().join("second"), NewNode { id: 1, cluster: "shelf".to_owned() });
+    let restored = folder.path().join("second");
+    let new = NewNode { id: 1, cluster: "shelf".to_owned() };
     restore::<Machine<ShelfCalls<Things>>>(&restored, &mut Reader::open(&bytes[..]).unwrap(), &new).unwrap();
     for config in [config, NodeConfig::new("shelf", 1, restored)] {
         let (node, client) = open::<ShelfCalls<Things>>(&config);
@@ -173,7 +176,8 @@ async fn each_service_of_a_cluster_has_its_own_version_and_a_node_can_hold_them(
 
     let node = Replica::<(Second, ShelfCalls<Things>)>::open(&config.hold_version(), Both::default()).unwrap();
     let client = RpcClient::in_process(node.services());
-    let (seats, shelf) = (first::SeatsStub::new(client.clone()), ShelfStub::new(client));
+    let seats = first::SeatsStub::new(client.clone());
+    let shelf = ShelfStub::new(client);
     let applied = node.node().status().applied_index;
     soon(seats.book("ada".to_owned(), 8)).await.unwrap();
     // A leader that may raise a version does so before its first comparison.

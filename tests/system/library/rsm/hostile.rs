@@ -46,7 +46,8 @@ fn payload(rng: &mut fastrand::Rng) -> Payload {
 /// Sends one hostile message as `from`. It may get any answer.
 async fn send_hostile(service: &Arc<RaftService>, from: NodeId, to: NodeId, rng: &mut fastrand::Rng, near: (u64, u64)) {
     let sender = Sender { cluster: CLUSTER.to_owned(), protocol: PROTOCOL, from, to, ..Sender::default() };
-    let (term, index) = (odd_number(rng, near.0), odd_number(rng, near.1));
+    let term = odd_number(rng, near.0);
+    let index = odd_number(rng, near.1);
     let vote =
         VoteArgs { term, last_index: index, last_term: odd_number(rng, term.saturating_sub(1)), transfer: rng.bool() };
     match rng.u8(..5) {
@@ -105,7 +106,8 @@ async fn a_cluster_survives_hostile_messages() {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000, snapshot_ratio: 1 });
         // How many additions were acknowledged, and how many others may have taken effect.
-        let (mut acknowledged, mut unknown) = (0, 0);
+        let mut acknowledged = 0;
+        let mut unknown = 0;
         for round in 0..3 {
             for _ in 0..60 {
                 add(&cluster, &mut acknowledged, &mut unknown).await;

@@ -35,7 +35,8 @@ async fn a_command_that_panics_has_no_effect() {
     for config in [RsmConfig::default(), SMALL] {
         let mut cluster = Cluster::start(config);
         let uncertain = cluster.add_ones(200).await;
-        let (count, leader) = (cluster.add(1).await, cluster.leader().await);
+        let count = cluster.add(1).await;
+        let leader = cluster.leader().await;
         assert!(count + uncertain >= 201);
         let ticket = Some(Ticket { session: leader.open_session().await.unwrap(), number: 1, answered_below: 1 });
         let Err(ReplyErr::Failed(error)) = leader.submit_raw(&panic(), ticket).await else {

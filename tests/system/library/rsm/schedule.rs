@@ -94,7 +94,8 @@ async fn start() -> Arc<RsmHandle<Probe>> {
 /// Submits commands until a snapshot begins, and returns their number.
 async fn commands_until_snapshot(rsm: &RsmHandle<Probe>) -> usize {
     let snapshots = || rsm.peek(|probe| probe.0.lock().snapshots);
-    let (before, command) = (snapshots(), to_raw_value(&"x".repeat(COMMAND_BYTES)).unwrap());
+    let before = snapshots();
+    let command = to_raw_value(&"x".repeat(COMMAND_BYTES)).unwrap();
     let mut count = 0;
     while snapshots() == before {
         assert!(count < 1_000, "no snapshot begins");
@@ -116,7 +117,8 @@ async fn the_log_grows_to_a_multiple_of_the_state_and_a_failed_snapshot_is_tried
             let mut probed = probe.0.lock();
             (probed.bytes, probed.is_unreadable) = (bytes, is_unreadable);
         });
-        let (count, most) = (commands_until_snapshot(&rsm).await, log_bytes / COMMAND_BYTES);
+        let count = commands_until_snapshot(&rsm).await;
+        let most = log_bytes / COMMAND_BYTES;
         assert!((most * 7 / 10..=most + 1).contains(&count), "{count} commands for a state of {bytes} bytes");
     };
     let large = 10 * LEAST_BYTES;

@@ -110,7 +110,8 @@ fn only_the_last_frame_can_be_lost_unnoticed() {
     let name = logs(&disk).into_iter().rfind(|name| disk.files()[name].iter().any(|byte| *byte != 0)).unwrap();
     let bytes = disk.files()[&name].clone();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-    let (mut lost, mut refused) = (0, 0);
+    let mut lost = 0;
+    let mut refused = 0;
     for place in 0..end {
         let broken = disk.copy();
         let mut bytes = bytes.clone();
@@ -267,10 +268,12 @@ fn the_log_is_the_intact_segments_that_continue_the_snapshot() {
         run.save(&snapshot).unwrap();
         let whole = run.model().restored(Some(&snapshot));
         drop(run);
-        let (names, mut begins_after) = (logs(&disk), Vec::new());
+        let names = logs(&disk);
+        let mut begins_after = Vec::new();
         inspect(&disk, &mut |line| begins_after.extend(line.index.filter(|_| line.kind == "segment"))).unwrap();
         for (lost, is_removed) in (1..1_u32 << (begins_after.len() - 1)).flat_map(|it| [(it, true), (it, false)]) {
-            let (disk, first) = (disk.copy(), lost.ilog2() as usize + 1);
+            let disk = disk.copy();
+            let first = lost.ilog2() as usize + 1;
             for (_, name) in names.iter().enumerate().filter(|(place, _)| lost >> place & 1 == 1) {
                 let mut bytes = disk.take(name);
                 if !is_removed {
@@ -278,7 +281,8 @@ fn the_log_is_the_intact_segments_that_continue_the_snapshot() {
                     disk.put(name, bytes);
                 }
             }
-            let (case, before) = (format!("snapshot {index}, lost {lost:b}, removed: {is_removed}"), disk.files());
+            let case = format!("snapshot {index}, lost {lost:b}, removed: {is_removed}");
+            let before = disk.files();
             if begins_after[first] >= index {
                 assert_eq!((open(&disk), disk.files()), (None, before), "{case}");
                 // `debug recover --truncate-log` cuts there, so it must not be a segment that the snapshot covers.

@@ -48,10 +48,13 @@ fn flip_a_bit(disk: &FaultyDisk, offset: usize) {
 fn the_entries_of_the_log_are_read_and_no_others() {
     for seed in 0..30 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (disk, mut model, mut covered) = (FaultyDisk::default(), Model::default(), 0);
+        let disk = FaultyDisk::default();
+        let mut model = Model::default();
+        let mut covered = 0;
         let mut storage = open(&disk, 0).storage;
         for _ in 0..60 {
-            let (last, term) = (model.last_index(), model.term);
+            let last = model.last_index();
+            let term = model.term;
             let index = random.u64(covered..=last);
             let ops = match random.u8(..8) {
                 0 => vec![Op::Vote { term: term + 1, voted_for: None }, Op::Truncate(index + 1)],

@@ -299,7 +299,8 @@ fn a_sync_costs_what_was_added() {
             storage.sync().unwrap();
         }
         let after = disk.counts();
-        let (bytes, syncs) = (after.written_bytes - before.written_bytes, after.syncs - before.syncs);
+        let bytes = after.written_bytes - before.written_bytes;
+        let syncs = after.syncs - before.syncs;
         // At most one step in preparing the next segment comes with them.
         assert!(bytes <= VOTES * 64 + SEGMENT_BYTES / 8, "{bytes} bytes after {entries} entries");
         assert!((VOTES..=VOTES + 1).contains(&syncs), "{syncs} syncs after {entries} entries");

@@ -183,7 +183,8 @@ fn what_is_not_a_regular_file_is_refused() {
                     std::fs::copy(folder.path().join(&name), copy.path().join(&name)).unwrap();
                 }
                 let elsewhere = tempfile::tempdir().unwrap();
-                let (path, target) = (copy.path().join(&name), elsewhere.path().join("precious"));
+                let path = copy.path().join(&name);
+                let target = elsewhere.path().join("precious");
                 let _made_here = std::fs::write(&path, "x").is_ok();
                 if kind == "link" {
                     std::fs::rename(&path, &target).unwrap();
@@ -212,7 +213,8 @@ fn what_is_not_a_regular_file_is_refused() {
 #[test]
 fn the_folder_may_be_a_link() {
     let folder = tempfile::tempdir().unwrap();
-    let (data, link) = (folder.path().join("data"), folder.path().join("link"));
+    let data = folder.path().join("data");
+    let link = folder.path().join("link");
     std::fs::create_dir(&data).unwrap();
     std::os::unix::fs::symlink(&data, &link).unwrap();
     drop(PersisterStorage::open(&link, super::identity()).unwrap());

@@ -235,7 +235,8 @@ fn a_sync_is_reported_before_the_next_segment_is_allocated() {
         storage.sync().unwrap();
         for term in 1..=100 {
             storage.append(&[Op::Vote { term, voted_for: None }]).unwrap();
-            let (before, mut reported) = (disk.counts().syncs, None);
+            let before = disk.counts().syncs;
+            let mut reported = None;
             storage.sync_then(&mut || reported = Some((disk.counts().syncs, disk.copy()))).unwrap();
             let (syncs, written) = reported.unwrap();
             assert_eq!(syncs, before + 1);

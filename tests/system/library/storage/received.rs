@@ -34,7 +34,8 @@ fn receive(run: &mut Run, snapshot: &SnapshotMeta) -> Result<Completed, StorageE
     let mut pieces = state.chunks(PIECE_BYTES).enumerate();
     let last = pieces.next_back().unwrap().1;
     for (place, piece) in pieces {
-        let (offset, data) = ((place * PIECE_BYTES) as u64, SnapshotBytes(piece.to_vec().into()));
+        let offset = (place * PIECE_BYTES) as u64;
+        let data = SnapshotBytes(piece.to_vec().into());
         let piece = Op::SnapshotPiece { snapshot: snapshot.clone(), offset, data, last: false };
         run.storage.append(&[piece])?;
         run.storage.sync()?;

@@ -128,7 +128,8 @@ fn a_torn_write_over_old_bytes_is_cut() {
 #[test]
 fn a_lost_write_over_old_bytes_is_refused() {
     let Written { mut run, before, after, name } = Written::new(8, 120);
-    let (old, new) = (before.files()[&name].clone(), after.files()[&name].clone());
+    let old = before.files()[&name].clone();
+    let new = after.files()[&name].clone();
     run.storage.idle().unwrap();
     drop(run);
     let mut bytes = after.files()[&name].clone();
@@ -216,7 +217,8 @@ fn a_busy_log_keeps_as_many_segments_as_it_needs() {
     let mut run = Run::start(&Place::Wal(disk.clone()));
     // Appends entries and compacts them. Returns the least and the greatest number of segments meanwhile.
     let mut cycle = |entries: u64| {
-        let (first, mut counts) = (run.model().last_index() + 1, Vec::new());
+        let first = run.model().last_index() + 1;
+        let mut counts = Vec::new();
         for index in first..first + entries {
             put(&mut run, index, 120);
             counts.push(logs(&disk).len());

@@ -31,8 +31,10 @@ fn put(run: &mut Run, command: &Command) -> Result<(), StorageError> {
 fn only_small_frames_are_written_over_zeros() {
     for (bytes, writes_per_byte) in [(LARGE_BYTES, 1), (LARGE_BYTES / 10, 2)] {
         let disk = FaultyDisk::default();
-        let (mut run, command) = (Run::new(open(disk.clone())), command(bytes));
-        let (before, count) = (disk.counts().written_bytes, 20 * LARGE_BYTES / bytes);
+        let mut run = Run::new(open(disk.clone()));
+        let command = command(bytes);
+        let before = disk.counts().written_bytes;
+        let count = 20 * LARGE_BYTES / bytes;
         (0..count).for_each(|_| put(&mut run, &command).unwrap());
         let written = (disk.counts().written_bytes - before) as usize;
         assert_eq!(written / (count * bytes), writes_per_byte, "{written} bytes for frames of {bytes}");

@@ -106,7 +106,8 @@ async fn a_key_lasts_as_long_as_its_lease_is_kept_alive() {
 
 #[tokio::test]
 async fn an_export_is_imported_byte_for_byte() {
-    let ((from, folder), to) = (server().await, ServerProcess::start(["--memory"]).await);
+    let (from, folder) = server().await;
+    let to = ServerProcess::start(["--memory"]).await;
     let odd = ["", "a\r\nb\r\n", "\u{feff}ü\0", &"x".repeat(700_000)]
         .map(|it| (format!("z/{}", it.chars().count()), it.into()));
     let mut entries: Vec<_> =
@@ -144,7 +145,8 @@ async fn an_export_is_imported_byte_for_byte() {
 
 #[tokio::test]
 async fn imports_take_arrays_lists_and_exports_of_consul() {
-    let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
+    let server = ServerProcess::start(["--memory"]).await;
+    let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("keys");
     for (text, code, says) in [
         (
@@ -183,7 +185,8 @@ async fn a_value_that_only_a_plain_put_can_write_is_imported() {
 
 /// Starts a relay that passes requests on, and no more replies once a request has named the key `doubt`.
 async fn relay(target: &str) -> String {
-    let (listener, target) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), target.replace("http://", ""));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let target = target.replace("http://", "");
     let url = format!("http://{}", listener.local_addr().unwrap());
     let is_mute = Arc::new(AtomicBool::new(false));
     let pass = |mut from: OwnedReadHalf, mut to: OwnedWriteHalf, is_mute: Arc<AtomicBool>, is_reply: bool| async move {
@@ -203,7 +206,8 @@ async fn relay(target: &str) -> String {
     };
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let (client, server) = (client.into_split(), TcpStream::connect(&target).await.unwrap().into_split());
+            let client = client.into_split();
+            let server = TcpStream::connect(&target).await.unwrap().into_split();
             tokio::spawn(pass(client.0, server.1, is_mute.clone(), false));
             tokio::spawn(pass(server.0, client.1, is_mute.clone(), true));
         }

@@ -117,7 +117,8 @@ async fn every_command_shows_its_long_text() {
             // The line breaks depend on the terminal.
             out.split_whitespace().collect::<Vec<_>>().join(" ")
         };
-        let (short, long) = (help("-h").await, help("--help").await);
+        let short = help("-h").await;
+        let long = help("--help").await;
         assert!(long.len() > short.len(), "{command:?} has no long help");
         assert!(long.contains("Exit code"), "{command:?} does not name its exit codes: {long}");
         for text in *texts {

@@ -31,8 +31,10 @@ async fn post(url: &str, method: &str, body: impl Into<reqwest::Body>) -> Value 
 
 #[tokio::test]
 async fn files_from_windows_are_read() {
-    let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
-    let (url, path) = (server.url(), folder.path().join("file"));
+    let server = ServerProcess::start(["--memory"]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let url = server.url();
+    let path = folder.path().join("file");
     let file = path.to_str().unwrap();
     let tokens = json!({ "tokens": [{ "name": "ada", "sha256": "a".repeat(64), "admin": true }] });
     let contract = reqwest::get(format!("{url}/_schema/contract.json")).await.unwrap().text().await.unwrap();
@@ -148,7 +150,8 @@ async fn a_certificate_is_for_the_cluster_of_its_authority() {
 #[tokio::test]
 async fn control_characters_never_reach_a_terminal() {
     let server = ServerProcess::start(["--memory"]).await;
-    let (key, value) = ("a\u{202e}b", "\u{9d}0;title\u{7f}\u{1b}[2J");
+    let key = "a\u{202e}b";
+    let value = "\u{9d}0;title\u{7f}\u{1b}[2J";
     assert_eq!(traitwire(server.url(), &["kv", "put", key, value]).await.0, exit::SUCCESS);
     let (_, listed, _) = traitwire(server.url(), &["kv", "list"]).await;
     assert_eq!(listed, "\"a\\u202eb\"\t1\t\"\\u009d0;title\\u007f\\u001b[2J\"\n");

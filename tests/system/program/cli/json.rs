@@ -29,7 +29,8 @@ async fn failures_are_json_where_the_output_is() {
         assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v", "--version", &version]).await.0, exit::SUCCESS);
     }
     let nobody = refusing_url();
-    let (here, gone) = (server.url(), nobody.as_str());
+    let here = server.url();
+    let gone = nobody.as_str();
     for (url, arguments, code, name) in [
         (here, &["kv", "get", "missing", "--json"][..], exit::NOT_FOUND, "no_key"),
         (here, &["kv", "put", "missing", "v", "--version", "7", "--json"], exit::NOT_FOUND, "no_key"),

@@ -25,7 +25,8 @@ impl Shell {
         script.args(["-qec", "exec bash --norc --noediting -i", "/dev/null"]).current_dir(folder);
         script.env("TRAITWIRE_ENDPOINTS", url).env("SHELL", "/bin/sh").env("HISTFILE", "/dev/null");
         let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-        let (mut out, screen) = (script.stdout.take().unwrap(), Arc::<Mutex<String>>::default());
+        let mut out = script.stdout.take().unwrap();
+        let screen = Arc::<Mutex<String>>::default();
         let shown = screen.clone();
         tokio::spawn(async move {
             let mut bytes = [0; 1024];
@@ -72,7 +73,8 @@ async fn until_listed(url: &str, is_expected: impl Fn(&str) -> bool) -> String {
 
 #[tokio::test]
 async fn a_lost_lock_ends_all_processes_of_a_command_in_a_terminal() {
-    let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
+    let server = ServerProcess::start(["--memory"]).await;
+    let folder = tempfile::tempdir().unwrap();
     let mut shell = Shell::start(server.url(), folder.path()).await;
     let inner = r#"sh -c "echo \$\$ > pid; echo began; exec sleep 60"; echo done"#;
     shell.enter(&format!("tw lock l -- sh -c '{inner}'; echo code $?\n"), "began").await;
@@ -92,8 +94,10 @@ async fn a_lost_lock_ends_all_processes_of_a_command_in_a_terminal() {
 
 #[tokio::test]
 async fn a_command_is_suspended_and_continued_with_its_lock() {
-    let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
-    let (mut shell, pid) = (Shell::start(server.url(), folder.path()).await, folder.path().join("pid"));
+    let server = ServerProcess::start(["--memory"]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let mut shell = Shell::start(server.url(), folder.path()).await;
+    let pid = folder.path().join("pid");
     let is_stopped = async |expected| {
         until(PATIENCE, "another state", async || ((state(&pid) == Some('T')) == expected).then_some(())).await;
     };
@@ -129,8 +133,10 @@ async fn a_command_is_suspended_and_continued_with_its_lock() {
 
 #[tokio::test]
 async fn the_next_holder_waits_for_the_last_process() {
-    let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
-    let (url, file) = (server.url(), |name: &str| folder.path().join(name));
+    let server = ServerProcess::start(["--memory"]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let url = server.url();
+    let file = |name: &str| folder.path().join(name);
     let slow = "trap 'until [ -e go ]; do sleep 0.05; done; echo first >> log; exit' TERM; touch began
         while :; do sleep 0.05; done";
     let start =
@@ -151,7 +157,8 @@ async fn the_next_holder_waits_for_the_last_process() {
 #[tokio::test]
 async fn a_void_token_stops_the_command_and_names_do_not_block_each_other() {
     let server = ServerProcess::start(["--memory"]).await;
-    let (url, program) = (server.url(), env!("CARGO_BIN_EXE_traitwire"));
+    let url = server.url();
+    let program = env!("CARGO_BIN_EXE_traitwire");
     let put_again = r#""$0" kv put l "$("$0" kv get l)" --force; exec sleep 60"#;
     assert_eq!(traitwire(url, &["lock", "l", "--", "sh", "-c", put_again, program]).await.0, exit::LOCK_LOST);
     assert_eq!(

@@ -58,7 +58,8 @@ async fn check(stdout: fn() -> Stdio, expected: &[i32], says: &str) {
     assert!(soon(command(server.url(), &["kv", "put", "key", "value"]).status()).await.unwrap().success());
     let other = tempfile::tempdir().unwrap();
     let below = |name: &str| other.path().join(name).to_str().unwrap().to_owned();
-    let (export, lock) = (below("export"), below("lock"));
+    let export = below("export");
+    let lock = below("lock");
     for arguments in COMMANDS {
         let arguments = arguments.iter().map(|argument| match *argument {
             "URL" => server.url(),

@@ -39,7 +39,8 @@ async fn a_value_comes_back_exactly() {
     for (place, value) in values.into_iter().enumerate() {
         let file = folder.path().join("value");
         std::fs::write(&file, value).unwrap();
-        let (piped, filed) = (format!("piped-{place}"), format!("filed-{place}"));
+        let piped = format!("piped-{place}");
+        let filed = format!("filed-{place}");
         assert_eq!(with_input(server.url(), &["kv", "put", &piped, "-"], value).await.0, exit::SUCCESS);
         let put = ["kv", "put", &filed, "--file", file.to_str().unwrap()];
         assert_eq!(with_input(server.url(), &put, b"").await.0, exit::SUCCESS);

@@ -63,7 +63,8 @@ async fn backup(browser: &Browser) {
         let file = browser.downloads().read_dir().ok()?.next()?.ok()?.path();
         (file.extension()? == "backup" && file.metadata().ok()?.len() > 0).then_some(file)
     };
-    let (file, data) = (until(PATIENCE, "the download", saved).await, browser.downloads().join("restored"));
+    let file = until(PATIENCE, "the download", saved).await;
+    let data = browser.downloads().join("restored");
     let mut restore = new_command(env!("CARGO_BIN_EXE_traitwire"));
     let output = restore.arg("restore").arg(file).arg("--data").arg(data).output().await.unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -71,7 +72,8 @@ async fn backup(browser: &Browser) {
 
 /// Starts a proxy that sends each request to the next node that runs, without the `dropped` headers. Returns its URL.
 async fn balancer(nodes: [String; 3], dropped: &'static [&str]) -> String {
-    let (http, turns) = (reqwest::Client::builder().no_proxy().build().unwrap(), Arc::<[AtomicUsize; 2]>::default());
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let turns = Arc::<[AtomicUsize; 2]>::default();
     let pass = move |method: Method, uri: Uri, mut headers: HeaderMap, body: Bytes| async move {
         headers.remove(header::ACCEPT_ENCODING);
         for name in dropped {

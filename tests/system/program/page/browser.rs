@@ -183,7 +183,8 @@ impl Browser {
 
 /// Waits until chromedriver says that it listens.
 async fn listens(driver: &mut Child) {
-    let (mut lines, mut said) = (BufReader::new(driver.stdout.take().unwrap()).lines(), Vec::new());
+    let mut lines = BufReader::new(driver.stdout.take().unwrap()).lines();
+    let mut said = Vec::new();
     while let Some(line) = lines.next_line().await.unwrap() {
         if line.contains("started successfully") {
             // What it says later must not block it.

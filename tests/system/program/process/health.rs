@@ -43,7 +43,9 @@ fn node_with(id: u16, first_port: u16, data: &Path, more: &[&str]) -> Process {
     let peers: Vec<_> = (1..=3).map(|id| format!("{id}=http://127.0.0.1:{}", first_port + id)).collect();
     let listen = format!("127.0.0.1:{}", first_port + id);
     let data = data.join(id.to_string());
-    let (id, peers, data) = (id.to_string(), peers.join(","), data.to_str().unwrap());
+    let id = id.to_string();
+    let peers = peers.join(",");
+    let data = data.to_str().unwrap();
     let usual =
         ["serve", "--snapshot-log-bytes", "1000", "--id", &id, "--listen", &listen, "--peers", &peers, "--data", data];
     traitwire(usual.iter().chain(more).copied())
@@ -155,7 +157,8 @@ async fn a_leader_with_a_hung_disk_reports_it_and_hands_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_log_is_not_read_serves_and_stops() {
-    let (folder, (_unread, mut log)) = (tempfile::tempdir().unwrap(), std::os::unix::net::UnixStream::pair().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let (_unread, mut log) = std::os::unix::net::UnixStream::pair().unwrap();
     log.set_nonblocking(true).unwrap();
     while std::io::Write::write(&mut log, &[0; 1_024]).is_ok() {}
     log.set_nonblocking(false).unwrap();

@@ -212,7 +212,8 @@ async fn leases(kv: &ClusterKvClient) {
 
 async fn fences(kv: &ClusterKvClient) {
     let take = async |name: &str| soon(kv.stub().txn(Txn { then: vec![put(name, "")], ..Txn::default() })).await;
-    let (token, other) = (take("f/lock").await.unwrap().revision, take("f/other").await.unwrap().revision);
+    let token = take("f/lock").await.unwrap().revision;
+    let other = take("f/other").await.unwrap().revision;
     let fence = |token| Some(Fence { lock: "f/lock".into(), token });
     let write = async |version, fence| soon(kv.stub().put("f/k", "", version, None, fence)).await;
     assert_eq!(write(0, fence(token)).await.unwrap(), PutReply { version: 1, err: None });
@@ -265,7 +266,8 @@ async fn watches(kv: &ClusterKvClient) {
         assert_eq!(soon(kv.put(key, "old", 0)).await, Ok(()));
     }
     let mut current = soon(kv.watcher().watch(ranges(), None, true, false)).await.unwrap();
-    let (mut changes, mut begun) = (Vec::new(), None);
+    let mut changes = Vec::new();
+    let mut begun = None;
     // The node that answers may be a moment behind.
     while changes.len() < 2 || begun.is_none() {
         let report = soon(current.next()).await.unwrap().unwrap();
@@ -315,7 +317,8 @@ async fn locks(kv: &ClusterKvClient) {
     let lock = LeasedLock::new(kv.clone(), "lock", Duration::from_secs(20));
     let guard = soon(lock.try_acquire()).await.unwrap();
     assert_eq!(soon(lock.try_acquire()).await.unwrap_err(), LockError::Busy);
-    let (first, late) = (guard.token(), guard.kv());
+    let first = guard.token();
+    let late = guard.kv();
     assert_eq!(soon(late.put("guarded", "first", 0)).await, Ok(()));
     let next = lock.clone();
     let waiting = tokio::spawn(async move { next.acquire().await.unwrap() });

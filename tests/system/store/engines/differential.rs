@@ -52,7 +52,8 @@ async fn etcd_and_the_store_agree() {
     let steps = std::env::var("TRAITWIRE_ETCD_STEPS").map_or(STEPS, |steps| steps.parse().unwrap());
     for program in programs() {
         println!("{steps} calls of {} and the store: TRAITWIRE_TEST_SEED={seed}", program.display());
-        let (etcd, store) = (Etcd::start(&program, 1).await, ServerProcess::start(["--memory"]).await);
+        let etcd = Etcd::start(&program, 1).await;
+        let store = ServerProcess::start(["--memory"]).await;
         let mut engines = [ClusterKvClient::new([store.url().to_owned()], 1), etcd.client()].map(Engine::new);
         let mut watches = Vec::new();
         for engine in &engines {
@@ -217,7 +218,10 @@ fn range(random: &mut Rng) -> Range {
         key[..ends[random.usize(..ends.len())]].to_owned()
     };
     let mut some = |share: f64| (random.f64() < share).then(|| text(random));
-    let (prefix, start, end, after) = (some(0.5), some(0.3), some(0.3), some(0.3));
+    let prefix = some(0.5);
+    let start = some(0.3);
+    let end = some(0.3);
+    let after = some(0.3);
     let keys_only = random.bool();
     Range { prefix, start, end, after, limit: random.u32(0..9), keys_only }
 }

@@ -27,11 +27,13 @@ type Rule = dyn Fn(&str, &Value, Value) -> Option<(u16, Value)> + Send + Sync;
 
 /// Starts a proxy, and returns its URL.
 async fn proxy(target: &str, rule: Arc<Rule>) -> String {
-    let (http, target) = (reqwest::Client::new(), target.to_owned());
+    let http = reqwest::Client::new();
+    let target = target.to_owned();
     let forward = move |request: Request| async move {
         let (head, body) = request.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
-        let (path, asked) = (head.uri.path(), serde_json::from_slice(&body).unwrap());
+        let path = head.uri.path();
+        let asked = serde_json::from_slice(&body).unwrap();
         let reply = http.post(format!("{target}{path}")).headers(head.headers.clone()).body(body).send().await.unwrap();
         let answer = |status: u16, body: Body| Response::builder().status(status).body(body).unwrap();
         let status = reply.status().as_u16();
@@ -108,7 +110,8 @@ async fn a_watch_outlives_a_restart_of_etcd_and_its_token() {
 async fn the_replies_of_later_releases_are_understood() {
     let etcd = Etcd::start(&programs()[0], 1).await;
     add_users(&etcd.urls[0]).await;
-    let (refused, statuses) = (Mutex::new(Vec::new()), Arc::new(AtomicUsize::new(0)));
+    let refused = Mutex::new(Vec::new());
+    let statuses = Arc::new(AtomicUsize::new(0));
     let asked = statuses.clone();
     let rule = move |path: &str, request: &Value, mut reply: Value| {
         let mut refused = refused.lock().unwrap();
@@ -192,7 +195,8 @@ async fn a_long_range_is_read_without_counting_it_for_each_page() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcd"]
 async fn a_watch_does_not_continue_in_another_etcd_cluster() {
-    let (old, new) = (Etcd::start(&programs()[0], 1).await, Etcd::start(&programs()[0], 1).await);
+    let old = Etcd::start(&programs()[0], 1).await;
+    let new = Etcd::start(&programs()[0], 1).await;
     for key in ["k/1", "k/2", "k/3"] {
         soon(new.client().put(key, "", 0)).await.unwrap();
     }

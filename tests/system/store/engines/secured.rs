@@ -31,7 +31,9 @@ async fn users_log_in_to_etcd_over_tls() {
             assert_eq!(code, Some(exit::SUCCESS), "{said}");
         }
         let file = |name: &str| certificates.join(name).to_str().unwrap().to_owned();
-        let (ca, cert, key) = (file("ca.pem"), file("node-1.pem"), file("node-1.key"));
+        let ca = file("ca.pem");
+        let cert = file("node-1.pem");
+        let key = file("node-1.key");
         let etcd = Etcd::begin(&program, 1, "https", &["--cert-file", &cert, "--key-file", &key]);
         // etcd accepts users or named certificates at its gateway, and not both.
         let files = TlsFiles { authorities: Some((&ca).into()), ..TlsFiles::default() };

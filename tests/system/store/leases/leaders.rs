@@ -69,7 +69,8 @@ async fn leases_end_on_time_although_leaders_die() {
     let client = |id| ClusterKvClient::new(cluster.urls(), id).with_timeout(PATIENCE);
     let outages = Arc::new(Outages::default());
     let mut working = JoinSet::new();
-    let (measuring, kv) = (outages.clone(), client(1));
+    let measuring = outages.clone();
+    let kv = client(1);
     working.spawn(async move {
         measuring.measure(kv).await;
         0
@@ -101,7 +102,8 @@ async fn let_end(kv: ClusterKvClient, id: usize, outages: Arc<Outages>) -> u64 {
     let key = format!("lease/{id}");
     let mut ended = 0;
     while !outages.is_over.load(Ordering::SeqCst) {
-        let (before, outages_before) = (Instant::now(), outages.total());
+        let before = Instant::now();
+        let outages_before = outages.total();
         let ttl_ms = u64::try_from(TTL.as_millis()).unwrap();
         let lease = kv.stub().grant_lease(ttl_ms, None).await.unwrap().lease;
         let granted = Instant::now();

@@ -389,7 +389,8 @@ mod tests {
     fn long_batches_are_parsed_one_by_one() {
         let batch = |count: usize| format!("[{}]", vec![GOOD; count].join(","));
         assert!(is_single_pass(&batch(SINGLE_PASS_CALLS_MAX)) && !is_single_pass(&batch(SINGLE_PASS_CALLS_MAX + 1)));
-        let (body, limit) = (batch(9), 8);
+        let body = batch(9);
+        let limit = 8;
         assert!(items(&body, limit).is_err_and(|error| error.message.contains("8 calls")));
         assert_eq!(items(&body, 9).unwrap().left(), 9);
     }

@@ -104,7 +104,8 @@ fn replies_count_with_their_indices_and_sums_add_up() {
         digest
     };
     assert!(replies(&[(1, 5), (2, 6)]).difference(&replies(&[(1, 6), (2, 5)])).is_some());
-    let (mut sums, mut calls) = (Sums::new(), Calls::new());
+    let mut sums = Sums::new();
+    let mut calls = Calls::new();
     for part in [replies(&[(1, 5), (2, 6)]), replies(&[(9, 7)])] {
         part.add_sums_to(&mut sums);
         part.add_calls_to(&mut calls);

@@ -36,8 +36,10 @@ fn the_size_of_a_state_is_a_range_unless_it_is_estimated() {
         (saved, OtherSizes { replies: 30, events: 10, ..none }, 100, 160, 250),
         (saved, OtherSizes { keys: 40, ..none }, 100, 160, 250),
     ] {
-        let (size, replies) = (StateSize::new(plain, others), others.replies);
-        let (total, compaction_reserve) = (SizeRange { least, most }, others.compaction_reserve);
+        let size = StateSize::new(plain, others);
+        let replies = others.replies;
+        let total = SizeRange { least, most };
+        let compaction_reserve = others.compaction_reserve;
         assert_eq!(size, StateSize { plain: 100, total, replies, on_disk, compaction_reserve });
     }
 }

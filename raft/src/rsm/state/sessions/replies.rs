@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn replies_in_any_order_agree_with_a_map_and_leave_no_room_behind() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut replies, mut model) = (Replies::default(), BTreeMap::new());
+        let mut replies = Replies::default();
+        let mut model = BTreeMap::new();
         for step in 0..5_000 {
             let number = step + random.u64(..100);
             assert_eq!(replies.get(number), model.get(&number));

@@ -190,7 +190,8 @@ fn sessions_of_before_are_read() {
 fn random_clients_agree_with_a_model() {
     for seed in 0..volume(4, 20) {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut one, mut two) = (Sessions::default(), Sessions::default());
+        let mut one = Sessions::default();
+        let mut two = Sessions::default();
         // The commands that ran, by session and number.
         let mut ran: BTreeMap<(u64, u64), String> = BTreeMap::new();
         let mut opened: Vec<u64> = Vec::new();
@@ -227,7 +228,8 @@ fn random_clients_agree_with_a_model() {
 
 #[test]
 fn a_busy_session_waits_at_its_share_and_idle_ones_make_room() {
-    let (mut sessions, reply) = (Sessions::default(), "r".repeat(3_000));
+    let mut sessions = Sessions::default();
+    let reply = "r".repeat(3_000);
     for id in 1..=6 {
         sessions.open(id, by(id));
     }

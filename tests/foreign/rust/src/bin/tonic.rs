@@ -33,7 +33,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         },
     );
 
-    let (mut store, key) = (kv::kv_client::KvClient::new(channel.clone()), || "tonic".to_owned());
+    let mut store = kv::kv_client::KvClient::new(channel.clone());
+    let key = || "tonic".to_owned();
     let put = PutRequest { key: key(), value: "blue".to_owned(), ..PutRequest::default() };
     assert_eq!(store.put(put).await?.get_ref().version, 1);
     assert_eq!(store.get(GetRequest { key: key() }).await?.get_ref().value, "blue");

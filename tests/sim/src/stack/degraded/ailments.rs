@@ -98,11 +98,13 @@ impl Ailments {
     /// looks like a torn write.
     fn flip(&mut self, world: &mut World, ending: &str) -> Option<NodeId> {
         let id = *self.random.choice(&self.fragile)?;
-        let (log, host) = (world.log.clone(), world.host(id));
+        let log = world.log.clone();
+        let host = world.host(id);
         let files: Vec<_> = host.disk.files().into_iter().filter(|(name, _)| name.ends_with(ending)).collect();
         let (name, bytes) = self.random.choice(files)?;
         let written = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
-        let (offset, bit) = (self.random.choice(0..written)?, self.random.u8(..8));
+        let offset = self.random.choice(0..written)?;
+        let bit = self.random.u8(..8);
         if name.starts_with("wal-") && host.disk.is_recent(&name, offset) {
             return None;
         }

@@ -75,7 +75,8 @@ pub(in crate::stack) async fn wait_for_voters(world: &mut World) -> Result<(), V
         let members = world.members();
         let votes = |id: &NodeId| {
             let Some(raft) = world.node(*id).map(|node| node.raft()) else { return false };
-            let (status, voters) = (raft.status(), raft.membership().borrow().membership.voters.clone());
+            let status = raft.status();
+            let voters = raft.membership().borrow().membership.voters.clone();
             status.is_voter && status.leader.is_some() && voters.iter().eq(&members)
         };
         let Some(missing) = members.iter().find(|id| !votes(id)) else { return Ok(()) };

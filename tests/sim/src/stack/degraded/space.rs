@@ -23,7 +23,8 @@ pub(super) async fn deletes_commit(world: &mut World, random: &mut fastrand::Rng
     world.cut(|from, to| away.contains(&from) || away.contains(&to));
     world.host(members[0]).disk.leave_free(Some(FREE_BYTES));
     world.pass(3 * SECOND_US).await?;
-    let (kv, value) = (cluster_client(world, last_client(world)), "v".repeat(VALUE_BYTES));
+    let kv = cluster_client(world, last_client(world));
+    let value = "v".repeat(VALUE_BYTES);
     let mut count = 0;
     while kv.try_put(&format!("filler/{count}"), &value, 0, CALL_TIME).await.is_ok() {
         count += 1;
