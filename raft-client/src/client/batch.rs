@@ -120,7 +120,7 @@ impl Attempt<'_> {
         if let Some(result) = self.in_batch(request_id, None, command, maybe_executed).await {
             return result;
         }
-        Ok(self.stub.submit(SubmitArgs { request_id, command: command.to_owned() }).await?.reply)
+        Ok(self.stub.submit(SubmitArgs { ticket: request_id, command: command.to_owned() }).await?.reply)
     }
 
     /// Sends a command from a follower to the leader, in a batch if possible. Sets `maybe_executed` if it sends a
@@ -138,7 +138,7 @@ impl Attempt<'_> {
             return Ok(result);
         }
         let command =
-            ForwardedCommand { request_id, origin: origin.cloned().map(Box::new), command: command.to_owned() };
+            ForwardedCommand { ticket: request_id, origin: origin.cloned().map(Box::new), command: command.to_owned() };
         // Sent alone, the command is a batch of one, with a single outcome.
         let outcome = self.stub.forward(ForwardArgs { commands: vec![command] }).await?.outcomes.pop();
         match outcome.and_then(BatchOutcome::into_result) {
@@ -275,8 +275,8 @@ impl Item {
 /// Sends the items as commands if they have request ids, and otherwise as queries.
 fn submit_or_query(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BoxFuture<'_, Result<BatchReply, ReplyErr>> {
     // `answered_below` only grows, so the greatest holds for all request ids.
-    let newest = items.iter().filter_map(|item| item.request_id).max_by_key(|request_id| request_id.answered_below);
-    let texts = items.into_iter().map(|ForwardedCommand { request_id, command, .. }| NumberedCommand {
+    let newest = items.iter().filter_map(|item| item.ticket).max_by_key(|request_id| request_id.answered_below);
+    let texts = items.into_iter().map(|ForwardedCommand { ticket: request_id, command, .. }| NumberedCommand {
         number: request_id.map_or(0, |request_id| request_id.number),
         command,
     });
@@ -291,8 +291,9 @@ fn submit_or_query(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BoxFuture<'_
 /// Sends a batch, and passes each outcome to its caller. The call ends when the last caller gives up.
 async fn send(stub: &RsmStub, mut items: Vec<Item>, method: BatchMethod) {
     items.retain(|item| !item.caller.is_closed());
-    let split =
-        |Item { request_id, text, origin, caller }| (caller, ForwardedCommand { request_id, origin, command: text });
+    let split = |Item { request_id, text, origin, caller }| {
+        (caller, ForwardedCommand { ticket: request_id, origin, command: text })
+    };
     let (mut callers, items): (Vec<_>, _) = items.into_iter().map(split).unzip();
     let call = match method {
         BatchMethod::SubmitOrQuery => submit_or_query(stub, items),

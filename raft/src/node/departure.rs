@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use super::DynNode;
-use crate::services::raft::{Goal, Membership, NodeId};
+use crate::services::raft::{Membership, NodeId};
 use crate::services::rsm::{OverviewReply, SpaceReply};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -111,6 +111,7 @@ impl DynNode {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::raft::Goal;
     use crate::services::raft::Member;
 
     /// Reads one letter for each node from 1 on: this node (`*`, or `#` with a full disk), ready, starting, waiting to

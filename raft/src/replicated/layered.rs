@@ -1,7 +1,7 @@
 //! The `rsm` methods of a node with replicated services. Cluster clients wrap their calls in them, so each command and
 //! query passes through the layers of the server under its own name too.
 //!
-//! A *request_id* is the request id of a command. An *outcome* is its reply or its error as JSON: see `write_outcome`.
+//! An *outcome* is its reply or its error as JSON: see `write_outcome`.
 //!
 //! With such layers, the calls of a batch run side by side, each as if it had come alone.
 
@@ -97,7 +97,7 @@ impl<S: Rsm> Layered<S> {
     /// Runs the command of a cluster client at this node, which must lead, and returns its outcome. With an idempotency
     /// `key`, that may be the stored outcome of an earlier call, which `read_replay` recognizes.
     async fn submit_here(&self, args: SubmitArgs, key: Option<&KeyHeader>) -> Result<Box<RawValue>, ReplyErr> {
-        let SubmitArgs { request_id, command } = args;
+        let SubmitArgs { ticket: request_id, command } = args;
         let submit = move |command: Box<RawValue>| async move {
             let caller = caller_name::current(self.rsm.raft().cluster());
             let caller = caller.as_deref();
@@ -118,7 +118,7 @@ impl<S: Rsm> Layered<S> {
         key: Option<&KeyHeader>,
         context: &CallContext,
     ) -> Result<Box<RawValue>, ReplyErr> {
-        let SubmitArgs { request_id, command } = args;
+        let SubmitArgs { ticket: request_id, command } = args;
         let submit = move |command: Box<RawValue>| async move {
             let method = self.methods.check_command(command.get())?;
             let request = |key| Request { command: &command, method, request_id, key, announce: None };
@@ -343,7 +343,7 @@ impl<S: Rsm> Rsm for Layered<S> {
         }
         let submitted = commands.into_iter().map(|NumberedCommand { number, command }| {
             let request_id = Some(Ticket { session, number, answered_below });
-            self.submit_here(SubmitArgs { request_id, command }, None)
+            self.submit_here(SubmitArgs { ticket: request_id, command }, None)
         });
         Ok(batch_reply(join_all(submitted).await))
     }

@@ -158,13 +158,13 @@ impl ReplicaService {
         let context = CallContext::current().unwrap_or_default();
         let began = Instant::now();
         let command = LoggedCall::write(method.name, args)?;
-        let ticket = ticket_header::read(&context.headers)?;
+        let request_id = ticket_header::read(&context.headers)?;
         let (_, arguments) = first_member(command.get()).expect("it was just written");
         let key = self.keys.find(&context, method.name, arguments)?;
         // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
         let key = key.and_then(|key| self.keys.bind(key, method.name, arguments, self.rsm.key_comparison()));
-        // A retry is safe with an idempotency key, with a request id (`ticket`), or for an idempotent method.
-        let may_be_retried = key.is_some() || ticket.is_some() || method.idempotency != Idempotency::None;
+        // A retry is safe with an idempotency key, with a request id (`request_id`), or for an idempotent method.
+        let may_be_retried = key.is_some() || request_id.is_some() || method.idempotency != Idempotency::None;
         // gRPC clients mark their own retries. An unsafe one is refused if an earlier attempt may have taken effect.
         if !may_be_retried && retries::is_retry(&context) {
             Box::pin(self.check_retry(&command)).await?;
@@ -173,7 +173,7 @@ impl ReplicaService {
         // before the command can take effect.
         let announce = if may_be_retried { None } else { Some(&context) };
         let has_key = key.is_some();
-        let request = |key| Request { command: &command, method: Some(method.name), ticket, key, announce };
+        let request = |key| Request { command: &command, method: Some(method.name), request_id, key, announce };
         let outcome = submit_with(key, |key| self.leader.submit(request(key))).await.map_err(|error| {
             // This lets a gRPC client retry after the error, but only if the call has an idempotency key.
             context.allow_retries();

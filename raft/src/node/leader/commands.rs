@@ -264,7 +264,7 @@ impl DynLeaderClient {
                 Err(error) => return Err(error),
             }
         }
-        Ok(self.for_caller(stub).submit(SubmitArgs { request_id, command: command.to_owned() }).await?.reply)
+        Ok(self.for_caller(stub).submit(SubmitArgs { ticket: request_id, command: command.to_owned() }).await?.reply)
     }
 
     /// Decides how to call `rsm.forward`. A command shares a batch only if it needs no headers of its own, and has a

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::rsm::machine::version::RsmVersion;
-use crate::services::raft::{Goal, Index, Membership, NodeId, NodeReport};
+use crate::services::raft::{Index, Membership, NodeId, NodeReport};
 use crate::services::rsm::NodeStanding;
 
 /// What a node reports as `binary_since`. A leader of 0.1.5 takes the binary with the earliest date for the previous
@@ -114,6 +114,7 @@ impl SavedRelease {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::raft::Goal;
     use crate::services::raft::Member;
 
     /// Each node has the digit of its binary, and `u` if it is unchecked, `d` disputed, `o` outvoted, or `b` if it

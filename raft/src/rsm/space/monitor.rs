@@ -268,7 +268,7 @@ impl SpaceMonitor {
             quorum_room(rooms, membership.voters.len())
         };
         let room = of_quorum(|report| report.room_bytes);
-        SpaceLimits { quota: quotas.min(), room, freeing_room: of_quorum(|report| report.freeing_room_bytes) }
+        SpaceLimits { quota: quotas.min(), room, freeing_room: of_quorum(|report| report.marked_room_bytes) }
     }
 
     /// Asks the policy, requests a snapshot if that helps, and reports a node that is full. Returns what commands may

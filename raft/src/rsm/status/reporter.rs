@@ -42,7 +42,7 @@ impl Reporter {
         report.limits = Some(self.limits);
         report.quota_bytes = space.quota;
         report.room_bytes = space.room;
-        report.freeing_room_bytes = if space.room == Some(0) { space.freeing_room } else { None };
+        report.marked_room_bytes = if space.room == Some(0) { space.freeing_room } else { None };
         report.state_bytes = if state_bytes > 0 { Some(state_bytes) } else { None };
         report.has_disk_fault = self.problems.has_disk_fault();
         report.binary = Some(self.status.binary);
