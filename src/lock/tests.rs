@@ -43,7 +43,8 @@ impl Scripted {
     /// Delivers, late, what hung.
     fn deliver_late(&self, key: &str) {
         for (value, version) in self.hanging.lock().drain(..) {
-            let _refused = self.store.lock().put(key, &value, version);
+            // The store may refuse a put that comes late.
+            let _ = self.store.lock().put(key, &value, version);
         }
     }
 

@@ -207,7 +207,8 @@ impl Bed {
         assert!(puts > 0, "no put succeeded");
         let reader = self.cluster.client();
         for key in (0..KEYS).map(key).chain([BIG_KEY, MEDIUM_KEY].map(str::to_owned)) {
-            let _recorded = soon(reader.get(&key)).await;
+            // The history records the outcome, whatever it is.
+            let _ = soon(reader.get(&key)).await;
         }
         let forbidden = soon(reader.get(FORBIDDEN_KEY)).await;
         assert_eq!(forbidden, Err(KVError::NoKey), "a request that must be refused has written");

@@ -168,7 +168,8 @@ fn be_attacker(attack: Attack, arguments: Arguments) {
     token.iter().for_each(|token| wire::use_token(token));
     let time = Duration::from_secs_f64(arguments.seconds);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts");
-    let _time_is_over = runtime.block_on(async { tokio::time::timeout(time, attack.run(Arc::clone(&targets))).await });
+    // The timeout is how an attack ends, so it is no failure.
+    let _ = runtime.block_on(async { tokio::time::timeout(time, attack.run(Arc::clone(&targets))).await });
     let mut counts = targets.counts();
     counts.processor_share = traitwire_testkit::usage::thread_cpu_time().as_secs_f64() / time.as_secs_f64();
     println!("{}", serde_json::to_string(&counts).expect("counters are numbers"));

@@ -224,7 +224,8 @@ impl Connection<'_> {
 
     /// Waits until the reply begins, and leaves the rest of it unread.
     pub(crate) async fn first_byte(&mut self) {
-        let _replied = self.stream.read_u8().await;
+        // A closed connection ends the wait too.
+        let _ = self.stream.read_u8().await;
     }
 
     /// Tells the server that nothing more will come.

@@ -180,7 +180,8 @@ async fn what_is_acknowledged_survives_a_kill_at_any_moment(storage: Storage) {
 async fn keep_submitting(client: Client, submitter: usize) {
     for number in 0.. {
         let record = Value::from(format!("{submitter}, {number}"));
-        let _unsure = client.try_agree(&record, 1, Instant::now() + AGREEMENT_TIMEOUT).await;
+        // It does not matter whether this record is committed.
+        let _ = client.try_agree(&record, 1, Instant::now() + AGREEMENT_TIMEOUT).await;
     }
 }
 
@@ -220,6 +221,6 @@ async fn fill(cluster: &Cluster, up_to: Index) {
         let last = placed.into_iter().filter_map(|place| place.ok()?).map(|place| place.index).max();
         let committed = |view: &View| (view.last_committed() >= last?).then_some(());
         // An election may come between, and then there is less.
-        let _election = cluster.client.0.within(Duration::from_secs(2), committed).await;
+        let _ = cluster.client.0.within(Duration::from_secs(2), committed).await;
     }
 }

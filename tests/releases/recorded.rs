@@ -75,9 +75,13 @@ impl Contents {
                 let is_replayed = response.headers().contains_key("idempotent-replayed");
                 promised!(is_replayed, "{}: the command with the key `{key}` has run again", self.path.display());
             }
-            let reply = match call.reply.as_array().filter(|_| call.kind == Kind::Stream && status == 200) {
-                Some(items) => first_items(response, items.len()).await,
-                None => response.json().await.unwrap(),
+            let reply = if call.kind == Kind::Stream
+                && status == 200
+                && let Some(items) = call.reply.as_array()
+            {
+                first_items(response, items.len()).await
+            } else {
+                response.json().await.unwrap()
             };
             let is_early = status == 503 || call.kind == Kind::Awaited && reply.is_null();
             (!is_early).then_some((status, reply))

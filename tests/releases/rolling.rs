@@ -318,7 +318,8 @@ async fn put_and_get(client: Arc<RecordedClient>, worker: u64, stop: Arc<AtomicB
         let began = std::time::Instant::now();
         let version = client.get(&key).await.map_or(0, |(_, version)| version);
         for copy in 0..2 {
-            let _recorded = client.put(&key, &format!("{worker} {round} {copy}"), version).await;
+            // The history records the outcome, whatever it is.
+            let _ = client.put(&key, &format!("{worker} {round} {copy}"), version).await;
         }
         longest = longest.max(began.elapsed());
     }

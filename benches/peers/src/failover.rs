@@ -91,7 +91,7 @@ impl Watch {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, sender)) = waiting.take_if(|(since, _)| call.begin >= *since) {
             // The receiver is gone after an error, which ends the bench.
-            let _ended = sender.send(call.end);
+            let _ = sender.send(call.end);
         }
     }
 }

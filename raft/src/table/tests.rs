@@ -127,7 +127,9 @@ fn live(backend: &Backend, mut random: fastrand::Rng) {
             change(&mut node.state[0], &mut model[0], &mut random);
         }
         // Commands have gone on since the freeze. Some flushes fail.
-        if let Some(frozen) = unflushed.take().filter(|_| random.u8(..5) > 0) {
+        if let Some(frozen) = unflushed.take()
+            && random.u8(..5) > 0
+        {
             FrozenRows::flush(&frozen, newest.0.0).unwrap();
         }
         match random.u8(..16) {
@@ -141,7 +143,9 @@ fn live(backend: &Backend, mut random: fastrand::Rng) {
                 model.swap(0, 1);
             }
             kind => {
-                if let Some(((saved, frozen), model)) = backup.take().filter(|_| kind == 12) {
+                if let Some(((saved, frozen), model)) = backup.take()
+                    && kind == 12
+                {
                     let (header, rows) = frozen.full_snapshot();
                     newest = (Saved(index, header, saved.2, bytes(rows)), model);
                 }
@@ -149,9 +153,11 @@ fn live(backend: &Backend, mut random: fastrand::Rng) {
                 (node, model) = (Node::open(backend.clone(), &newest.0).unwrap(), newest.1.clone());
             }
         }
-        for (table, map) in node.state.iter().zip(&model).filter(|_| round % 4 == 3) {
-            assert_eq!(&table.iter().collect::<BTreeMap<_, _>>(), map);
-            assert_eq!(table.raw.totals(), table.clone().raw.totals());
+        if round % 4 == 3 {
+            for (table, map) in node.state.iter().zip(&model) {
+                assert_eq!(&table.iter().collect::<BTreeMap<_, _>>(), map);
+                assert_eq!(table.raw.totals(), table.clone().raw.totals());
+            }
         }
     }
 }

@@ -35,7 +35,8 @@ pub(super) async fn one_byte_chunks(targets: Arc<Targets>) {
                 left -= chunks;
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
-            let _refused = connection.drain().await;
+            // The node may refuse the request and close the connection.
+            let _ = connection.drain().await;
         }
     })
     .await;
@@ -86,7 +87,8 @@ pub(super) async fn held_bodies(targets: Arc<Targets>) {
             if let Ok(mut connection) = targets.connect(to).await
                 && connection.send(&request).await.is_ok()
             {
-                let _refused = connection.drain().await;
+                // The node may refuse the request and close the connection.
+                let _ = connection.drain().await;
             }
         }
     })

@@ -102,7 +102,8 @@ pub(super) async fn dropped_batches(targets: Arc<Targets>) {
         let requests = Arc::clone(&requests);
         async move {
             if let Ok(mut connection) = targets.connect(targets.node(number).1).await {
-                let _sent = connection.send(&requests[usize::from(number % 8 == 0)]).await;
+                // The connection is dropped whether or not this succeeds.
+                let _ = connection.send(&requests[usize::from(number % 8 == 0)]).await;
                 // With what comes unread, dropping the connection resets it.
                 connection.first_byte().await;
             }

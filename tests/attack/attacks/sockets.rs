@@ -50,7 +50,8 @@ async fn idle_connections(targets: Arc<Targets>) {
             if number % 2 == 0 && connection.send(&request).await.is_err() {
                 return;
             }
-            let _ended = connection.drain().await;
+            // It does not matter how the connection ends.
+            let _ = connection.drain().await;
         }
     })
     .await;
@@ -110,7 +111,8 @@ pub(super) async fn half_closed(targets: Arc<Targets>) {
             let parts = [0, 5, request.len() / 2, request.len() - 1, request.len()];
             let part = parts[usize::try_from(number % 5).expect("a remainder fits")];
             if connection.send(&request[..part]).await.is_ok() && connection.close_writing().await.is_ok() {
-                let _replied = tokio::time::timeout(Duration::from_secs(1), connection.drain()).await;
+                // It does not matter whether the node replies.
+                let _ = tokio::time::timeout(Duration::from_secs(1), connection.drain()).await;
             }
         }
     })
@@ -189,7 +191,8 @@ pub(super) async fn garbage(targets: Arc<Targets>) {
             let place = usize::try_from(number % inputs.len() as u64).expect("a remainder fits");
             let Ok(mut connection) = targets.connect(targets.node(number / 10).1).await else { return };
             if connection.send(&inputs[place]).await.is_ok() {
-                let _answer = tokio::time::timeout(Duration::from_millis(300), connection.drain()).await;
+                // It does not matter whether the node replies.
+                let _ = tokio::time::timeout(Duration::from_millis(300), connection.drain()).await;
             }
         }
     })

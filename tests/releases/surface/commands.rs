@@ -77,7 +77,9 @@ fn facts(help: &str) -> Vec<String> {
             subject = found[2].to_owned();
             for name in found.get(1).map(|short| short.as_str()).into_iter().chain([&found[2]]) {
                 // A flag whose value is optional has both forms.
-                facts.extend(found.get(3).is_none().then(|| format!("flag {name}")));
+                if found.get(3).is_none() {
+                    facts.push(format!("flag {name}"));
+                }
                 facts.extend(found.get(3).or(found.get(4)).map(|_| format!("flag {name} VALUE")));
             }
         } else if positional.is_match(line) {

@@ -251,7 +251,9 @@ fn metrics(text: &str) -> Vec<String> {
     for line in text.lines() {
         if let Some(declaration) = line.strip_prefix("# TYPE ") {
             facts.push(format!("metric {declaration}"));
-        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
+        } else if !line.starts_with('#')
+            && let Some((name, labels)) = line.split_once('{')
+        {
             let labels = labels.split("\",").filter_map(|label| label.split_once('='));
             facts.extend(labels.map(|(label, _)| format!("metric {name} label {label}")));
         }

@@ -447,7 +447,8 @@ struct ReportStop(tokio::sync::mpsc::UnboundedSender<Handled>);
 
 impl Drop for ReportStop {
     fn drop(&mut self) {
-        let _over = self.0.send(Handled::Stopped);
+        // This fails if the test is already over.
+        let _ = self.0.send(Handled::Stopped);
     }
 }
 

@@ -593,10 +593,11 @@ async fn batches_go_to_exactly_the_given_url() {
     {
         let (url, came) = fake_proxy(|_| "HTTP/1.1 204 \r\nconnection: close\r\n\r\n".to_owned()).await;
         let client = RpcClient::new(format!("{url}{path}"), 1);
-        let _unanswered = client.try_call::<_, Value>("echo", &1).await;
+        // The proxy answers no call. Only the requests that reach it matter.
+        let _ = client.try_call::<_, Value>("echo", &1).await;
         let numbers: Vec<i32> = (0..100).collect();
         let calls = numbers.iter().map(|number| client.try_call::<_, i32>("echo", number));
-        let _unanswered = futures_util::future::join_all(calls).await;
+        let _ = futures_util::future::join_all(calls).await;
         let came = came.lock().unwrap().clone();
         assert_eq!(came[0], alone, "{path}");
         assert!(came.iter().any(|path| path == together), "{path}: {came:?}");

@@ -209,9 +209,10 @@ impl Network for Cut {
         let (sender, chunks) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             while let Some(Ok(chunk)) = body.recv().await {
-                let _gone = sender.send(Ok(chunk.slice(..left.min(chunk.len()))));
+                // These sends fail if the client has gone.
+                let _ = sender.send(Ok(chunk.slice(..left.min(chunk.len()))));
                 if left < chunk.len() {
-                    let _gone = sender.send(Err(RpcError::unavailable("cut")));
+                    let _ = sender.send(Err(RpcError::unavailable("cut")));
                     return;
                 }
                 left -= chunk.len();

@@ -172,7 +172,10 @@ impl Invariants {
     /// A node commits an entry. Returns whether it is the first one to do so.
     fn note_commit(&mut self, folder: FolderId, core: &Core, index: Index) -> Result<bool, Violation> {
         // The entries that a snapshot covers were checked when it was installed.
-        let Some(term) = core.term_at(index).filter(|_| index > core.base_index()) else { return Ok(false) };
+        if index <= core.base_index() {
+            return Ok(false);
+        }
+        let Some(term) = core.term_at(index) else { return Ok(false) };
         // Each entry was noted when it was appended. By now it may be evicted.
         let seen = self.history(folder).entries[place(index)].iter().find(|seen| seen.term == term);
         let payload = seen.expect("the entry was appended").payload;
@@ -290,13 +293,16 @@ impl Invariants {
         first: Index,
         entries: &[Entry],
     ) -> Result<(), Violation> {
-        let mut prev_term = match core.term_at(first - 1).filter(|_| first - 1 > core.base_index()) {
-            Some(term) => term,
+        let mut prev_term = if first - 1 > core.base_index()
+            && let Some(term) = core.term_at(first - 1)
+        {
+            term
+        } else {
             // The base of the log, which is committed.
-            None => (first - 1)
+            (first - 1)
                 .checked_sub(1)
                 .and_then(|at| self.history(folder).committed.get(at as usize))
-                .map_or(0, |it| it.term),
+                .map_or(0, |it| it.term)
         };
         for (index, entry) in (first..).zip(entries) {
             let seen = Seen { term: entry.term, payload: hash_entry(entry), prev_term };

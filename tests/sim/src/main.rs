@@ -195,7 +195,11 @@ fn run_stack(
             outcome.lines.iter().for_each(|line| println!("{line}"));
             total.add(&outcome);
             if let Some(violation) = &outcome.violation {
-                let name = scenario.map(|scenario| scenario.name).or(is_degraded.then_some(DEGRADED));
+                let name = match scenario {
+                    Some(scenario) => Some(scenario.name),
+                    None if is_degraded => Some(DEGRADED),
+                    None => None,
+                };
                 let of = name.map(|name| format!(" --scenario '{name}'")).unwrap_or_default();
                 println!("seed {seed}: {violation}");
                 println!("to see it: traitwire-sim stack --seeds 1 --start {seed} --show{of}");

@@ -162,8 +162,7 @@ impl Cluster {
                 self.add(after_us, Event::Undo(Undo::Disk(id)));
             }
             Fault::Transfer => {
-                let to = self.random.bool().then_some(id).filter(|to| *to != leader);
-                let to = to.map(|to| self.nodes[at(to)].id);
+                let to = if self.random.bool() && id != leader { Some(self.nodes[at(id)].id) } else { None };
                 return self.step(leader, Input::Transfer(to)).map(drop);
             }
             Fault::Stop => self.stop_soon(id)?,

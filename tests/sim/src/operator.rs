@@ -69,7 +69,7 @@ impl Cluster {
         let nodes = self.plan.nodes;
         let careless = self.operators_chance(changes.careless);
         let any = self.operators_random().u64(1..=nodes);
-        let asked = self.leader_of(cluster).filter(|_| !careless).unwrap_or(any);
+        let asked = if careless { any } else { self.leader_of(cluster).unwrap_or(any) };
         // A careless operator may ask a node of the other cluster.
         let cluster = self.invariants.cluster(asked);
         for _ in 0..if careless { 2 } else { 1 } {

@@ -12,10 +12,12 @@ async fn callers_read_their_writes_at_every_node_and_a_batch_keeps_its_order() {
     let mut machines = Machines::new(3).await;
     machines.start_all(&["--threads=3", "--election-timeout", "2s"]).await;
     machines.settled().await;
-    let (machines, kv) = (&machines, &machines.client([1, 2, 3]));
+    let machines = &machines;
+    let kv = &machines.client([1, 2, 3]);
     let caller = async |number: u64| {
         let nodes = [1, 2, 3].map(|id| RpcClient::builder(machines.url(id)).timeout(PATIENCE).build());
-        let (key, arguments) = (number.to_string(), json!({ "key": number.to_string() }));
+        let key = number.to_string();
+        let arguments = json!({ "key": number.to_string() });
         for version in 0..15 {
             kv.try_put(&key, "v", version, PATIENCE).await.unwrap();
             for read in join_all(nodes.iter().map(|node| node.try_call::<_, Value>("get", &arguments))).await {

@@ -82,10 +82,11 @@ pub(crate) async fn send_on(mut stream: impl AsyncRead + AsyncWrite + Unpin, pie
         // A piece is a packet of its own.
         tokio::task::yield_now().await;
     }
-    let _closed_already = stream.shutdown().await;
+    // This fails if the node has already closed the connection.
+    let _ = stream.shutdown().await;
     let mut reply = Vec::new();
     // Where a node closes with bytes unread, the connection is reset; what came before that counts.
-    let _reset = stream.read_to_end(&mut reply).await;
+    let _ = stream.read_to_end(&mut reply).await;
     reply
 }
 

@@ -19,7 +19,8 @@ async fn use_every_rule(kv: KvStub) {
         ("colour", 2, None, fence(9)),
         ("colour", 2, Some(brief), None),
     ] {
-        let _recorded = kv.put(key, "blue \"ü\"", version, lease, fence).await;
+        // The history records the outcome, whatever it is.
+        let _ = kv.put(key, "blue \"ü\"", version, lease, fence).await;
     }
     for conditions in [r#"{"key":"colour","version":2}"#, r#"{"key":"lock","absent":true}"#] {
         let then = r#"{"put":{"key":"a","value":"1"}},{"get":{"key":"colour"}}"#;
@@ -30,7 +31,8 @@ async fn use_every_rule(kv: KvStub) {
         kv.delete(key, version, None).await.unwrap();
     }
     for owner in ["bob", "ada"].map(|owner| Some(owner.to_owned())) {
-        let _recorded = kv.renew_lease(lease, owner.clone()).await;
+        // The history records the outcome, whatever it is.
+        let _ = kv.renew_lease(lease, owner.clone()).await;
         kv.revoke_lease(lease, owner).await.unwrap();
     }
     kv.grant_lease(500, None).await.unwrap();

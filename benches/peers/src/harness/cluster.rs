@@ -118,8 +118,11 @@ impl Cluster {
     pub async fn start(program: &Program, folder: &Path, shape: Shape) -> Result<Self> {
         let first_port = free_ports(u16::try_from(shape.nodes)?);
         let folder = temporary_folder(folder)?;
-        let tls =
-            shape.has_tls.then(|| Certificates::create(&program.traitwire, folder.path(), shape.nodes)).transpose()?;
+        let tls = if shape.has_tls {
+            Some(Certificates::create(&program.traitwire, folder.path(), shape.nodes)?)
+        } else {
+            None
+        };
         let mut links = Links::new(shape.round_trip);
         let mut nodes: BTreeMap<NodeId, Node> = BTreeMap::new();
         for (id, port) in (1..).zip((first_port..).take(shape.nodes)) {
@@ -194,7 +197,9 @@ impl Cluster {
         if let Some(bytes) = self.shape.snapshot_log_bytes {
             command.args(["--snapshot-log-bytes", &bytes.to_string()]);
         }
-        command.args(self.shape.has_mcp.then_some("--mcp"));
+        if self.shape.has_mcp {
+            command.arg("--mcp");
+        }
         command.args(self.shape.threads.map(|threads| format!("--threads={threads}")));
         command.args(self.tls.iter().flat_map(|tls| tls.options(id)));
         let mut process = server::start(&mut command)?;

@@ -43,7 +43,7 @@ impl Links {
         self.accepting.spawn(async move {
             loop {
                 // The node may not listen yet. Its peer then sees a closed connection and tries again.
-                let _closed = accept(&listener, &target, delay).await;
+                let _ = accept(&listener, &target, delay).await;
             }
         });
         Ok(delayed)
@@ -82,7 +82,8 @@ fn carry(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
                 break;
             }
         }
-        let _closed = to.shutdown(Shutdown::Write);
+        // This fails if the other side has already closed the connection.
+        let _ = to.shutdown(Shutdown::Write);
     });
 }
 

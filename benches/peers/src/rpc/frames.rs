@@ -125,7 +125,7 @@ async fn read_all(mut reader: OwnedReadHalf, shared: Arc<Shared>) -> Result<()> 
         calls.free.push(id);
         drop(calls);
         // The caller may have gone.
-        let _gone = waiter.send(message);
+        let _ = waiter.send(message);
         Ok(())
     };
     while let Ok(Some(())) = read(&mut reader, &mut input, take).await {}

@@ -14,7 +14,7 @@ pub async fn serve(listener: TcpListener) -> Result<()> {
     let app = Router::new().route("/echo", routing::post(async |message: Json<Message>| message));
     let listener = listener.tap_io(|stream| {
         // A connection that is gone already needs it no more.
-        let _gone = stream.set_nodelay(true);
+        let _ = stream.set_nodelay(true);
     });
     Ok(axum::serve(listener, app).await?)
 }

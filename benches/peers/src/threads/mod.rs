@@ -122,16 +122,20 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 impl Arguments {
     fn cases(&self) -> Vec<(System, Way)> {
-        let of_way = |&way: &Way| {
-            let ours = self.threads.iter().map(|&threads| System::Ours { threads });
-            let others = [
-                self.baseline.as_ref().filter(|_| way != Way::Mcp).map(|_| System::Baseline),
-                (way == Way::Grpc).then_some(System::Etcd),
-                (way == Way::Json).then_some(System::Hyper),
-            ];
-            ours.chain(others.into_iter().flatten()).map(move |system| (system, way))
-        };
-        self.ways.iter().flat_map(of_way).collect()
+        let mut cases = Vec::new();
+        for &way in &self.ways {
+            cases.extend(self.threads.iter().map(|&threads| (System::Ours { threads }, way)));
+            if self.baseline.is_some() && way != Way::Mcp {
+                cases.push((System::Baseline, way));
+            }
+            if way == Way::Grpc {
+                cases.push((System::Etcd, way));
+            }
+            if way == Way::Json {
+                cases.push((System::Hyper, way));
+            }
+        }
+        cases
     }
 
     async fn measure(&self, (system, way): (System, Way)) -> Result<Vec<Times>> {
@@ -173,10 +177,12 @@ impl Arguments {
             let api = if way == Way::Mcp { Api::Mcp } else { Api::Traitwire };
             self.load(&by_http::Client::connect(api, url, self.concurrency, tls).await?, pid).await?
         };
-        for url in cluster.urls().iter().filter(|_| way == Way::Tls && self.handshakes > 0) {
-            let connect = |_| timeout(CALL_TIME, by_http::Client::connect(Api::Traitwire, url, 1, tls));
-            let done = join_all((0..self.handshakes).map(connect)).await.iter().flatten().flatten().count();
-            eprintln!("{done} of {} handshakes have succeeded", self.handshakes);
+        if way == Way::Tls && self.handshakes > 0 {
+            for url in &cluster.urls() {
+                let connect = |_| timeout(CALL_TIME, by_http::Client::connect(Api::Traitwire, url, 1, tls));
+                let done = join_all((0..self.handshakes).map(connect)).await.iter().flatten().flatten().count();
+                eprintln!("{done} of {} handshakes have succeeded", self.handshakes);
+            }
         }
         ensure!(cluster.status(leader).await?.term == term, "there was an election");
         Ok(times)

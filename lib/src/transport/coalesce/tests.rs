@@ -46,7 +46,12 @@ impl Network for Held {
 impl Exchanged {
     /// The calls of a batch, or the single call.
     fn calls(&self) -> Vec<Value> {
-        self.body.as_array().filter(|_| self.path == "/").cloned().unwrap_or_else(|| vec![self.body.clone()])
+        if self.path == "/"
+            && let Some(calls) = self.body.as_array()
+        {
+            return calls.clone();
+        }
+        vec![self.body.clone()]
     }
 
     /// The value of `key` in the arguments of each call.
@@ -201,7 +206,7 @@ async fn a_batch_has_the_latest_deadline_and_each_call_its_own() {
         assert_eq!(header, latest.map(|ms: u64| ms - passed));
         assert_eq!(request.calls().len(), all.len());
         for (call, ms) in request.calls().iter().zip(all) {
-            let own = ms.filter(|_| ms != latest).map(|ms| ms - passed);
+            let own = if ms == latest { None } else { ms.map(|ms| ms - passed) };
             assert_eq!(call["timeout_ms"].as_u64(), own, "{call}");
         }
     }
@@ -253,7 +258,8 @@ async fn abandoned_calls_in_the_queue_are_not_sent() {
     let sent: Vec<_> = (0..8).map(|number| busy.send(call_number(number))).collect();
     sent.iter().for_each(JoinHandle::abort);
     for call in sent {
-        let _aborted = call.await;
+        // This only waits until the aborted task has ended.
+        let _ = call.await;
     }
     let last = busy.send(call_number(99));
     let request = busy.next().await;

@@ -205,7 +205,8 @@ async fn damaged_replies_cause_no_panic() {
                 let calls = Calls::new(CoalesceLimits::default());
                 let _waiting = (begin(&calls, &call("a")), begin(&calls, &call("b")));
                 sent(&calls);
-                let _either = deliver(&calls, text);
+                // Any result is right, as long as nothing panics.
+                let _ = deliver(&calls, text);
             }
         }
     }

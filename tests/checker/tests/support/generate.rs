@@ -95,7 +95,10 @@ fn take_effect(rng: &mut Rng, held: State, input: &Input, unclear: bool) -> (Opt
     let after = (held == version).then(|| (asked.clone(), version + 1));
     if unclear {
         let outcome = rng.bool().then_some(Outcome::Maybe);
-        return (outcome, after.filter(|_| rng.bool()));
+        if after.is_some() && rng.bool() {
+            return (outcome, after);
+        }
+        return (outcome, None);
     }
     let outcome = match (after.is_some(), held) {
         (true, _) => Outcome::Ok,

@@ -49,7 +49,8 @@ impl Till for Clerk {
         (self.on_sent)();
         self.permits.acquire().await.unwrap().forget();
         context.add_reply_header(IDEMPOTENT_REPLAYED.clone(), "true".parse().unwrap());
-        let _unread = self.ended.send(());
+        // This fails if the test does not listen.
+        let _ = self.ended.send(());
         if note.is_empty() { Err(RpcError::unavailable("no quorum").maybe_executed()) } else { Ok(7) }
     }
 }

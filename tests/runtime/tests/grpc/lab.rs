@@ -109,7 +109,8 @@ impl Lab for Bench {
         let mut sum = 0;
         loop {
             let next = numbers.try_next().await;
-            let _unread = self.seen.send(format!("{:?}", next.as_ref().map_err(RpcError::code)));
+            // This fails if the test does not listen.
+            let _ = self.seen.send(format!("{:?}", next.as_ref().map_err(RpcError::code)));
             let Some(number) = next? else { return Ok(sum) };
             sum += number;
         }

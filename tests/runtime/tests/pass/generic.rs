@@ -32,7 +32,7 @@ impl Pages for Empty {
     }
 
     async fn second(&self, at: (u8, [u16; 2]), page: Option<Page<u8>>) -> RpcResult<Option<Page<u8>>> {
-        Ok(page.filter(|_| at.0 > 0))
+        if at.0 > 0 { Ok(page) } else { Ok(None) }
     }
 
     async fn third(&self, text: std::borrow::Cow<'static, str>) -> RpcResult<Box<Page<()>>> {

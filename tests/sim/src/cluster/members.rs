@@ -86,7 +86,7 @@ impl Cluster {
     fn admit(&mut self, place: NodeId, cluster: usize) -> Result<(), Violation> {
         let id = cluster_id(cluster);
         let in_memory = self.plan.has(HostBug::ClusterIdInMemory);
-        if let Some(identity) = self.node(place).identity.as_mut().filter(|_| !in_memory) {
+        if !in_memory && let Some(identity) = self.node(place).identity.as_mut() {
             identity.cluster_id = Some(id);
         }
         if let Some(life) = self.life(place) {

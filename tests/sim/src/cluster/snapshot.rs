@@ -31,12 +31,13 @@ impl Cluster {
         life.applying = false;
         let next = life.applied + 1;
         let commit = life.core.commit_index();
-        let committed = match life.core.evicted(next).filter(|_| next <= commit) {
-            Some(span) => {
-                let entries = self.load(id, EntrySpan { last: span.last.min(commit), ..span })?;
-                Some(Committed::Entries { first: next, entries })
-            }
-            None => life.core.committed(life.applied, APPLY_BYTES),
+        let committed = if next <= commit
+            && let Some(span) = life.core.evicted(next)
+        {
+            let entries = self.load(id, EntrySpan { last: span.last.min(commit), ..span })?;
+            Some(Committed::Entries { first: next, entries })
+        } else {
+            life.core.committed(life.applied, APPLY_BYTES)
         };
         match committed {
             None if early => {

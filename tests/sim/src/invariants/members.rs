@@ -229,8 +229,10 @@ impl Invariants {
         let names = |it: &Membership| it.is_voter(id) && it.member(id).and_then(folder_of) == Some(folder);
         // A voter that an uncommitted configuration removes may be the only node that has it.
         let is_removed = || {
-            let before = membership_before(core, newest).filter(|_| newest > core.commit_index());
-            before.is_some_and(|(_, before)| names(&before))
+            if newest <= core.commit_index() {
+                return false;
+            }
+            membership_before(core, newest).is_some_and(|(_, before)| names(&before))
         };
         let is_voter = names(membership) || is_removed();
         ensure(is_voter, Rule::ElectedByVoters, || {

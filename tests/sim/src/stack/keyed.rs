@@ -84,7 +84,10 @@ impl KeyedCaller {
 
     /// Uses one short-lived key for different commands. `None` while the key is taken.
     async fn try_brief_key(&self, mut call: Call) -> Option<RpcResult<Bytes>> {
-        self.sent.lock().brief.insert((call.method.to_string(), call.arguments.clone())).then_some(())?;
+        let is_new = self.sent.lock().brief.insert((call.method.to_string(), call.arguments.clone()));
+        if !is_new {
+            return None;
+        }
         call.set_header(IDEMPOTENCY_KEY.clone(), HeaderValue::from_static("brief"));
         call.set_header(IDEMPOTENCY_LIFETIME.clone(), LIFETIME_MIN.as_secs().into());
         match self.attempt(call).await {

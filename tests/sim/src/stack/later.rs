@@ -33,7 +33,8 @@ pub(super) fn compare_timers<Old: Replicated, New: Replicated>(
         if Old::run(&mut old, &old_cx, &method, &arguments).is_err() {
             break;
         }
-        let _compared_before = New::run(&mut new, &cx.clone(), &method, &arguments);
+        // The outcomes of these commands have been compared before.
+        let _ = New::run(&mut new, &cx.clone(), &method, &arguments);
         // A timer that has panicked leaves no step, so the pending ones are unknown.
         if is_timer && expected.ran(&cx, &method, &arguments, &outcome).is_err() {
             return Ok(());

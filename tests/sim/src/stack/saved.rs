@@ -24,8 +24,10 @@ impl SavedState {
     }
 
     pub(super) fn difference(&self, other: &Self) -> Option<String> {
-        let in_lines = (self.lines != other.lines).then(|| format!("{:?} and {:?}", self.lines, other.lines));
-        in_lines.or_else(|| Some(format!("they differ in `{}`", self.digest.difference(&other.digest)?)))
+        if self.lines != other.lines {
+            return Some(format!("{:?} and {:?}", self.lines, other.lines));
+        }
+        Some(format!("they differ in `{}`", self.digest.difference(&other.digest)?))
     }
 }
 

@@ -396,7 +396,9 @@ impl<R: Replicated> Simulation<R> {
         let end = Instant::now() + CATCH_UP_MAX;
         loop {
             let expected = witness.check_effects(&R::tasks())?;
-            if let Some(now) = world.nodes().find_map(|node| node.log_time()).filter(|_| !self.expects.panics) {
+            if let Some(now) = world.nodes().find_map(|node| node.log_time())
+                && !self.expects.panics
+            {
                 expected.check_timers(now)?;
             }
             let received = all.iter().try_for_each(|subscriber| expected.check_events(subscriber, through));

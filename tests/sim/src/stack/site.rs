@@ -88,10 +88,12 @@ impl Site {
         let rsm = RsmConfig { snapshot_log_bytes: plan.snapshot_log_bytes, snapshot_ratio: 1 };
         let config = NodeConfig::new(CLUSTER, id, folder(id)).rsm(rsm).log_cache_bytes(plan.log_cache_bytes);
         let config = config.quota_bytes(0).url(url(id));
-        match self.state().joined.filter(|_| !host.is_damaged) {
-            Some(cluster_id) => config.join(cluster_id),
-            None => (1..=plan.nodes).fold(config, |config, id| config.peer(id, url(id))),
+        if !host.is_damaged
+            && let Some(cluster_id) = self.state().joined
+        {
+            return config.join(cluster_id);
         }
+        (1..=plan.nodes).fold(config, |config, id| config.peer(id, url(id)))
     }
 
     fn search(&self, disk: Fenced, config: NodeConfig, damage: StorageError) {
@@ -152,9 +154,11 @@ struct Link {
 #[traitwire::async_trait]
 impl Transport for Link {
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
-        match self.wire.as_ref().filter(|_| self.life.is_alive()) {
-            Some(wire) => wire.send(call).await,
-            None => Err(RpcError::unavailable("there is no connection").not_executed()),
+        if let Some(wire) = &self.wire
+            && self.life.is_alive()
+        {
+            return wire.send(call).await;
         }
+        Err(RpcError::unavailable("there is no connection").not_executed())
     }
 }

@@ -102,7 +102,7 @@ impl Watcher {
             });
             let then = changes.collect();
             // Calls may fail while nodes are down.
-            let _reply = kv.stub().txn(Txn { then, ..Txn::default() }).await;
+            let _ = kv.stub().txn(Txn { then, ..Txn::default() }).await;
             sleep(Duration::from_micros(work.think_us.draw(&mut self.random))).await;
         }
     }

@@ -178,7 +178,7 @@ impl Net {
                 wait(again_after_us).await;
                 if let Some(served) = net.served(to) {
                     // The reply to the copy is dropped.
-                    let _reply = copy.deliver(&served).await;
+                    let _ = copy.deliver(&served).await;
                 }
             });
         }
@@ -340,7 +340,7 @@ impl traitwire::Network for Wire {
         let (head, body) = self.send_message(request, &path).await?.into_parts();
         let (sender, chunks) = tokio::sync::mpsc::unbounded_channel();
         // The client may have gone meanwhile.
-        let _has_arrived = sender.send(Ok(body));
+        let _ = sender.send(Ok(body));
         Ok(Response::from_parts(head, chunks))
     }
 }

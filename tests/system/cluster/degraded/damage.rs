@@ -32,7 +32,9 @@ fn find(folder: &Path, place: Place) -> Option<(PathBuf, u64)> {
     let mut whole_frames = 0;
     let mut note = |line: Line| {
         let file = folder.join(format!("wal-{:016}.log", line.segment));
-        commands.extend((line.kind == "command").then_some((line.frame, (file, line.offset + line.bytes / 2))));
+        if line.kind == "command" {
+            commands.push((line.frame, (file, line.offset + line.bytes / 2)));
+        }
         whole_frames = if line.kind == "proof" { u64::MAX } else { line.frame };
     };
     inspect(&RealDisk::view(folder), &mut note).ok()?;
@@ -171,7 +173,7 @@ async fn either_of_the_only_two_copies_is_repaired_while_a_follower_is_behind() 
         machines.write(&[1, 2], &format!("after {harm:?} {is_leader}")).await;
         until(4 * PATIENCE, "sound files", async || {
             let is_sound = run("", &["debug", "wal", folder.to_str().unwrap()]).await.0 == exit::SUCCESS;
-            names(&folder, harm.unwrap_or_default()).pop().filter(|_| is_sound)
+            if is_sound { names(&folder, harm.unwrap_or_default()).pop() } else { None }
         })
         .await;
         machines.crash_and_restart(1).await;
@@ -309,8 +311,13 @@ async fn damage_in_a_segment_that_nobody_needs_costs_nothing() {
         assert!(version < 100, "no snapshot contains the oldest segment");
         soon(kv.put("large", &"v".repeat(1 << 20), version)).await.unwrap();
         let mut beginnings = Vec::new();
-        let mut note = |line: Line| beginnings.extend(line.index.filter(|_| line.kind == "segment"));
-        let _being_written = inspect(&RealDisk::view(&machines.data(1)), &mut note);
+        let mut note = |line: Line| {
+            if line.kind == "segment" {
+                beginnings.extend(line.index);
+            }
+        };
+        // This may fail, because the node is still writing its log.
+        let _ = inspect(&RealDisk::view(&machines.data(1)), &mut note);
         let saved = machines.status_of(1).await.snapshot_index;
         if beginnings.get(1).is_some_and(|second| *second < saved) {
             break;

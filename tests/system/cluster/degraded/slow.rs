@@ -70,7 +70,7 @@ async fn stop_with_snapshot(node: &Node<Held>, config: &NodeConfig) -> Held {
     .await;
     node.stop().await;
     // Without this file, the node restores its snapshot after it has opened, as it does a large one.
-    let _absent = std::fs::remove_file(config.data.join("answers.json"));
+    let _ = std::fs::remove_file(config.data.join("answers.json"));
     Held { is_held: Arc::new(true.into()), ..Held::default() }
 }
 
@@ -134,7 +134,11 @@ async fn a_leader_whose_state_takes_long_to_freeze_hands_over_first() {
     // A leader that finds no successor in time keeps its role for that freeze.
     until(PATIENCE, "a freeze after which the leader is a follower", async || {
         let leader = nodes.iter().map(Node::rsm).find(|node| node.raft().get_state().1)?;
-        leader.freeze(0, tokio::time::Instant::now() + PATIENCE).await.ok().filter(|_| !leader.raft().get_state().1)
+        let frozen = leader.freeze(0, tokio::time::Instant::now() + PATIENCE).await;
+        if frozen.is_ok() && leader.raft().get_state().1 {
+            return None;
+        }
+        frozen.ok()
     })
     .await;
     until(PATIENCE, "a snapshot of both nodes, which are due together", async || {

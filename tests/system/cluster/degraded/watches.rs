@@ -44,7 +44,8 @@ async fn a_node_that_was_removed_ends_its_watches_and_begins_none() {
     let reports = watch_at(&url, "").await;
     let members = MembersStub::connect(&other);
     until(PATIENCE, "the removal", async || {
-        let _may_be_done_already = members.remove(MemberIdArgs { id: removed }).await;
+        // This may fail because an earlier attempt has already removed the member.
+        let _ = members.remove(MemberIdArgs { id: removed }).await;
         members.list().await.ok().filter(|list| list.members.len() == 2)
     })
     .await;

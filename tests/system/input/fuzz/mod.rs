@@ -180,7 +180,7 @@ impl Target {
         match &outcome {
             Ok(reply) => {
                 assert!(refusals.is_empty(), "it was taken, but {}", refusals[0]);
-                let items = reply.as_array().filter(|_| method.is_stream());
+                let items = if method.is_stream() { reply.as_array() } else { None };
                 let replies = items.map_or(std::slice::from_ref(reply), Vec::as_slice);
                 replies.iter().for_each(|reply| self.fits(method, Part::Reply, reply));
             }

@@ -51,8 +51,10 @@ impl Tally for Count {
     }
 
     fn read(&self, length: usize) -> RpcResult<(usize, String)> {
-        let unlucky = || RpcError::new(Code::OutOfRange, "unlucky").with_detail(json!({ "length": length }));
-        (length != 13).then(|| (self.0, "x".repeat(length))).ok_or_else(unlucky)
+        if length == 13 {
+            return Err(RpcError::new(Code::OutOfRange, "unlucky").with_detail(json!({ "length": length })));
+        }
+        Ok((self.0, "x".repeat(length)))
     }
 
     fn work(&self, ms: u64) {

@@ -79,9 +79,10 @@ impl Alarms for Clock {
 
     fn rung(&self, at_most: Option<usize>) -> RpcResult<usize> {
         self.evaluations.fetch_add(1, Ordering::Relaxed);
-        (self.rung <= at_most.unwrap_or(usize::MAX))
-            .then_some(self.rung)
-            .ok_or_else(|| RpcError::new(Code::NotFound, "too many"))
+        if self.rung > at_most.unwrap_or(usize::MAX) {
+            return Err(RpcError::new(Code::NotFound, "too many"));
+        }
+        Ok(self.rung)
     }
 
     fn look(&mut self, cx: &ApplyContext) -> (Duration, usize) {

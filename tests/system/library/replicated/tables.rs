@@ -127,7 +127,8 @@ async fn a_command_that_changes_too_much_has_no_effect_and_rows_count_toward_a_q
     let local = NotesServer::local(Book::<Table<u32, String>>::default());
     for notes in [notes(&node), NotesStub::new(local.client())] {
         soon(notes.write(2, 1)).await.unwrap();
-        let _void_or_late = soon(notes.write(33, 1 << 20)).await.unwrap_err();
+        // Either error is right: that the command is void, or that its answer is late.
+        let _ = soon(notes.write(33, 1 << 20)).await.unwrap_err();
         assert_eq!(until(PATIENCE, "the rebuilt state", async || notes.sizes().await.ok()).await, (2, 2));
     }
     let notes = notes(&node);

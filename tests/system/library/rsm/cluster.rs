@@ -131,7 +131,10 @@ impl Line {
     fn peer(&self, to: NodeId) -> RpcResult<(Arc<RaftService>, Sender)> {
         let board = self.board.0.lock().unwrap();
         let is_cut = board.cut.contains(&self.from) || board.cut.contains(&to);
-        let peer = board.services.get(&to).filter(|_| !is_cut).ok_or_else(|| RpcError::unavailable("cut"))?;
+        if is_cut {
+            return Err(RpcError::unavailable("cut"));
+        }
+        let peer = board.services.get(&to).ok_or_else(|| RpcError::unavailable("cut"))?;
         let sender =
             Sender { cluster: CLUSTER.to_owned(), protocol: PROTOCOL, from: self.from, to, ..Sender::default() };
         Ok((peer.clone(), sender))

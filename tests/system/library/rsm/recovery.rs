@@ -65,7 +65,8 @@ async fn a_node_on_which_a_command_ends_otherwise_than_on_the_majority_stops() {
         let ids = roles(&cluster).await;
         let odd = ids[odd_place];
         ids.into_iter().filter(|id| (*id == odd) == majority_panics).for_each(|id| correct(&cluster, id));
-        let _any_outcome = cluster.nodes[&ids[0]].submit_raw(&panic(), None).await;
+        // Any outcome is right here: the test is about which node stops.
+        let _ = cluster.nodes[&ids[0]].submit_raw(&panic(), None).await;
         match cluster.failure(odd).await {
             FatalError::Diverged { .. } if majority_panics => {}
             FatalError::CommandPanicked { command, .. } if !majority_panics => assert_eq!(command, "\"panic\""),
@@ -172,7 +173,8 @@ async fn a_node_with_a_long_log_saves_a_snapshot_when_it_stops() {
     for (commands, has_snapshot) in [(1, false), (4, true)] {
         for _ in 0..commands {
             cluster.add(0).await;
-            let _any_outcome = cluster.leader().await.submit_raw(&large, None).await;
+            // Any outcome is right here: the command only has to make the log longer.
+            let _ = cluster.leader().await.submit_raw(&large, None).await;
         }
         let count = cluster.add(1).await;
         cluster.all_count(count).await;

@@ -270,7 +270,12 @@ fn the_log_is_the_intact_segments_that_continue_the_snapshot() {
         drop(run);
         let names = logs(&disk);
         let mut begins_after = Vec::new();
-        inspect(&disk, &mut |line| begins_after.extend(line.index.filter(|_| line.kind == "segment"))).unwrap();
+        inspect(&disk, &mut |line| {
+            if line.kind == "segment" {
+                begins_after.extend(line.index);
+            }
+        })
+        .unwrap();
         for (lost, is_removed) in (1..1_u32 << (begins_after.len() - 1)).flat_map(|it| [(it, true), (it, false)]) {
             let disk = disk.copy();
             let first = lost.ilog2() as usize + 1;

@@ -185,7 +185,8 @@ fn what_is_not_a_regular_file_is_refused() {
                 let elsewhere = tempfile::tempdir().unwrap();
                 let path = copy.path().join(&name);
                 let target = elsewhere.path().join("precious");
-                let _made_here = std::fs::write(&path, "x").is_ok();
+                // This creates the file if it is missing. If there still is none, the next step fails.
+                let _ = std::fs::write(&path, "x");
                 if kind == "link" {
                     std::fs::rename(&path, &target).unwrap();
                 } else {

@@ -95,7 +95,8 @@ fn damage_is_noticed_wherever_it_is() {
         for bit in 0..8 {
             let mut damaged = bytes.clone();
             damaged[byte] ^= 1 << bit;
-            let _same_or_refused = refused(&damaged);
+            // The file may be refused. If it is not, `refused` checks that the identity is the same.
+            let _ = refused(&damaged);
         }
         if byte + 1 < bytes.len() {
             let error = refused(&bytes[..byte]).expect("a part of the file was taken for all of it");

@@ -51,7 +51,11 @@ fn any_operation_can_fail_or_find_the_disk_full() {
             let disk = FaultyDisk::default();
             let mut run = Run::new(open(disk.clone()));
             let at = Some(disk.counts().operations + later);
-            disk.plan(Plan { fails_at: at.filter(|_| !is_full), full_at: at.filter(|_| is_full) });
+            if is_full {
+                disk.plan(Plan { fails_at: None, full_at: at });
+            } else {
+                disk.plan(Plan { fails_at: at, full_at: None });
+            }
             let is_done = commands.iter().cycle().take(7).all(|command| {
                 let result = put(&mut run, command);
                 assert!(result.is_ok() || !is_full, "the space was promised: {result:?}");

@@ -15,7 +15,7 @@ async fn with_input(url: &str, arguments: &[&str], input: &[u8]) -> (i32, Vec<u8
     let mut stdin = command.stdin.take().unwrap();
     let write = async {
         // A command that refuses the value may not read it to its end.
-        let _closed = stdin.write_all(input).await;
+        let _ = stdin.write_all(input).await;
         drop(stdin);
     };
     let (output, ()) = soon(async { tokio::join!(command.wait_with_output(), write) }).await;

@@ -123,7 +123,8 @@ async fn cluster(browser: Arc<Browser>) {
 
 /// A link opens its key, and formatting changes neither the numbers of JSON nor the order of its fields.
 async fn links(browser: &Browser, kv: &ClusterKvClient, url: &str) {
-    let (key, link) = ("app/a+b &#ü", "#key=app/a%2Bb%20%26%23%C3%BC");
+    let key = "app/a+b &#ü";
+    let link = "#key=app/a%2Bb%20%26%23%C3%BC";
     kv.try_put(key, r#"{"id":18446744073709551615,"1":["a, b",{}]}"#, 0, PATIENCE).await.unwrap();
     browser.open("about:blank").await;
     browser.open(&format!("{url}/{link}")).await;

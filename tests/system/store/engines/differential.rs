@@ -129,7 +129,7 @@ impl Engine {
             Step::Txn(_) => reply["results"].as_array().is_some_and(|results| results.iter().any(is_change)),
             Step::Get(_) | Step::Put { .. } | Step::Range(_) => false,
         };
-        if let Some(revision) = reply["revision"].as_u64().filter(|_| is_write) {
+        if is_write && let Some(revision) = reply["revision"].as_u64() {
             self.steps.insert(revision, number);
         }
         self.by_step(reply)
@@ -148,9 +148,12 @@ impl Engine {
             Value::Array(items) => items.iter_mut().for_each(|item| *item = self.by_step(item.take())),
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    *value = match value.as_u64().filter(|_| name == "revision") {
-                        Some(revision) => json!(self.steps.range(..=revision).next_back().map(|(_, step)| step)),
-                        None => self.by_step(value.take()),
+                    *value = if name == "revision"
+                        && let Some(revision) = value.as_u64()
+                    {
+                        json!(self.steps.range(..=revision).next_back().map(|(_, step)| step))
+                    } else {
+                        self.by_step(value.take())
                     };
                 }
             }

@@ -145,7 +145,8 @@ proptest! {
         let place = place.index(cbor.len());
         prop_assert!(load::<Any>(&mut &cbor[..place]).is_err());
         cbor[place] = byte;
-        let _any_result = load::<Any>(&mut &cbor[..]);
+        // Any result is right, as long as loading does not panic.
+        let _ = load::<Any>(&mut &cbor[..]);
     }
 }
 

@@ -94,7 +94,10 @@ impl Scene {
     /// Checks the reports that the archiver has sent since the last look.
     pub(super) fn check_claims(&mut self) -> Result<(), Violation> {
         let claims = std::mem::take(&mut self.links.traffic.lock().claims);
-        for Claim { reach, at, files } in claims.into_iter().filter(|_| !self.has_rot) {
+        if self.has_rot {
+            return Ok(());
+        }
+        for Claim { reach, at, files } in claims {
             let archive = Archive::new(Arc::new(files), Path::new(DIRECTORY));
             // The age is rounded down.
             let time = at - Duration::from_millis(reach.age_ms + 1);

@@ -150,7 +150,9 @@ impl Backup for Link {
             // Each node gets the same report, but for the time by its own clock.
             let mut report = report.clone();
             report.sent_ms = None;
-            if let Some(reach) = report.reach.filter(|_| traffic.last_report != report) {
+            if let Some(reach) = report.reach
+                && traffic.last_report != report
+            {
                 traffic.claims.push(Claim { reach, at: Instant::now(), files: self.links.store.copy() });
             }
             traffic.last_report = report;

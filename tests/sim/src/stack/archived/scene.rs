@@ -115,7 +115,12 @@ impl Scene {
     /// Mostly the node that the archiver reads.
     pub(super) fn victim(&mut self) -> NodeId {
         let source = self.links.traffic.lock().source;
-        source.filter(|_| self.random.u8(..4) > 0).unwrap_or_else(|| self.random_node())
+        if let Some(source) = source
+            && self.random.u8(..4) > 0
+        {
+            return source;
+        }
+        self.random_node()
     }
 
     pub(super) async fn pass(&mut self, time: Duration) -> Result<(), Violation> {

@@ -111,7 +111,9 @@ impl Ailments {
         log.line(|| format!("n{id}: bit {bit} of byte {offset} of {name} flips"));
         host.disk.flip(&name, offset, bit);
         host.is_damaged = true;
-        self.snapshots.extend(name.contains(".snap").then_some((id, name)));
+        if name.contains(".snap") {
+            self.snapshots.push((id, name));
+        }
         Some(id)
     }
 
