@@ -1,7 +1,7 @@
 //! The rules by which a client numbers its commands.
 //!
-//! They stand apart from the logic so that tests can break them one at a time, with the bugs of [`crate::bugs`]. Without
-//! the feature `bugs`, every rule is exactly what its documentation says.
+//! They stand apart from the logic so that tests can break them one at a time, with the bugs of [`crate::bugs`].
+//! Without the feature `bugs`, every rule is exactly what its documentation says.
 
 use crate::bugs::RsmBug;
 use crate::services::rsm::Ticket;

@@ -84,7 +84,6 @@ use self::waiters::Waiters;
 use crate::bugs::bounds::tiny_limits;
 use crate::core::{ClientRefusal, RaftRole};
 use crate::rules;
-use crate::rules::calls::entry_id;
 use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, VersionsReply};

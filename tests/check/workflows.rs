@@ -44,8 +44,12 @@ fn assert_reached<R: Replicated<State: Default>>(invariants: &[Invariant<R::Stat
     assert!(missed.len() <= seeds(20).count() / 20);
 }
 
-/// How many runs find their mistake.
+/// How many runs find their mistake. The same seeds must pass without one, or any failure would count.
 fn count_found<R: Replicated<State: Default>>(invariants: &[Invariant<R::State>], mistakes: [&str; 8]) -> usize {
+    MISTAKE.set(0);
+    for seed in seeds(5) {
+        check_with::<R>(invariants, seed).run();
+    }
     let mut found = 0;
     for (number, text) in (1..).zip(mistakes) {
         MISTAKE.set(number);

@@ -111,8 +111,7 @@ impl DynNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::raft::Goal;
-    use crate::services::raft::Member;
+    use crate::services::raft::{Goal, Member};
 
     /// Reads one letter for each node from 1 on: this node (`*`, or `#` with a full disk), ready, starting, waiting to
     /// stop, full, or down (`-`).

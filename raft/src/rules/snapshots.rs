@@ -46,7 +46,8 @@ pub(crate) fn changes_in_checkpoint<I: Iterator>(changes: I) -> impl Iterator<It
     changes.take(if TableBug::LogCutBeforeCheckpoint.is_seeded() { 0 } else { usize::MAX })
 }
 
-/// The base gets only the changes that were frozen for a confirmed check, since a start applies the later entries again.
+/// The base gets only the changes that were frozen for a confirmed check, since a start applies the later entries
+/// again.
 pub(crate) fn changes_to_flush<T>(frozen: T, with_later_ones: impl FnOnce() -> T) -> T {
     if TableBug::UnconfirmedChangeInBase.is_seeded() { with_later_ones() } else { frozen }
 }

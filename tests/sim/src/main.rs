@@ -7,7 +7,7 @@
 //! cargo run --release -p traitwire-sim -- bugs                 the bank of bugs: each must be found
 //! cargo run --release -p traitwire-sim -- stack --seeds 1000   whole nodes with their clients, in virtual time
 //! cargo run --release -p traitwire-sim -- stack --scenario lock      one scenario of them; --show prints what happened
-//! cargo run --release -p traitwire-sim -- stack --scenario degraded    damage, full disks, removals and restores
+//! cargo run --release -p traitwire-sim -- stack --scenario degraded  damage, full disks, removals and restores
 //! ```
 //!
 //! A seed determines everything: the number of nodes, the network, the faults, the load and every random choice. So a
@@ -76,8 +76,8 @@ enum Command {
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         start: u64,
-        /// Runs this scenario instead of a random plan; `all` for all scenarios; `degraded` for random plans with damage,
-        /// full disks, removals and restores.
+        /// Runs this scenario instead of a random plan; `all` for all scenarios; `degraded` for random plans with
+        /// damage, full disks, removals and restores.
         #[arg(long)]
         scenario: Option<String>,
         /// A bug of `tests/selftest/degraded.rs` for the scenario `degraded`.

@@ -32,8 +32,8 @@ impl Followed {
         self.unsaved.save(&self.log).map_err(ArchiveError::writing(&self.log.directory))
     }
 
-    /// The newest read index up to which the files have all changes. The stream must have been alive after it, since the read index
-    /// could otherwise be of a cluster that has gone back.
+    /// The newest read index up to which the files have all changes. The stream must have been alive after it, since
+    /// the read index could otherwise be of a cluster that has gone back.
     pub(super) fn reached_read_index(&self, sources: &Sources) -> Option<ReadIndex> {
         let heard_at = self.heard_at?;
         if sources.is_split(self.cluster_id, Instant::now()) {

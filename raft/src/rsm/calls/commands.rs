@@ -7,8 +7,9 @@ use tokio::time::timeout_at;
 
 use crate::rsm::log::entry::Action;
 use crate::rsm::log::known_commands::Inquiries;
-use crate::rsm::{DynRsm, deadline_within, entry_id};
+use crate::rsm::{DynRsm, deadline_within};
 use crate::rules;
+use crate::rules::calls::entry_id;
 use crate::services::raft::NodeReport;
 use crate::services::rsm::ReplyErr;
 

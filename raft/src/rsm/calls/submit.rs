@@ -44,8 +44,8 @@ impl DynRsm {
     pub(crate) async fn submit(&self, submission: Submission<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let key = submission.key;
         match (self.submit_all(&mut [submission]).await, key) {
-            // A retry must get its stored reply even if there is no room for a new command. `stored_reply_or` returns that
-            // reply if the idempotency key is known, and the refusal otherwise.
+            // A retry must get its stored reply even if there is no room for a new command. `stored_reply_or` returns
+            // that reply if the idempotency key is known, and the refusal otherwise.
             (Err(refusal @ ReplyErr::Exhausted(_)), Some(key)) => Box::pin(self.stored_reply_or(key, refusal)).await,
             (outcomes, _) => only_outcome(outcomes?),
         }

@@ -114,8 +114,7 @@ impl SavedRelease {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::raft::Goal;
-    use crate::services::raft::Member;
+    use crate::services::raft::{Goal, Member};
 
     /// Each node has the digit of its binary, and `u` if it is unchecked, `d` disputed, `o` outvoted, or `b` if it
     /// differed before. `-` is a node that is not heard.

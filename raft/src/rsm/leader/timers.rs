@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{LeaderTasks, RETRY_PAUSE};
-use crate::rsm::entry_id;
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::log::entry::{self, Stamp};
 use crate::rsm::state::footprints::TIMERS;
 use crate::rules;
+use crate::rules::calls::entry_id;
 use crate::services::raft::Term;
 
 /// How many timers are in the log and not yet applied. Other commands get their turn between two such batches.

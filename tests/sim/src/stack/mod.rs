@@ -11,7 +11,8 @@
 //! - `run.rs` runs a plan of the key-value store and its lock, and checks the results. `load.rs` contains their
 //!   clients, and `history.rs` records the calls. `watchers.rs` contains clients that watch.
 //! - [`timing`] measures how long callers wait while a cluster fails and recovers.
-//! - `site.rs` opens nodes from their folders. [`degraded`] damages, fills, removes and restores those, and [`archived`]
+//! - `site.rs` opens nodes from their folders. [`degraded`] damages, fills, removes and restores those, and
+//! [`archived`]
 //!   runs the archiver beside them.
 //! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see,
 //!   which `watched.rs` reports to it. `saved.rs` compares states, and `alike.rs` the replies of two programs.
