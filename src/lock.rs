@@ -78,6 +78,32 @@ pub struct Lock {
 struct Holding {
     value: String,
     version: Version,
+    /// Whether a put that frees it has been sent.
+    may_be_freed: bool,
+}
+
+/// What has become of the key of a [`Holding`].
+#[derive(PartialEq)]
+enum Stored {
+    Unchanged,
+    Newer,
+    /// The store has lost its keys.
+    Forgotten,
+}
+
+/// Gives its holding back to the handle if a release is dropped before its outcome is known.
+struct Releasing<'a> {
+    lock: &'a Lock,
+    holding: Option<Holding>,
+}
+
+impl Drop for Releasing<'_> {
+    fn drop(&mut self) {
+        if let Some(holding) = self.holding.take() {
+            // If the handle has won the lock again meanwhile, this holding is over.
+            self.lock.held().get_or_insert(holding);
+        }
+    }
 }
 
 /// The result of [`Lock::release`].
@@ -213,15 +239,17 @@ impl Lock {
     /// Asks the store whether this handle still holds the lock. Waits for the answer without a time limit.
     pub async fn confirm(&self) -> bool {
         let Some(holding) = self.held().clone() else { return false };
-        self.is_stored(&holding).await
+        self.look(&holding).await == Stored::Unchanged
     }
 
-    /// Whether the key is still as this handle has written it.
-    async fn is_stored(&self, holding: &Holding) -> bool {
+    async fn look(&self, holding: &Holding) -> Stored {
         loop {
             match self.kv.get(&self.name).await {
-                Ok((value, version)) => return value == holding.value && version == holding.version,
-                Err(KVError::NoKey) => return false,
+                Ok((value, version)) if value == holding.value && version == holding.version => {
+                    return Stored::Unchanged;
+                }
+                Ok((_, version)) if version > holding.version => return Stored::Newer,
+                Ok(_) | Err(KVError::NoKey) => return Stored::Forgotten,
                 // These are not answers to a get.
                 Err(KVError::Version | KVError::Maybe) => tokio::time::sleep(RETRY_PAUSE).await,
             }
@@ -230,29 +258,42 @@ impl Lock {
 
     /// Frees the lock if this handle holds it, and returns whether it still did. Waits for the store without a time
     /// limit.
+    ///
+    /// If the future is dropped, the lock may still be held. Call this again.
     pub async fn release(&self) -> Released {
         let held = self.held().take();
-        let Some(holding) = held else { return Released::NotHeld };
-        // If the reply to the put is lost, nothing tells a release from `break_lock`. So this looks first.
-        if !self.is_stored(&holding).await {
-            return Released::Lost;
-        }
-        let version = holding.version;
-        match rules::free_lock(&*self.kv, &self.name, version).await {
-            Ok(()) => Released::Freed,
-            Err(KVError::Maybe) => {
-                // The put may have been applied without an answer. A higher version may also come from `break_lock`,
-                // but the lock was held when the release began.
-                let has_changed = self.kv.get(&self.name).await.is_ok_and(|(_, current)| current > version);
-                if has_changed { Released::Freed } else { Released::Lost }
+        let mut releasing = Releasing { lock: self, holding: held };
+        let Some(holding) = &mut releasing.holding else { return Released::NotHeld };
+        let released = self.free(holding).await;
+        releasing.holding = None;
+        released
+    }
+
+    async fn free(&self, holding: &mut Holding) -> Released {
+        loop {
+            // This also comes before the first put. After a lost reply, nothing tells that put from `break_lock`.
+            match self.look(holding).await {
+                Stored::Unchanged => {}
+                // `break_lock` may have been faster, but the lock was held when the release began.
+                Stored::Newer if holding.may_be_freed => return Released::Freed,
+                Stored::Newer | Stored::Forgotten => return Released::Lost,
             }
-            Err(KVError::Version | KVError::NoKey) => Released::Lost,
+            let is_repeated = std::mem::replace(&mut holding.may_be_freed, true);
+            if is_repeated {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            match rules::free_lock(&*self.kv, &self.name, holding.version).await {
+                Ok(()) => return Released::Freed,
+                Err(KVError::Version | KVError::NoKey) if !is_repeated => return Released::Lost,
+                // This put or an earlier one may have been applied. The next look shows it.
+                Err(KVError::Maybe | KVError::Version | KVError::NoKey) => {}
+            }
         }
     }
 
     /// Records that an attempt has won. The version of the key is the fencing token, since it grows with each put.
     fn record_win(&self, attempt: &Attempt, version: Version) -> FencingToken {
-        *self.held() = Some(Holding { value: attempt.value().to_owned(), version });
+        *self.held() = Some(Holding { value: attempt.value().to_owned(), version, may_be_freed: false });
         version
     }
 

@@ -23,8 +23,8 @@ pub(crate) fn takes_lock(put: Result<(), KVError>) -> Result<(), KVError> {
     if ServiceBug::LockBelievesMaybe.is_seeded() && put == Err(KVError::Maybe) { Ok(()) } else { put }
 }
 
-/// One put frees a lock: it cannot take effect after somebody else has written the key. A second put could free a lock
-/// that somebody else has taken meanwhile.
+/// A lock is freed only at the version that its holder has written, so the put cannot take effect after somebody else
+/// has written the key. One at a later version could free a lock that somebody else has taken meanwhile.
 pub(crate) async fn free_lock(kv: &dyn KvClient, name: &str, version: Version) -> Result<(), KVError> {
     let freed = kv.put(name, "", version).await;
     if ServiceBug::LockFreedByForce.is_seeded()

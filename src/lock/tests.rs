@@ -13,6 +13,8 @@ enum Fate {
     Answered,
     /// It is applied, its reply is lost, and the resend meets the new version.
     AppliedMaybe,
+    /// It is lost, and the client cannot tell.
+    LostMaybe,
     /// A rival's value is written first, so that it is refused; the first copy was lost on the way.
     RivalMaybe(&'static str),
     /// It is applied, its reply is lost, and a rival changes the key before the resend.
@@ -73,6 +75,9 @@ impl KvClient for Scripted {
     async fn put(&self, key: &str, value: &str, version: Version) -> Result<(), KVError> {
         let fate = self.fates.lock().pop_front();
         let fate = fate.unwrap_or(Fate::Answered);
+        if let Fate::LostMaybe = fate {
+            return Err(KVError::Maybe);
+        }
         if let Fate::RivalMaybe(rival) = fate {
             self.write(key, rival);
             return Err(KVError::Maybe);
@@ -292,4 +297,26 @@ async fn ordinary_values_are_neither_broken_nor_waited_for() {
     let kv = Scripted::new(&[]);
     assert_eq!(break_lock(kv.as_ref(), "l").await, Ok(Broken::NoKey));
     assert_eq!(kv.get("l").await, Err(KVError::NoKey));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_has_not_arrived_is_repeated() {
+    let kv = Scripted::new(&[Fate::Answered, Fate::LostMaybe, Fate::LostMaybe]);
+    let lock = Lock::new(kv.clone(), "l");
+    lock.acquire().await;
+    assert_eq!(lock.release().await, Released::Freed);
+    assert_eq!(kv.value("l"), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_is_given_up_can_be_called_again() {
+    for fate in [Fate::Hangs, Fate::AppliedHangs] {
+        let kv = Scripted::new(&[Fate::Answered, fate]);
+        let lock = Lock::new(kv.clone(), "l");
+        lock.acquire().await;
+        tokio::time::timeout(Duration::from_secs(1), lock.release()).await.unwrap_err();
+        assert_eq!(lock.release().await, Released::Freed, "{fate:?}");
+        assert_eq!(kv.value("l"), "");
+        assert_eq!(lock.release().await, Released::NotHeld);
+    }
 }
