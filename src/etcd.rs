@@ -75,8 +75,8 @@ impl EtcdTransport {
     async fn answer(&self, call: &Call) -> RpcResult<Bytes> {
         let arguments = &call.arguments;
         let is_stale = Consistency::from_headers(&call.headers)? == Consistency::Stale;
-        // Only writes of keys must not run twice. If a grant does, the spare lease expires by itself.
-        let is_repeatable = !matches!(&*call.method, "put" | "delete" | "txn");
+        // Any other method must not run twice. If a grant does, the spare lease expires by itself.
+        let is_repeatable = matches!(&*call.method, "get" | "range") || call.method.starts_with("lease.");
         let etcd = Etcd { gateway: &self.gateway, terms: Terms { is_repeatable, deadline: call.deadline } };
         match &*call.method {
             "get" => encode(&etcd.get(decode(arguments)?, is_stale).await?),

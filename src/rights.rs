@@ -1,7 +1,7 @@
 //! What a caller with limited permissions may do with keys.
 //!
 //! [`Rights::check`] is the one place that decides. It runs each call on a state that only notes which keys the call
-//! reads and changes. So the arguments are read by the same code as in the store, and a new method cannot be forgotten.
+//! reads and changes. So the arguments are read by the same code as in the store. A test finds a method without notes.
 //! That also holds inside transactions and submitted commands. Before a put enters the log, a node that has applied the
 //! grant of its lease checks who owns that lease.
 
@@ -194,6 +194,22 @@ mod tests {
     fn batch(commands: &[Value]) -> Value {
         let commands = (1..).zip(commands).map(|(number, command)| json!({ "number": number, "command": command }));
         json!({ "session": 1, "answered_below": 1, "commands": commands.collect::<Value>() })
+    }
+
+    /// A method with a default body compiles without its notes, and any token could then call it.
+    #[tokio::test]
+    async fn every_method_of_the_store_notes_what_it_needs() {
+        for method in crate::services::kv::KV_SERVICE.methods {
+            let mut generator = schemars::SchemaGenerator::default();
+            let mut schema = (method.arguments)(&mut generator).to_value();
+            schema["$defs"] = generator.take_definitions(true).into();
+            let mut arguments = traitwire_schema::example(&schema);
+            if method.name == "txn" {
+                arguments = txn(json!([]), json!([{ "get": { "key": "a" } }]), json!([]));
+            }
+            let needed = needs("ada", &Call::new(method.name, arguments.to_string())).await.unwrap();
+            assert!(!needed.keys.is_empty(), "implement `{}` for `Notes`", method.name);
+        }
     }
 
     #[tokio::test]
