@@ -72,7 +72,9 @@ impl AppliedState {
         }
 
         let outcome = self.run_in_session(cx, request_id, command)?;
-        if let Some(stored) = outcome.to_stored() {
+        // A copy leaves nothing behind, and would make the next commands of its method look smaller than they are.
+        let is_copy = matches!(outcome, CommandOutcome::Repeated(_));
+        if !is_copy && let Some(stored) = outcome.to_stored() {
             self.note_footprint(command, stored.len(), timers);
         }
         if let Some(keyed) = keyed {
@@ -358,4 +360,51 @@ pub(crate) fn silence_tracing() -> DefaultGuard {
     // `Dispatch::none` is not registered, so a line that is first reached under it would stay disabled.
     static SILENT: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
     set_default(&SILENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::rows::{Backend, RowStore};
+    use crate::rsm::StateMachine;
+    use crate::rsm::state::sessions::NewSession;
+
+    #[derive(Serialize, Deserialize)]
+    struct Padder;
+
+    #[derive(Serialize, Deserialize)]
+    enum Command {
+        Pad(usize),
+    }
+
+    impl StateMachine for Padder {
+        type Command = Command;
+        type Reply = String;
+        type Query = ();
+        type Answer = ();
+
+        fn apply(&mut self, Command::Pad(length): Command) -> String {
+            " ".repeat(length)
+        }
+
+        fn query(&self, (): ()) {}
+    }
+
+    #[test]
+    fn copies_of_a_command_do_not_lower_what_its_method_is_expected_to_leave() {
+        let mut state = AppliedState::new(Box::new(Padder), BTreeSet::new(), RowStore::new(Backend::Memory));
+        let session = state.dedup.sessions.open(1, NewSession { owner: 0, name: None });
+        let mut expected_bytes = Vec::new();
+        for (index, (number, length)) in (2..).zip([(1, 998), (2, 0), (2, 0), (2, 0)]) {
+            let request_id = Ticket { session, number, answered_below: 1 };
+            let mut cx = state.command_context(index, 0, 0);
+            assert!(state.run_once(&mut cx, Some(&request_id), None, &format!(r#"{{"Pad":{length}}}"#)).is_ok());
+            expected_bytes.push(state.handles.footprints.of("Pad").unwrap().reply_bytes);
+        }
+        assert_eq!(expected_bytes, [1_000, 500, 500, 500]);
+    }
 }
