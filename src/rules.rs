@@ -1,4 +1,4 @@
-//! The rules that keep puts, locks and watches right, each as one question that the logic asks.
+//! The rules that keep puts, locks and watches right, each as one function that the logic calls.
 //!
 //! They stand in one place so that tests can break them one at a time, with the bugs of [`crate::bugs`]. Without the
 //! feature `bugs`, every rule is exactly what its documentation says.

@@ -10,9 +10,9 @@
 //! | `node`, `log`, `size`, `voters` | what a node has in every role | figure 2, "State" |
 //! | `election` | from follower to leader | 5.2, 5.4.1 |
 //! | `follower` | how a node follows its leader | 5.3, 7 |
-//! | `leader`, `commit` | what a leader does, and when entries are committed | 5.3, 5.4.2, 8 |
+//! | `leader`, `commit` | what a leader does, to whom it hands over, and when entries are committed | 5.3, 5.4.2, 8 |
 //! | `progress`, `replication`, `snapshot` | what a leader knows of another node, and sends it | 5.3, 7 |
-//! | `read_queue`, `transfer` | reads without log entries, and handing over | dissertation, 6.4 and 3.10 |
+//! | `read_queue`, `transfer` | reads without log entries, and the state of a handover | dissertation, 6.4 and 3.10 |
 //! | `change`, `reconfiguration`, `reconfigure`, `settle` | changes of the membership | 6 |
 //! | `membership`, `identity` | majorities, and whose messages a node accepts | |
 //! | `link`, `timeouts` | what a node measures, and how long it waits | 5.6 |

@@ -1,4 +1,4 @@
-//! The rules that keep a replicated service right, each as one question that a node asks.
+//! The rules that keep a replicated service right, each as one function that the logic calls.
 //!
 //! They stand apart from the logic so that tests can break them one at a time: with the feature `bugs`, a test seeds
 //! one of [`crate::bugs`], and the rule that it breaks gives a wrong answer. Without the feature, every rule is exactly

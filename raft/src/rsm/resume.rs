@@ -22,10 +22,10 @@ use crate::storage::{Disk, Opened, StorageError};
 
 /// A node replays its log before it starts if its binary has changed, and also if its snapshot and its log have at most
 /// this size. With more, that would keep it out of elections for long, so it replays while it already votes.
-const ALWAYS_VERIFIED_BYTES: u64 = 8 << 20;
+const QUICK_REPLAY_BYTES_MAX: u64 = 8 << 20;
 
 /// Small commands may do much work, so the size of a log does not bound its replay. With an unchanged binary, the node
-/// starts after this time in any case.
+/// applies no further entry after this time, and starts.
 const OPTIONAL_REPLAY_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Checks that this binary can continue from a data directory, before the node serves or votes, and returns what the
@@ -115,7 +115,7 @@ fn resume_same(
         start.state.handles.tables.readability.lock().trust_own_rows();
     }
     if is_quick_to_replay(disk, &log.restored) {
-        replay(start, log, marker, Replay::Until(Instant::now() + OPTIONAL_REPLAY_TIME_MAX))?;
+        replay_to_marker(start, log, marker, Replay::Until(Instant::now() + OPTIONAL_REPLAY_TIME_MAX))?;
     }
     if let Some(record) = &marker.data {
         start.state.guard.inherit(record.differences.clone());
@@ -137,7 +137,7 @@ fn resume_new(
     fields.dropped.extend(check_fields(&start.state, log, &start.drop_rules, &fields.previous)?);
     fields.pass_to(&mut start.state);
     if let Some(marker) = marker {
-        replay(start, log, marker, Replay::OfNewBinary(node))?;
+        replay_to_marker(start, log, marker, Replay::OfNewBinary(node))?;
         if let Some(record) = &marker.data {
             let snapshot = log.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index);
             start.state.guard.inherit(record.differences.clone().for_next_binary(snapshot));
@@ -152,7 +152,12 @@ fn resume_new(
 }
 
 /// Applies the log up to the marker, and compares the results with the recorded ones.
-fn replay(start: &mut Start, log: &Opened, marker: &AppliedMarker, replay: Replay) -> Result<(), StartRefusal> {
+fn replay_to_marker(
+    start: &mut Start,
+    log: &Opened,
+    marker: &AppliedMarker,
+    replay: Replay,
+) -> Result<(), StartRefusal> {
     match verify_replay(&mut start.state, log, marker, replay) {
         Ok(()) => {}
         Err(Unfit::Refused(refusal)) => return Err(refusal),
@@ -161,7 +166,8 @@ fn replay(start: &mut Start, log: &Opened, marker: &AppliedMarker, replay: Repla
     Ok(())
 }
 
-/// Whether the snapshots and the log together have at most `ALWAYS_VERIFIED_BYTES`.
+/// Whether the snapshots and the log together have at most `QUICK_REPLAY_BYTES_MAX`. A file that cannot be read counts as
+/// empty, and the replay then reports it.
 fn is_quick_to_replay(disk: &dyn Disk, log: &Restored) -> bool {
     let mut bytes = log.entries.iter().map(Entry::command_bytes).sum::<usize>() as u64;
     for name in disk.list().unwrap_or_default() {
@@ -171,5 +177,5 @@ fn is_quick_to_replay(disk: &dyn Disk, log: &Restored) -> bool {
     }
     // A log that does not fit into its cache is long, and `entries` has only its end.
     let is_log_in_memory = log.evicted.last_index().is_none();
-    is_log_in_memory && bytes <= ALWAYS_VERIFIED_BYTES
+    is_log_in_memory && bytes <= QUICK_REPLAY_BYTES_MAX
 }

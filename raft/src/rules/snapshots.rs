@@ -16,27 +16,27 @@ pub(crate) fn saved_sessions<T: Default>(sessions: T) -> T {
     unless_forgotten(sessions, RsmBug::SnapshotWithoutSessions.is_seeded())
 }
 
-/// It must also recognize them by their idempotency keys.
+/// A restored node must recognize repeated commands by their idempotency keys.
 pub(crate) fn saved_keys<T: Default>(keys: T) -> T {
     unless_forgotten(keys, KeyBug::SnapshotForgetsKeys.is_seeded())
 }
 
-/// It must refuse the same commands as the other nodes.
+/// A restored node must refuse the same commands as the other nodes.
 pub(crate) fn saved_limits<T>(limits: Option<T>) -> Option<T> {
     unless_forgotten(limits, BoundBug::SnapshotForgetsLimits.is_seeded())
 }
 
-/// It must run the same timers.
+/// A restored node must run the same timers.
 pub(crate) fn saved_timers<T: Default>(timers: &T) -> &T {
     if EffectBug::SnapshotForgetsTimers.is_seeded() { Box::leak(Box::default()) } else { timers }
 }
 
-/// If it leads, it must finish the pending tasks.
+/// A restored node that leads must finish the pending tasks.
 pub(crate) fn saved_tasks<T>(tasks: Vec<T>) -> Vec<T> {
     unless_forgotten(tasks, TaskBug::SnapshotForgetsTasks.is_seeded())
 }
 
-/// It takes the events from the snapshot, because subscribers of other nodes may continue there.
+/// A node takes the events from a snapshot, because subscribers of other nodes may continue there.
 pub(crate) fn restored_events<T: Default>(events: T) -> T {
     unless_forgotten(events, EffectBug::EventsAreLost.is_seeded())
 }
@@ -57,7 +57,7 @@ pub(crate) fn is_flushed(is_tombstone: bool) -> bool {
     !(is_tombstone && TableBug::RemovedRowReturns.is_seeded())
 }
 
-/// So does a spill.
+/// A spill writes tombstones, for the same reason as a flush.
 pub(crate) fn is_spilled(is_tombstone: bool) -> bool {
     !(is_tombstone && BoundBug::SpillLosesTombstones.is_seeded())
 }

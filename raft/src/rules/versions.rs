@@ -9,12 +9,12 @@ pub(crate) fn method_may_enter_log(is_known_to_all: bool) -> bool {
     is_known_to_all || RsmBug::UnknownCommandIgnored.is_seeded()
 }
 
-/// The same holds for each variant in its arguments.
+/// A command enters the log only if every voter knows each variant in its arguments.
 pub(crate) fn variant_may_enter_log(is_known_to_all: bool) -> bool {
     is_known_to_all || VersionBug::NewVariantPasses.is_seeded()
 }
 
-/// So a command waits for the first of its variants that some voter lacks.
+/// A command waits for the first of its variants that some voter lacks.
 pub(crate) fn variant_that_must_wait<T>(first_unknown: Option<T>) -> Option<T> {
     if variant_may_enter_log(first_unknown.is_none()) { None } else { first_unknown }
 }

@@ -1,13 +1,12 @@
 //! Makes commands wait for memory and disk, or refuses them, before they enter the log.
 //!
-//! [`Admission::admit`] asks four bounds, in this order, and gives one [`Permit`] for all of them:
+//! [`Admission::admit`] asks three bounds, in this order, and gives one [`Permit`] for all of them:
 //!
 //! | what must have room | file |
 //! |---|---|
 //! | the memory for the replies, idempotency keys and timers that commands leave behind | `memory.rs` |
 //! | the log, for large commands that its disk has yet to write | `disk.rs` |
-//! | the quota, and the disks of a quorum | `disk.rs` |
-//! | the changed rows that wait for the disk | `disk.rs` |
+//! | the quota and the disks of a quorum, also for the changed rows that wait for them | `disk.rs` |
 //!
 //! A node that does not lead lets all commands pass. Its log refuses them, and names the leader.
 

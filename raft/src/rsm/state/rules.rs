@@ -70,7 +70,7 @@ pub(super) fn versions_of_command(in_force: &Versions, supported: &SupportedVers
     if VersionBug::ProgramVersionApplies.is_seeded() { supported.newest() } else { in_force.clone() }
 }
 
-/// So a snapshot holds those versions.
+/// A snapshot holds the versions in force, for the commands after it.
 pub(super) fn saved_versions(in_force: &Versions, supported: &SupportedVersions) -> Versions {
     let mut versions = in_force.clone();
     if VersionBug::SnapshotForgetsVersions.is_seeded() {
@@ -88,7 +88,7 @@ pub(super) fn run_upgrade(machine: &mut dyn DynMachine, cx: &ApplyContext, servi
     }
 }
 
-/// If that entry is aborted, the version stays. The new rules would meet a state that was not upgraded.
+/// If an upgrade is aborted, the version stays. The new rules would meet a state that was not upgraded.
 pub(super) fn abort_upgrade(state: &mut AppliedState, index: Index, service: &str, to: u32) {
     state.digest_own_step(index, &"not upgraded");
     if VersionBug::AbortedUpgradeRaises.is_seeded() {
