@@ -166,8 +166,8 @@ fn replay_to_marker(
     Ok(())
 }
 
-/// Whether the snapshots and the log together have at most `QUICK_REPLAY_BYTES_MAX`. A file that cannot be read counts as
-/// empty, and the replay then reports it.
+/// Whether the snapshots and the log together have at most `QUICK_REPLAY_BYTES_MAX`. A file that cannot be read counts
+/// as empty, and the replay then reports it.
 fn is_quick_to_replay(disk: &dyn Disk, log: &Restored) -> bool {
     let mut bytes = log.entries.iter().map(Entry::command_bytes).sum::<usize>() as u64;
     for name in disk.list().unwrap_or_default() {
