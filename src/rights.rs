@@ -205,10 +205,11 @@ mod tests {
             schema["$defs"] = generator.take_definitions(true).into();
             let mut arguments = traitwire_schema::example(&schema);
             if method.name == "txn" {
-                arguments = txn(json!([]), json!([{ "get": { "key": "a" } }]), json!([]));
+                arguments = txn(json!([]), json!([{ "put": { "key": "a", "value": "" } }]), json!([]));
             }
             let needed = needs("ada", &Call::new(method.name, arguments.to_string())).await.unwrap();
-            assert!(!needed.keys.is_empty(), "implement `{}` for `Notes`", method.name);
+            let is_noted = |(access, _): &(Access, KeyRange)| method.is_read_only() || *access != Access::Read;
+            assert!(needed.keys.iter().any(is_noted), "implement `{}` for `Notes`", method.name);
         }
     }
 
