@@ -123,7 +123,7 @@ pub trait Rsm: Send + Sync {
         Err(RpcError::unimplemented("this node cannot drop idempotency keys"))
     }
 
-    /// Has the cluster refuse a command as not executed or hold a timer, or run it again. Only for admins.
+    /// Has the cluster refuse a command as not executed or hold a timer or a task, or run it again. Only for admins.
     #[rpc(timeout = "2s")]
     async fn pause(&self, args: PauseArgs) -> RpcResult<()> {
         drop(args);
@@ -135,7 +135,7 @@ pub trait Rsm: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PauseArgs {
-    /// The name of a command or a timer on the wire, or `*` for all of them.
+    /// The name of a command, a timer or a task on the wire, or `*` for all of them.
     pub method: String,
     /// The reason that refused callers get, in at most 256 bytes. Null resumes the method.
     pub reason: Option<String>,
