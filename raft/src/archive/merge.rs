@@ -3,6 +3,7 @@
 //! A merged file has the usual format, and readers take each entry from any file that has it. Its parts go in a later
 //! round, once it has been read back. So a kill at any point leaves each entry in some file.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::error::{ArchiveError, Obstacle};
@@ -10,6 +11,7 @@ use super::history::History;
 use super::log_file::FULL_BYTES;
 use super::moment::Revisions;
 use crate::backup::records::write_record;
+use crate::services::raft::Index;
 
 /// Only files of this age are merged.
 const MERGE_AFTER: Duration = Duration::from_secs(60 * 60);
@@ -96,6 +98,17 @@ fn age(modified: SystemTime, now: SystemTime) -> Duration {
 }
 
 impl History {
+    /// A revision that even a slow copy has, whose `archive.json` is newer than its list of files. It goes by the ages
+    /// of the files, so it does not matter how long an archiver has been running.
+    pub(super) fn end_in_every_copy(&self) -> Index {
+        let log = self.log();
+        let now = log.store.now();
+        let is_old = |path: &Path| log.store.stamp(path).is_ok_and(|stamp| age(stamp.modified, now) >= COPY_TIME_MAX);
+        let log_end = self.log_files.iter().rfind(|file| is_old(&log.path(**file))).map_or(0, |file| file.last);
+        let backup = self.backups.iter().rfind(|backup| is_old(&backup.path)).map_or(0, |backup| backup.revision());
+        log_end.max(backup)
+    }
+
     /// One round. A damaged file stays as it is, and neither replaces others nor stops the round.
     pub(super) fn merge(&self) -> Result<(), ArchiveError> {
         let log = self.log();

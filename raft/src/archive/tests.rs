@@ -296,6 +296,19 @@ fn files_that_the_archiver_has_recorded_are_missed() {
     assert!(history.route(Some(Point::Revision(9)), &Unwatched).is_ok());
 }
 
+#[test]
+fn every_copy_has_the_files_that_are_older_than_a_copy_takes() {
+    let files = Files::new();
+    files.add_backups("a5@1");
+    let mut ends = Vec::new();
+    for last in [6, 7, 8, 9] {
+        files.add_log(last, last);
+        ends.push(files.history().end_in_every_copy());
+        files.pass(COPY_TIME_MAX / 2);
+    }
+    assert_eq!(ends, [0, 0, 6, 7]);
+}
+
 /// Three backups, and the log up to revision 60 in small files. A second archiver has cut it elsewhere.
 fn old_archive() -> Files {
     let files = Files::new();

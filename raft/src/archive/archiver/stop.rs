@@ -33,6 +33,12 @@ impl Archiver<'_> {
         };
         // What has come since the signal is saved too.
         let saved = self.save_entries();
+        // Even an archive that lacks the last calls must show a copy that lacks its last files.
+        if proven.is_err()
+            && let Err(error) = self.record_end()
+        {
+            tracing::warn!("{error}");
+        }
         proven.map_err(|trouble| saved.err().unwrap_or(trouble))
     }
 

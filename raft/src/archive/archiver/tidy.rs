@@ -1,6 +1,5 @@
 //! The chores of an archiver: it prunes, merges, reads its files again, and keeps its record.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -9,10 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::shared::Archiver;
 use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
-use crate::archive::merge::COPY_TIME_MAX;
 use crate::archive::moment::HistoryId;
 use crate::archive::record::{Followed, Record};
-use crate::services::raft::Index;
 
 /// The time between two rounds. A backup, another history or a full disk shortens it to the second.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -21,34 +18,13 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The wait before the files are read again is at least this multiple of the time that reading them took.
 const READING_PART: u32 = 100;
 
-/// How far the files had come in earlier rounds.
-#[derive(Default)]
-struct Reached(VecDeque<(Instant, HistoryId, Index)>);
-
-impl Reached {
-    /// A revision that even a slow copy has, whose record is newer than its list of files. 0 if none is known.
-    fn long_ago(&mut self, history: HistoryId, saved: Index, now: Instant) -> Index {
-        self.0.retain(|(_, own, _)| *own == history);
-        if self.0.back().is_none_or(|(at, ..)| now - *at >= ROUND_INTERVAL / 2) {
-            self.0.push_back((now, history, saved));
-        }
-        let mut revision = 0;
-        while let Some((_, _, saved)) = self.0.front().filter(|(at, ..)| now - *at >= COPY_TIME_MAX) {
-            revision = *saved;
-            self.0.pop_front();
-        }
-        revision
-    }
-}
-
 impl Archiver<'_> {
     pub(super) async fn keep_tidy(&self) -> Infallible {
-        let mut reached = Reached::default();
         let mut read_at = Instant::now() + ROUND_INTERVAL;
         loop {
             // Pruning comes first, since the rest may need its room.
             let pruned = self.prune().await;
-            let recorded = self.keep_record(&mut reached).await;
+            let recorded = self.keep_record().await;
             let merged = self.merge().await;
             if let Err(error) = pruned.and(recorded).and(merged) {
                 tracing::warn!("{error}");
@@ -87,21 +63,29 @@ impl Archiver<'_> {
         self.with_files(|archive| archive.histories()?.iter().try_for_each(|history| history.merge())).await
     }
 
-    async fn keep_record(&self, reached: &mut Reached) -> Result<(), ArchiveError> {
+    async fn keep_record(&self) -> Result<(), ArchiveError> {
         let stock = self.take_stock(Reading::Changed).await?;
         // After a kill, the next archiver knows of a fork only because the record does not name it yet. So the nodes
         // must have heard of it first.
         if self.last_fork.get().is_some() {
             self.send(&self.report(stock.as_ref())).await;
         }
-        let followed = stock.map(|stock| {
-            let reach = stock.base.map_or(0, |base| base.reach);
-            Followed {
-                history: stock.run.history,
-                revision: reached.long_ago(stock.run.history, reach, Instant::now()),
-            }
-        });
-        self.record(followed)
+        // While no node answers, the files of the last history still grow older.
+        let Some(history) = stock.map(|stock| stock.run.history).or_else(|| self.recorded_history()) else {
+            return self.record(None);
+        };
+        let revision = self.with_files(move |archive| Ok(archive.history(history)?.end_in_every_copy())).await?;
+        self.record(Some(Followed { history, revision }))
+    }
+
+    fn recorded_history(&self) -> Option<HistoryId> {
+        Some(self.archive.record().ok()??.followed?.history)
+    }
+
+    /// Records where the files end, for an archiver that writes no more.
+    pub(super) fn record_end(&self) -> Result<(), ArchiveError> {
+        let Some(history) = self.recorded_history() else { return Ok(()) };
+        self.record(Some(Followed { history, revision: self.archive.history(history)?.end() }))
     }
 
     /// Writes the record, unless it says all this already.
@@ -121,21 +105,5 @@ impl Archiver<'_> {
             return Ok(());
         }
         record.write(&*self.archive.store, &self.archive.root).map_err(ArchiveError::writing(&self.archive.root))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_record_lags_behind_the_files_by_the_time_of_a_copy() {
-        let history = HistoryId { cluster_id: None, fork: 0 };
-        let start = Instant::now();
-        let mut reached = Reached::default();
-        let recorded =
-            [1, 2, 3, 4, 5].map(|round| reached.long_ago(history, round.into(), start + ROUND_INTERVAL * round));
-        assert_eq!(recorded, [0, 0, 0, 1, 2]);
-        assert_eq!(reached.long_ago(HistoryId { fork: 1, ..history }, 6, start + ROUND_INTERVAL * 6), 0);
     }
 }

@@ -372,6 +372,19 @@ async fn an_archiver_fails_if_another_cluster_has_come_between_its_last_call_and
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_archiver_that_stops_after_its_cluster_still_records_where_its_files_end() {
+    let mut site = Site::start(1, &[]).await;
+    let mut archiver = site.follow().await;
+    site.add_archived("first").await;
+    site.machines.kill(1).await;
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::FAILED));
+    let last_file = fs::read_dir(site.path("archive/log")).unwrap().map(|entry| entry.unwrap().path()).max();
+    fs::remove_file(last_file.unwrap()).unwrap();
+    site.assert_fails("restore archive --data restored", exit::FAILED, &["are missing"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_a_restore_that_was_given_up_a_command_must_name_its_cluster() {
     let mut site = Site::start(1, &[]).await;
     let mut archiver = site.follow().await;
