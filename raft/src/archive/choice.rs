@@ -124,8 +124,10 @@ impl History {
     /// That one has the latest calls up to then.
     fn has_given_way_to(&self, other: &Outline, until: Option<Point>) -> bool {
         let Some(Point::Date(until_ms)) = until else { return false };
-        let has_begun = self.backups.first().is_some_and(|first| first.header.time_ms < other.seen_ms);
-        let is_between = other.id != self.id && other.has_backup && has_begun && other.seen_ms <= until_ms;
+        // One that has begun between the two is the other's successor.
+        let successor_ms = other.seen_ms..=until_ms;
+        let is_successor = self.backups.first().is_none_or(|first| successor_ms.contains(&first.header.time_ms));
+        let is_between = other.id != self.id && other.has_backup && !is_successor && other.seen_ms <= until_ms;
         is_between && !self.has_moment_in(other.seen_ms..=until_ms)
     }
 
@@ -136,7 +138,7 @@ impl History {
         let survey = |backup: &BackupFile| {
             self.survey(backup.revision(), self.dates_at(backup).unwrap_or_else(|_| backup.dates()), end)
         };
-        let last = Moment { revision: end, date_ms: newest.and_then(|backup| survey(backup).reached.date_ms) };
+        let reached = newest.map(|backup| survey(backup).reached);
         let last_call_ms = |backup: &BackupFile| survey(backup).last_call?.date_ms;
         // An operator has started a restored cluster on purpose. A fork may be an accident, so only its calls count.
         let used_ms = if self.id.fork == 0 {
@@ -144,7 +146,9 @@ impl History {
         } else {
             self.backups.iter().rev().find_map(last_call_ms).unwrap_or(0)
         };
-        let seen_ms = last.date_ms.unwrap_or(0).max(backup_ms);
+        let seen_ms = reached.and_then(|reached| reached.date_ms).unwrap_or(0).max(backup_ms);
+        // Only the record may know the end, and it has no date.
+        let last = reached.filter(|reached| reached.revision == end).unwrap_or(Moment { revision: end, date_ms: None });
         let fits = self.backups.first().is_some_and(|first| match until {
             Some(Point::Revision(revision)) => Revisions { first: first.revision(), last: end }.contains(revision),
             Some(Point::Date(date_ms)) => !self.begins_after(date_ms) && date_ms <= seen_ms,

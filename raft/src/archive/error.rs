@@ -96,7 +96,9 @@ pub enum Doubt {
     NoSuchHistory,
     #[error("it has several clusters, and none was restored from the others")]
     Unrelated,
-    #[error("nothing shows that its newest history has the latest calls, so it may have been given up")]
+    #[error(
+        "nothing shows that its newest history has the latest calls: it may have been given up, or files may be missing"
+    )]
     LacksLatestCall,
     #[error("this moment is in several of its histories")]
     FitsSeveral,

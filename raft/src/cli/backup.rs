@@ -68,7 +68,7 @@ pub(super) struct Backup {
     #[arg(long, conflicts_with_all = ["stale", "json", "timeout"])]
     follow: bool,
     /// Take the state of the node that has come furthest, as it is. This needs no leader and no free disk on any node,
-    /// but may lack acknowledged commands. The output names its revision.
+    /// but may lack acknowledged commands. The output names its revision. It cannot join a series of --keep.
     #[arg(long, conflicts_with = "keep")]
     stale: bool,
     #[command(flatten)]

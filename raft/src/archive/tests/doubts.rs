@@ -107,3 +107,12 @@ fn the_name_of_a_backup_means_its_history_although_another_has_run_then() {
     let (history, _) = files.archive().choose(Wanted { until, ..Wanted::default() }).unwrap();
     assert_eq!(history.end(), 3);
 }
+
+#[test]
+fn a_time_just_before_the_first_backup_is_refused_if_another_cluster_has_run_last() {
+    let files = Files::new();
+    files.add_backups("b3@3 a6@6 a8@8");
+    let until = Some(Point::Date((6 * DAY).as_millis() as u64 - 500));
+    let refusal = files.archive().choose(Wanted { until, ..Wanted::default() }).err();
+    assert!(matches!(refusal, Some(ArchiveError::WhichHistory { doubt: Doubt::FitsSeveral, .. })), "{refusal:?}");
+}

@@ -17,7 +17,7 @@ impl From<ArchiveError> for Failure {
             ArchiveError::WhichHistory { histories, .. } => {
                 let has_forks = histories.iter().any(|summary| summary.id.fork > 0);
                 let line = |summary: &Summary| format!("\n  {}: {summary}", options(summary.id, has_forks));
-                format!(", so name one of the clusters:{}", histories.iter().map(line).collect::<String>())
+                format!(". Name one of these:{}", histories.iter().map(line).collect::<String>())
             }
             ArchiveError::TwoReadings { .. } => ": give a revision, which `log` shows".to_owned(),
             ArchiveError::OutOfReach(out_of_reach) => return with_nearest(out_of_reach),

@@ -92,7 +92,9 @@ impl<'a> Series<'a> {
         note_deleted(&pruned);
         for file in &pruned.spared {
             let file = file.display();
-            note(format_args!("{file} stays, as the last backup of another cluster: delete it if nobody needs it"));
+            note(format_args!(
+                "{file} stays, as the last backup of another cluster or fork: delete it if nobody needs it"
+            ));
         }
         if pruned.is_held_back
             && let Ok(Some(recorded)) = self.archive.recorded_keep()
