@@ -209,6 +209,16 @@ mod tests {
         assert_eq!(refusal(Some("spiffe://c/client/ada"), "members"), None);
     }
 
+    /// A new method is open to clients until `is_for_admins` or `is_for_nodes` names it.
+    #[test]
+    fn clients_may_call_only_these_methods_of_the_state_machine() {
+        let client = Caller::Client("ada".to_owned());
+        let names = crate::services::rsm::RSM_SERVICE.methods.iter().map(|method| method.name);
+        let open = names.filter(|name| may_call(&client, name)).map(|name| name.trim_start_matches("rsm."));
+        let expected = "open_session submit query submit_batch query_batch read_index status versions space overview";
+        assert_eq!(Vec::from_iter(open).join(" "), expected);
+    }
+
     #[test]
     fn a_layer_can_recognize_callers() {
         let mut call = Call::new("member.remove", "{}");

@@ -15,11 +15,12 @@ use crate::services::rsm::{PauseArgs, Rsm as _, RsmStub};
 /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown method.
 #[derive(clap::Subcommand)]
 pub(super) enum Method {
-    /// Have the cluster refuse a command, or hold a timer, until it is resumed.
+    /// Have the cluster refuse a command, or hold a timer or a task, until it is resumed.
     ///
     /// The callers of a command get `failed_precondition` with the reason, as not executed. Timers that become due
     /// wait, and run in their order on resume. No call of the method runs once this has returned. Queries and all other
-    /// methods go on. The pause survives restarts, `status` shows it, and `log` says who has made it.
+    /// methods go on. The pause survives restarts, `status` shows it, and `log` says who has made it. It holds the
+    /// names that the leader knows now, so pause again after a release that adds or renames a method.
     ///
     /// Take the name from `traitwire log`, since several methods may do the same damage. In the store, `kv put --force`
     /// and `kv delete --force` call `txn`.
