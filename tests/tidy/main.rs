@@ -96,7 +96,7 @@ fn no_file_is_too_long_to_be_read() {
 }
 
 fn code_lines(source: &str) -> usize {
-    let without_tests = source.split("#[cfg(test)]\nmod tests").next().unwrap();
+    let without_tests = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
     without_tests.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).count()
 }
 
@@ -104,6 +104,7 @@ fn code_lines(source: &str) -> usize {
 fn only_code_counts_toward_the_length_of_a_file() {
     let source = "//! A.\n\n/// B.\nfn b() {\n    // C.\n    c(); // D.\n}\n\n#[cfg(test)]\nmod tests {\n}\n";
     assert_eq!(code_lines(source), 3);
+    assert_eq!(code_lines("#[cfg(test)]\nmod tests;\n\nfn a() {}\n"), 3);
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub(super) enum Method {
         #[command(flatten)]
         endpoints: Endpoints,
     },
-    /// Let a paused command or timer run again.
+    /// Let a paused command, timer or task run again.
     ///
     /// Exit codes: 0 done; 1 the cluster has refused, or has not answered; 2 wrong usage, such as an unknown method.
     Resume {
@@ -56,7 +56,7 @@ pub(super) struct Methods {
     /// The name of the command or the timer on the wire.
     #[arg(required_unless_present = "all")]
     method: Option<String>,
-    /// All commands and timers, in one step.
+    /// All commands, timers and tasks, in one step.
     #[arg(long, conflicts_with = "method")]
     all: bool,
 }

@@ -117,7 +117,7 @@ impl Pauses {
         self.find(call).is_some_and(|(_, pause)| pause.holds_timers)
     }
 
-    /// A message for the operator. `None` if nothing is paused.
+    /// A message for the operator, which the console recognizes by its form. `None` if nothing is paused.
     pub(crate) fn describe(&self) -> Option<String> {
         if self.is_empty() {
             return None;
