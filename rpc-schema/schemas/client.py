@@ -2814,7 +2814,7 @@ class PauseArgs(TypedDict):
     """Which method to pause or to resume."""
 
     method: str
-    """The name of a command or a timer on the wire, or `*` for all of them."""
+    """The name of a command, a timer or a task on the wire, or `*` for all of them."""
     reason: NotRequired[str | None]
     """The reason that refused callers get, in at most 256 bytes. Null resumes the method."""
 
@@ -4941,10 +4941,10 @@ class RsmService:
         timeout: float | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> None:
-        """Has the cluster refuse a command as not executed or hold a timer, or run it again. Only for admins.
+        """Has the cluster refuse a command as not executed or hold a timer or a task, or run it again. Only for admins.
 
         Args:
-            method: The name of a command or a timer on the wire, or `*` for all of them.
+            method: The name of a command, a timer or a task on the wire, or `*` for all of them.
             reason: The reason that refused callers get, in at most 256 bytes. Null resumes the method.
         """
         _options = _Options(timeout, headers)
@@ -6069,10 +6069,10 @@ class AsyncRsmService:
         timeout: float | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> None:
-        """Has the cluster refuse a command as not executed or hold a timer, or run it again. Only for admins.
+        """Has the cluster refuse a command as not executed or hold a timer or a task, or run it again. Only for admins.
 
         Args:
-            method: The name of a command or a timer on the wire, or `*` for all of them.
+            method: The name of a command, a timer or a task on the wire, or `*` for all of them.
             reason: The reason that refused callers get, in at most 256 bytes. Null resumes the method.
         """
         _options = _Options(timeout, headers)

@@ -825,7 +825,7 @@ export class RsmService {
   }
 
   /**
-   * Has the cluster refuse a command as not executed or hold a timer, or run it again. Only for admins.
+   * Has the cluster refuse a command as not executed or hold a timer or a task, or run it again. Only for admins.
    *
    * `rsm.pause` on the wire: internal, changes state, timeout 2000 ms.
    */
@@ -1994,7 +1994,7 @@ export interface OverviewReply {
 
 /** Which method to pause or to resume. */
 export interface PauseArgs {
-  /** The name of a command or a timer on the wire, or `*` for all of them. */
+  /** The name of a command, a timer or a task on the wire, or `*` for all of them. */
   method: string;
   /** The reason that refused callers get, in at most 256 bytes. Null resumes the method. */
   reason?: string | null;
