@@ -1,8 +1,8 @@
 //! What a caller with limited permissions may do with keys.
 //!
 //! [`Rights::check`] is the one place that decides. It runs each call on a state that only notes which keys the call
-//! reads and changes. So the arguments are read by the same code as in the store. A test finds a method without notes.
-//! That also holds inside transactions and submitted commands. Before a put enters the log, a node that has applied the
+//! reads and changes. So the arguments are read by the same code as in the store, also inside transactions and
+//! submitted commands. A test finds a method without notes. Before a put enters the log, a node that has applied the
 //! grant of its lease checks who owns that lease.
 
 mod needs;
