@@ -53,7 +53,7 @@ pub(super) enum Method {
 #[derive(clap::Args)]
 #[command(about = None, long_about = None)]
 pub(super) struct Methods {
-    /// The name of the command or the timer on the wire.
+    /// The name of the command, the timer or the task on the wire.
     #[arg(required_unless_present = "all")]
     method: Option<String>,
     /// All commands, timers and tasks, in one step.
