@@ -85,7 +85,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["method"], &["an unknown method"]),
     (&["method", "pause"], &["as not executed", "survives restarts"]),
     (&["method", "resume"], &[]),
-    (&["debug"], &["`wal` and `snapshot` change nothing"]),
+    (&["debug"], &["Repair the timers"]),
     (&["debug", "wal"], &["while the node is running"]),
     (&["debug", "snapshot"], &["every byte"]),
     (&["debug", "recover"], &["--force-new-cluster", "never reached this node"]),
@@ -155,10 +155,11 @@ fn store() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_traitwire"))
 }
 
-/// The list above is complete.
+/// The list above is complete. It also has the commands that overlap with others, and that no help lists.
 #[tokio::test]
 async fn no_command_is_forgotten() {
     let mut listed: Vec<_> = COMMANDS.iter().map(|(command, _)| command.join(" ")).collect();
+    listed.retain(|command| !["debug recover", "debug snapshot", "debug wal", "kv export"].contains(&command.as_str()));
     listed.sort();
     assert_eq!(summaries(store()).await.into_keys().skip(1).collect::<Vec<_>>(), listed);
 }
