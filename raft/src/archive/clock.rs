@@ -128,13 +128,17 @@ impl History {
         self.moments().any(|moment| moment.date_ms.is_some_and(|date_ms| dates_ms.contains(&date_ms)))
     }
 
-    /// What dates the entries after a backup. If that is damaged, the log from an earlier one may tell.
+    /// What dates the entries after a backup. If that is damaged, another of its revision may tell, or the log from an
+    /// earlier one.
     pub(super) fn dates_at(&self, backup: &BackupFile) -> Result<Dates, Unreadable> {
         let Err(damage) = backup.check_clocks() else { return Ok(backup.dates()) };
         let revision = backup.revision();
-        let earlier = self.backups.iter().rfind(|other| other.revision() < revision && other.check_clocks().is_ok());
+        let earlier = self.backups.iter().rfind(|other| other.revision() <= revision && other.check_clocks().is_ok());
         let Some(earlier) = earlier else { return Err(damage) };
         let mut dates = earlier.dates();
+        if earlier.revision() == revision {
+            return Ok(dates);
+        }
         for (index, entry) in self.entries_after(earlier.revision()) {
             dates.next(&Facts::of(&entry));
             if index == revision {

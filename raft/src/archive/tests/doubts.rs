@@ -116,3 +116,14 @@ fn a_time_just_before_the_first_backup_is_refused_if_another_cluster_has_run_las
     let refusal = files.archive().choose(Wanted { until, ..Wanted::default() }).err();
     assert!(matches!(refusal, Some(ArchiveError::WhichHistory { doubt: Doubt::FitsSeveral, .. })), "{refusal:?}");
 }
+
+#[test]
+fn a_damaged_backup_gets_its_dates_from_an_intact_one_of_its_revision() {
+    let files = Files::new();
+    let paths = files.add_backups("a5@1 a5@2");
+    files.store.rot(&paths[1], |bytes| bytes[1_000] ^= 1);
+    let history = files.history();
+    let damaged = history.backup_at(5).unwrap();
+    assert!(damaged.check_clocks().is_err());
+    assert_eq!(history.dates_at(damaged).unwrap().last_ms, Some(DAY.as_millis() as u64));
+}
