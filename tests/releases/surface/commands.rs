@@ -38,7 +38,7 @@ async fn help(heading: &str, arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// Whether the parser accepts a flag or a choice that the help does not show.
+/// Whether the parser accepts a flag, a choice or a variable that the help does not show.
 async fn accepts(heading: &str, fact: &str) -> bool {
     match fact.split(' ').collect::<Vec<_>>()[..] {
         ["flag", flag] => help(heading, &[flag, "--help"]).await.is_ok(),
@@ -48,6 +48,11 @@ async fn accepts(heading: &str, fact: &str) -> bool {
         }
         ["choice", flag, choice] if flag.starts_with('-') => help(heading, &[flag, choice]).await.is_ok(),
         ["choice", "1", choice] => help(heading, &[choice]).await.is_ok(),
+        // An empty variable is refused by its name, before the command runs.
+        ["variable", name] => {
+            let refused = output(program().args(heading[HEADING.len()..].split_whitespace()).env(name, "")).await;
+            String::from_utf8_lossy(&refused.stderr).contains(&format!("is set by the environment variable {name}."))
+        }
         _ => false,
     }
 }
