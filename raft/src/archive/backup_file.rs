@@ -39,7 +39,7 @@ pub(crate) fn name(time: SystemTime) -> String {
     name_at(date_ms(time))
 }
 
-pub(super) fn name_at(date_ms: u64) -> String {
+pub(crate) fn name_at(date_ms: u64) -> String {
     let date = date(date_ms).unwrap_or_else(|| "9999-12-31T23:59:59.999Z".to_owned());
     format!("{}.backup", date.replace(':', ""))
 }

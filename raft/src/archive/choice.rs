@@ -74,13 +74,7 @@ impl Archive {
         followed: Option<HistoryId>,
         wanted: Wanted,
     ) -> Result<(&'a History, Vec<Summary>), ArchiveError> {
-        let mut candidates = Vec::from_iter(histories.iter().filter(|history| wanted.names(history.id)));
-        // The name of a backup means that backup, whatever else has run at its time.
-        if let Some(Point::Date(date_ms)) = wanted.until
-            && candidates.iter().any(|history| history.backup_named(date_ms).is_some())
-        {
-            candidates.retain(|history| history.backup_named(date_ms).is_some());
-        }
+        let candidates = Vec::from_iter(histories.iter().filter(|history| wanted.names(history.id)));
         if let [only] = candidates[..]
             && !only.backups.is_empty()
         {
@@ -102,6 +96,21 @@ impl Archive {
             }
             Err(doubt) => Err(ArchiveError::WhichHistory { directory: self.root.clone(), doubt, histories: summaries }),
         }
+    }
+
+    /// What the name of a backup means, if a wanted history has that file: its revision, whatever else ran at its time.
+    pub(crate) fn resolve_name(&self, name: &str, wanted: Wanted) -> Result<Option<Wanted>, ArchiveError> {
+        for history in self.histories()?.iter().filter(|history| wanted.names(history.id)) {
+            if let Some(backup) = history.backups.iter().find(|backup| backup.path.ends_with(name)) {
+                let HistoryId { cluster_id, fork } = history.id;
+                return Ok(Some(Wanted {
+                    cluster_id,
+                    fork: Some(fork),
+                    until: Some(Point::Revision(backup.revision())),
+                }));
+            }
+        }
+        Ok(None)
     }
 
     /// The last entry of a cluster's log in the directory itself, if it has one.

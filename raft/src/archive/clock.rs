@@ -6,7 +6,7 @@
 use std::iter::once;
 use std::ops::RangeInclusive;
 
-use super::backup_file::{self, BackupFile};
+use super::backup_file::BackupFile;
 use super::error::{ArchiveError, Unreadable};
 use super::history::History;
 use super::moment::{Moment, Point, SKEW_MS_MAX};
@@ -148,16 +148,7 @@ impl History {
         Err(damage)
     }
 
-    /// A backup is named a moment after its last entry, and its name means that backup.
-    pub(super) fn backup_named(&self, date_ms: u64) -> Option<&BackupFile> {
-        let name = backup_file::name_at(date_ms);
-        self.backups.iter().find(|backup| backup.path.ends_with(&name))
-    }
-
     pub(super) fn place_of(&self, until_ms: u64) -> Result<Place, ArchiveError> {
-        if let Some(named) = self.backup_named(until_ms) {
-            return Ok(Place::At(named.revision()));
-        }
         let mut search = Search::new(until_ms);
         self.readings().for_each(|reading| search.add_reading(reading));
         let place = search.finish()?;
@@ -166,12 +157,12 @@ impl History {
         Ok(if is_before_first_backup { Place::BeforeAll } else { place })
     }
 
-    /// Whether its first backup was taken after a time, which is not the name of that backup.
+    /// Whether its first backup was taken after a time.
     pub(super) fn begins_after(&self, date_ms: u64) -> bool {
         let Some(first) = self.backups.first() else { return false };
         // Just before a fork, the cluster has still had the calls that the fork lacks.
         let skew_ms = if self.id.fork == 0 { SKEW_MS_MAX } else { 0 };
-        date_ms.saturating_add(skew_ms) < first.header.time_ms && !first.path.ends_with(backup_file::name_at(date_ms))
+        date_ms.saturating_add(skew_ms) < first.header.time_ms
     }
 
     /// The first revision that a point includes. `None` if the history has no date from that time on.

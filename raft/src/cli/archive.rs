@@ -21,6 +21,7 @@ use self::point::point;
 use self::wording::warn;
 use super::failure::Failure;
 use super::progress::Bars;
+use crate::archive::backup_file::name_at;
 use crate::archive::choice::Wanted;
 use crate::archive::disk::DiskStore;
 use crate::archive::history::{Archive, History};
@@ -50,13 +51,27 @@ pub(super) struct FromHistory {
 pub(super) struct Until {
     /// Go up to this revision, or to the last call at or before this time, such as 09:41:54Z, '2030-05-17 11:41+02:00'
     /// or '10m ago'. The default is the end of the archive.
-    #[arg(long, value_name = "MOMENT", value_parser = point)]
-    pub(super) until: Option<Point>,
+    #[arg(long, value_name = "MOMENT", value_parser = typed_point)]
+    pub(super) until: Option<TypedPoint>,
     /// Take that moment even without proof. This binary may fail the next check of the log because of later calls.
     #[arg(long, requires = "until")]
     accept_unproven: bool,
     #[command(flatten)]
-    pub(super) history: FromHistory,
+    history: FromHistory,
+}
+
+/// A moment as it was typed.
+#[derive(Clone, Copy)]
+pub(super) struct TypedPoint {
+    point: Point,
+    /// A backup is named a moment before or after its last entry, so its name means more than that time.
+    is_name_of_backup: bool,
+}
+
+fn typed_point(text: &str) -> Result<TypedPoint, String> {
+    let point = point(text)?;
+    let is_name = |date_ms| text.contains(name_at(date_ms).trim_end_matches(".backup"));
+    Ok(TypedPoint { point, is_name_of_backup: matches!(point, Point::Date(date_ms) if is_name(date_ms)) })
 }
 
 pub(super) fn on_disk(directory: &Path) -> Archive {
@@ -83,17 +98,22 @@ impl FromHistory {
 
     /// Opens the history that has a moment, or by default the newest one.
     pub(super) fn open(self, path: &Path, until: Option<Point>) -> Result<History, Failure> {
-        if !path.is_dir() {
-            let path = path.display();
-            return Err(Failure::usage(format!(
-                "{path} is not a directory: name the one that `backup --follow` writes"
-            )));
-        }
-        let wanted = Wanted { cluster_id: self.from_cluster, fork: self.from_fork, until };
-        let (history, warnings) = on_disk(path).choose(wanted)?;
-        warn(&warnings);
-        Ok(history)
+        open(path, self.wanted(until))
     }
+
+    fn wanted(self, until: Option<Point>) -> Wanted {
+        Wanted { cluster_id: self.from_cluster, fork: self.from_fork, until }
+    }
+}
+
+fn open(path: &Path, wanted: Wanted) -> Result<History, Failure> {
+    if !path.is_dir() {
+        let path = path.display();
+        return Err(Failure::usage(format!("{path} is not a directory: name the one that `backup --follow` writes")));
+    }
+    let (history, warnings) = on_disk(path).choose(wanted)?;
+    warn(&warnings);
+    Ok(history)
 }
 
 impl Until {
@@ -101,13 +121,25 @@ impl Until {
         self.until.is_some() || self.history.is_given()
     }
 
+    /// The history that has the moment, and that moment.
+    pub(super) fn open(self, path: &Path) -> Result<(History, Option<Point>), Failure> {
+        let mut wanted = self.history.wanted(self.until.map(|typed| typed.point));
+        if let Some(TypedPoint { point: Point::Date(date_ms), is_name_of_backup: true }) = self.until
+            && path.is_dir()
+            && let Some(named) = on_disk(path).resolve_name(&name_at(date_ms), wanted)?
+        {
+            wanted = named;
+        }
+        Ok((open(path, wanted)?, wanted.until))
+    }
+
     /// The way to the moment. `None` for a single backup, which has only one.
     pub(super) fn route(self, path: &Path) -> Result<Option<(History, Route)>, Failure> {
         if !path.is_dir() && !self.is_given() {
             return Ok(None);
         }
-        let history = self.history.open(path, self.until)?;
-        let route = history.route(self.until, &Bars::new())?;
+        let (history, until) = self.open(path)?;
+        let route = history.route(until, &Bars::new())?;
         warn(&route.warnings);
         Ok(Some((history, route)))
     }

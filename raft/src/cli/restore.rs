@@ -110,10 +110,10 @@ impl Restore {
             let input = Input::open_route(&self.file, route.as_ref(), self.until, "restoring", machine, scratch)?;
             return self.create_node(input, pauses, machine_type);
         };
-        let history = self.until.history.open(&self.file, self.until.until)?;
+        let (history, until) = self.until.open(&self.file)?;
         let pauses = self.pauses(Some(&history), machine_type)?;
         let mut changes = Changes::create(&self.changes)?;
-        let new = rerun(&history, self.until.until, &departures, machines, scratch, |line| changes.add(&line))?;
+        let new = rerun(&history, until, &departures, machines, scratch, |line| changes.add(&line))?;
         self.rerun.check_failures(&new.tally)?;
         changes.publish_with(|| self.create_node(Input::of_past(&self.file, new.past)?, pauses, machine_type))
     }

@@ -100,12 +100,22 @@ fn a_backup_with_another_name_gets_a_warning_if_the_archive_lacks_its_moment() {
 }
 
 #[test]
-fn the_name_of_a_backup_means_its_history_although_another_has_run_then() {
+fn the_name_of_a_backup_means_its_revision_although_another_history_has_run_then() {
     let files = Files::new();
-    files.add_backups("a1@1 b3@3 a6@6");
+    let paths = files.add_backups("a1@1 b3@3 a6@6");
+    let resolve = |name: &str| files.archive().resolve_name(name, Wanted::default()).unwrap();
+    let wanted = resolve(paths[1].file_name().unwrap().to_str().unwrap()).unwrap();
+    let (history, _) = files.archive().choose(wanted).unwrap();
+    assert_eq!((history.end(), wanted.until), (3, Some(Point::Revision(3))));
+    assert!(resolve("1970-01-05T000000.000Z.backup").is_none());
+}
+
+#[test]
+fn a_time_does_not_mean_a_backup_that_happens_to_be_named_after_it() {
+    let files = Files::new();
+    files.add_backups("a1@1 a5@3");
     let until = Some(Point::Date((3 * DAY).as_millis() as u64));
-    let (history, _) = files.archive().choose(Wanted { until, ..Wanted::default() }).unwrap();
-    assert_eq!(history.end(), 3);
+    assert!(matches!(files.history().route(until, &Unwatched), Err(ArchiveError::OutOfReach(_))));
 }
 
 #[test]

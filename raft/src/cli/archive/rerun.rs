@@ -75,8 +75,8 @@ pub(in crate::cli) fn state_after(
     machines: [Box<dyn DynMachine>; 2],
     scratch: &Path,
 ) -> Result<Past, Failure> {
-    let history = until.history.open(archive, until.until)?;
-    Ok(rerun(&history, until.until, departures, machines, scratch, |_| Ok(()))?.past)
+    let (history, until) = until.open(archive)?;
+    Ok(rerun(&history, until, departures, machines, scratch, |_| Ok(()))?.past)
 }
 
 /// A row for each method, and a column for each kind of change that occurs.
