@@ -67,9 +67,15 @@ impl<'a> Nodes<'a> {
         self.learned.replace(Some((others.collect(), cluster_id)));
     }
 
-    /// Whether the operator has given this URL. Only then may another cluster there take the place of the followed one.
-    pub(super) fn is_given(&self, url: &str) -> bool {
+    /// Whether the operator has given this URL.
+    fn is_given(&self, url: &str) -> bool {
         self.given.iter().any(|given| given == url)
+    }
+
+    /// Whether the cluster at a URL may take the place of the followed one.
+    pub(super) fn may_replace(&self, followed: ClusterId, url: &str) -> bool {
+        let known = [self.given.clone(), self.members()].concat();
+        self.is_given(url) && self.sources.borrow().may_replace(followed, url, &known, Instant::now())
     }
 
     fn members(&self) -> Vec<String> {
@@ -105,7 +111,10 @@ impl<'a> Nodes<'a> {
     /// Behind a load balancer the members may be out of reach, so they are asked only while they are needed.
     fn urls_to_ask(&self) -> Vec<String> {
         let now = Instant::now();
-        let has_fit_node = self.given.iter().any(|url| self.sources.borrow().rank(url, now).is_fit());
+        let cluster_id = self.learned.borrow().as_ref().map(|(_, cluster_id)| *cluster_id);
+        let sources = self.sources.borrow();
+        let is_fit = |url: &String| sources.rank(url, now).is_fit() && sources.cluster_at(url, now) == cluster_id;
+        let has_fit_node = self.given.iter().any(is_fit);
         let reads_member = self.source.borrow().as_ref().is_some_and(|url| !self.is_given(url));
         let members = if has_fit_node && !reads_member { Vec::new() } else { self.members() };
         [self.given.clone(), members].concat()

@@ -119,8 +119,7 @@ impl Archiver<'_> {
     fn check_cluster(&self, url: &str, head: &Batch) -> RpcResult<ClusterId> {
         let cluster_id = head.cluster_id.ok_or_else(|| RpcError::unavailable("the cluster has not formed yet"))?;
         let Some(own) = self.with_followed(|followed| followed.cluster_id) else { return Ok(cluster_id) };
-        let may_replace = self.nodes.is_given(url) && self.nodes.sources.borrow().may_replace(own, url, Instant::now());
-        if own == cluster_id || may_replace {
+        if own == cluster_id || self.nodes.may_replace(own, url) {
             return Ok(cluster_id);
         }
         Err(RpcError::unavailable("the node is of another cluster"))
@@ -156,6 +155,9 @@ impl Archiver<'_> {
             );
             self.last_fork.set(Some(Instant::now()));
             self.nodes.sources.borrow_mut().forget_read_indexes();
+        }
+        if let Some(last) = last_history.filter(|last| last.cluster_id != id.cluster_id) {
+            tracing::warn!("another cluster has taken the place of {last}, whose later calls the archive will lack");
         }
         if let Link::Gap { after } = chain.link {
             tracing::error!("the archive has a gap: no node has the revisions {} to {}", after + 1, chain.after);

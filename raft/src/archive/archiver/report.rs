@@ -9,7 +9,6 @@ use traitwire::Code;
 
 use super::shared::Archiver;
 use super::stock::Stock;
-use super::trouble::Lack;
 use crate::archive::coverage::Reading;
 use crate::services::backup::{ArchiveReach, ArchiveReport, Backup as _, BackupStub};
 
@@ -39,8 +38,8 @@ impl Archiver<'_> {
         let reach = proof.map(|(revision, read_index)| ArchiveReach { revision, age_ms: age_ms(read_index.asked_at) });
         // The log counts as failing until its next file, which an idle cluster does not need.
         let is_behind = reach.is_none_or(|reach| reach.age_ms > CURRENT_AGE_MS_MAX);
-        let log_problem = if self.hears_two_copies() {
-            Some(Lack::TwoCopies.to_string())
+        let log_problem = if let Some(rivalry) = self.rivalry() {
+            Some(rivalry.to_string())
         } else if let Some(file) = stock.and_then(|stock| stock.contradiction.as_ref()) {
             Some(file.to_string())
         } else if is_behind {

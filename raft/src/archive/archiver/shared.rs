@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::followed::Followed;
 use super::nodes::{Connector, Nodes};
-use super::trouble::Trouble;
+use super::trouble::{Lack, Trouble};
 use crate::archive::coverage::Inventory;
 use crate::archive::error::ArchiveError;
 use crate::archive::history::Archive;
@@ -88,10 +88,17 @@ impl<'a> Archiver<'a> {
         self.followed.borrow_mut().as_mut().map(change)
     }
 
-    /// Whether two copies of the followed cluster answer. No archive has the calls of both.
-    pub(super) fn hears_two_copies(&self) -> bool {
-        let cluster_id = self.with_followed(|followed| followed.cluster_id);
-        cluster_id.is_some_and(|cluster_id| self.nodes.sources.borrow().is_split(cluster_id, Instant::now()))
+    /// Set if two copies of the followed cluster answer, or two clusters. No history has the calls of both.
+    pub(super) fn rivalry(&self) -> Option<Lack> {
+        let cluster_id = self.with_followed(|followed| followed.cluster_id)?;
+        let sources = self.nodes.sources.borrow();
+        if sources.is_split(cluster_id, Instant::now()) {
+            Some(Lack::TwoCopies)
+        } else if sources.has_rival(cluster_id, Instant::now()) {
+            Some(Lack::TwoClusters)
+        } else {
+            None
+        }
     }
 
     /// Writes the entries that have no file yet. If that fails, the stream no longer fits them, and must be opened

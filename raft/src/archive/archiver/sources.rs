@@ -15,6 +15,9 @@ const LAG_MAX: Duration = Duration::from_millis(1_500);
 /// An older answer says nothing about a node, and an older read index nothing about its lag.
 const NEWS_AGE_MAX: Duration = Duration::from_secs(3);
 
+/// A node that has not answered counts as down for this long. If it hangs, the next request has ended by then.
+const SILENCE_AGE_MAX: Duration = Duration::from_secs(7);
+
 /// A node that has failed the archiver comes after other healthy ones for this long.
 const DISTRUST_TIME: Duration = Duration::from_secs(30);
 
@@ -53,6 +56,8 @@ impl Rank {
 pub(super) struct Sources {
     /// By URL.
     answers: BTreeMap<String, (Instant, LogPosition)>,
+    /// The URLs whose last request has ended without an answer, and when.
+    silences: BTreeMap<String, Instant>,
     failures: BTreeMap<String, Instant>,
     /// In the order of their answers.
     read_indexes: VecDeque<ReadIndex>,
@@ -64,7 +69,11 @@ impl Sources {
     /// `None` stands for a node that has not answered.
     pub(super) fn note_answer(&mut self, url: &str, position: Option<LogPosition>, asked_at: Instant, now: Instant) {
         self.answers.retain(|other, (at, _)| other != url && now - *at <= NEWS_AGE_MAX);
-        let Some(position) = position else { return };
+        self.silences.retain(|other, at| other != url && now - *at <= SILENCE_AGE_MAX);
+        let Some(position) = position else {
+            self.silences.insert(url.to_owned(), now);
+            return;
+        };
         self.answers.insert(url.to_owned(), (now, position));
         if let Some((cluster_id, index)) = position.cluster_id.zip(position.read_index) {
             let mut recent =
@@ -140,12 +149,24 @@ impl Sources {
         }
     }
 
-    /// Whether the archiver may go from its cluster to the one at this URL. That must serve, and its own must not.
-    pub(super) fn may_replace(&self, followed: ClusterId, url: &str, now: Instant) -> bool {
-        let serves = |url: &str| self.rank(url, now) < Rank::NoQuorum;
-        let own_serves =
-            self.answers.keys().any(|other| self.cluster_at(other, now) == Some(followed) && serves(other));
-        serves(url) && !own_serves
+    /// The clusters that have a quorum, once for each of their nodes that says so.
+    fn serving(&self, now: Instant) -> impl Iterator<Item = ClusterId> {
+        let serving = self.answers.keys().filter(move |url| self.rank(url, now) < Rank::NoQuorum);
+        serving.filter_map(move |url| self.cluster_at(url, now))
+    }
+
+    /// Whether another cluster serves beside the followed one. Only the operator knows which is the right one.
+    pub(super) fn has_rival(&self, followed: ClusterId, now: Instant) -> bool {
+        self.serving(now).any(|own| own == followed) && self.serving(now).any(|other| other != followed)
+    }
+
+    /// Whether the archiver may go from its cluster to the one at this URL. That must serve, and its own must not,
+    /// which it knows only once it has asked all URLs that are `known`.
+    pub(super) fn may_replace(&self, followed: ClusterId, url: &str, known: &[String], now: Instant) -> bool {
+        let is_silent = |url: &str| self.silences.get(url).is_some_and(|at| now - *at <= SILENCE_AGE_MAX);
+        let has_asked = |url: &String| self.answer(url, now).is_some() || is_silent(url);
+        let own_serves = self.serving(now).any(|own| own == followed);
+        self.rank(url, now) < Rank::NoQuorum && known.iter().all(has_asked) && !own_serves
     }
 
     /// Why the archiver should leave the node whose stream says that it has come this far. It stays unless some node is
@@ -224,6 +245,26 @@ mod tests {
             sources.note_answer("other", Some(LogPosition { read_index: Some(index), ..HEALTHY }), asked_at, asked_at);
             assert_eq!(sources.is_split(CLUSTER, asked_at), expected, "{case}");
             assert!(!sources.is_split(CLUSTER, asked_at + 2 * NEWS_AGE_MAX), "{case}");
+        }
+    }
+
+    #[test]
+    fn another_cluster_takes_the_place_of_the_followed_one_only_if_no_known_node_of_that_serves() {
+        let foreign = LogPosition { cluster_id: Some(ClusterId(2)), ..HEALTHY };
+        let cut_off = LogPosition { read_index: None, ..HEALTHY };
+        let known = ["given", "member"].map(str::to_owned);
+        for (case, member, may_replace, has_rival) in [
+            ("it has not been asked", None, false, false),
+            ("it is down", Some(None), true, false),
+            ("it has no quorum", Some(Some(cut_off)), true, false),
+            ("it serves", Some(Some(HEALTHY)), false, true),
+        ] {
+            let (mut sources, now) = heard(&[("given", foreign)]);
+            if let Some(answer) = member {
+                sources.note_answer("member", answer, now, now);
+            }
+            assert_eq!(sources.may_replace(CLUSTER, "given", &known, now), may_replace, "{case}");
+            assert_eq!(sources.has_rival(CLUSTER, now), has_rival, "{case}");
         }
     }
 

@@ -45,7 +45,7 @@ impl Archiver<'_> {
     async fn prove_last_calls(&self) -> Result<(), Trouble> {
         let at_signal = self.with_followed(|followed| followed.run.history);
         let saved = timeout(WAIT_MAX, self.save_calls_up_to(Instant::now())).await;
-        let lack = if self.hears_two_copies() { Lack::TwoCopies } else { Lack::LastEntries };
+        let lack = self.rivalry().unwrap_or(Lack::LastEntries);
         let (run, read_index) = saved.map_err(|_| Trouble::Unproven(lack))??;
         // The operator means the cluster that was followed so far, whose end nobody has confirmed.
         if at_signal.is_some_and(|history| history != run.history) {
@@ -53,6 +53,9 @@ impl Archiver<'_> {
         }
         self.await_check().await;
         self.save_entries()?;
+        if let Some(rivalry) = self.rivalry() {
+            return Err(Trouble::Unproven(rivalry));
+        }
 
         let mut reading = Reading::Again;
         let mut end = None;

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::shared::Archiver;
 use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
+use crate::archive::history::History;
 use crate::archive::moment::HistoryId;
 use crate::archive::record::{Followed, Record};
 
@@ -92,15 +93,15 @@ impl Archiver<'_> {
     pub(super) fn record(&self, followed: Option<Followed>) -> Result<(), ArchiveError> {
         let Some(keep) = self.keep else { return Ok(()) };
         let old = self.archive.record().ok().flatten();
-        let mut record = old.clone().unwrap_or(Record::new(keep, None));
-        // The history that it leaves gets no more files, so its end is known now.
-        if let Some((left, new)) = record.followed.zip(followed)
-            && left.history != new.history
-        {
-            let revision = self.archive.history(left.history)?.end();
-            record = record.next(keep, Some(Followed { revision, ..left }));
+        let mut record = old.clone().unwrap_or(Record::new(keep, None)).next(keep, followed);
+        // The histories that it has left end where their files do. A second archiver may have added to those.
+        if !record.earlier.is_empty() {
+            let histories = self.archive.histories()?;
+            for earlier in &mut record.earlier {
+                let own = histories.iter().find(|history| history.id == earlier.history);
+                earlier.revision = own.map_or(0, History::end).max(earlier.revision);
+            }
         }
-        let record = record.next(keep, followed);
         if old.as_ref() == Some(&record) {
             return Ok(());
         }

@@ -34,6 +34,8 @@ pub enum Lack {
     OtherHistory,
     #[error("two copies of the cluster answer, with different logs")]
     TwoCopies,
+    #[error("two clusters serve at its URLs, and it may have followed the wrong one")]
+    TwoClusters,
     #[error("a second signal has ended the wait")]
     Time,
 }

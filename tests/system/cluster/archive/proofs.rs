@@ -280,6 +280,17 @@ async fn a_damaged_backup_does_not_give_its_date_to_the_calls_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_archiver_that_hears_two_clusters_fails_whichever_it_has_followed() {
+    let mut site = Site::start(1, &[]).await;
+    let other = Machines::bootstrapped(1).await;
+    site.variables.push(("JOBS_ENDPOINTS", [site.machines.url(1), other.url(1)].join(",")));
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["saved revision"]).await;
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::FAILED));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_archiver_that_hears_two_copies_of_its_cluster_vouches_for_neither() {
     let mut site = Site::start(1, &[]).await;
     // A copy that can reach its original refuses to start.
