@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::AppliedState;
-use super::dyn_machine::DynMachine;
 use super::halt::Halt;
 use super::sessions::SessionCheck;
 use crate::bugs::RsmBug;
@@ -82,9 +81,9 @@ pub(super) fn saved_versions(in_force: &Versions, supported: &SupportedVersions)
 }
 
 /// The entry that raises a version runs its upgrade method, so every node upgrades the same state.
-pub(super) fn run_upgrade(machine: &mut dyn DynMachine, cx: &ApplyContext, service: &str, to: u32) {
+pub(super) fn run_upgrade(method: impl FnOnce()) {
     if !VersionBug::UpgradeLeftOut.is_seeded() {
-        machine.upgrade_service(cx, service, to);
+        method();
     }
 }
 

@@ -92,7 +92,7 @@ impl AppliedState {
         let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
         let rules = self.rules();
         let method = |cx: &ApplyContext| {
-            rules::run_upgrade(&mut *self.machine, cx, service, to);
+            rules::run_upgrade(|| self.machine.upgrade_service(cx, service, to));
             Ok::<(), Infallible>(())
         };
         let Ran { result, meter } =
