@@ -12,8 +12,7 @@
 //!   clients, and `history.rs` records the calls. `watchers.rs` contains clients that watch.
 //! - [`timing`] measures how long callers wait while a cluster fails and recovers.
 //! - `site.rs` opens nodes from their folders. [`degraded`] damages, fills, removes and restores those, and
-//! [`archived`]
-//!   runs the archiver beside them.
+//!   [`archived`] runs the archiver beside them.
 //! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see,
 //!   which `watched.rs` reports to it. `saved.rs` compares states, and `alike.rs` the replies of two programs.
 //!   `archive.rs` keeps the log, to restore from it.
