@@ -129,15 +129,16 @@ impl History {
         header.membership.cluster_id != self.id.cluster_id || !is_restorable
     }
 
-    /// Whether another history has run since this one's last entry before a time, as while a restore was being tried.
-    /// That one has the latest calls up to then.
+    /// Whether another history has ended between the two entries of this one around a time, as when a restore was
+    /// tried and given up. That one may have the latest calls up to then, even if its files begin later.
     fn has_given_way_to(&self, other: &Outline, until: Option<Point>) -> bool {
         let Some(Point::Date(until_ms)) = until else { return false };
-        // One that has begun between the two is the other's successor.
+        // One that has begun between the other's end and that time is the other's successor.
         let successor_ms = other.seen_ms..=until_ms;
         let is_successor = self.backups.first().is_none_or(|first| successor_ms.contains(&first.header.time_ms));
-        let is_between = other.id != self.id && other.has_backup && !is_successor && other.seen_ms <= until_ms;
-        is_between && !self.has_moment_in(other.seen_ms..=until_ms)
+        // An earlier time is simply not one of this history.
+        let is_rival = other.id != self.id && other.has_backup && !is_successor && !self.begins_after(until_ms);
+        is_rival && !self.has_moment_in(other.seen_ms.min(until_ms)..=other.seen_ms.max(until_ms))
     }
 
     fn outline(&self, until: Option<Point>) -> (Outline, Summary) {

@@ -165,6 +165,22 @@ impl History {
         date_ms.saturating_add(skew_ms) < first.header.time_ms
     }
 
+    /// Whether a range of calls begins at a time before its first backup.
+    pub(super) fn begins_after_time(&self, since: Option<Point>) -> bool {
+        matches!(since, Some(Point::Date(since_ms)) if self.begins_after(since_ms))
+    }
+
+    /// A moment as an operator is told it. A restored cluster keeps the date of the moment that it came from until its
+    /// first call, and no history can restore a time before its first backup.
+    pub(super) fn dated_within(&self, moment: Moment) -> Moment {
+        match self.backups.first().zip(moment.date_ms) {
+            Some((first, date_ms)) if self.begins_after(date_ms) && !self.log_files.is_empty() => {
+                Moment { date_ms: Some(first.header.time_ms), ..moment }
+            }
+            Some(_) | None => moment,
+        }
+    }
+
     /// The first revision that a point includes. `None` if the history has no date from that time on.
     pub(super) fn first_since(&self, since: Point) -> Option<Index> {
         match since {

@@ -78,7 +78,8 @@ impl History {
             return visit(Listed::Hole(Obstacle::BeginsLater));
         }
         let has_earlier_backup = !self.backups.is_empty() && first_backup < log_start;
-        if start < log_start && (since.is_some() || has_earlier_backup || files_start < log_start) {
+        let lacks_revisions = start < log_start && (since.is_some() || has_earlier_backup || files_start < log_start);
+        if lacks_revisions || self.begins_after_time(since) {
             visit(Listed::BeginsAfter(log_start))?;
         }
         if first > self.end() || ends_later {

@@ -51,7 +51,7 @@ impl History {
         let mut segments = self.segments();
         segments.retain(|segment| segment.after >= start && self.backup_at(segment.after).is_some());
         let mut replayed = Replayed::default();
-        if since.is_some() && start == 0 {
+        if since.is_some() && start == 0 || self.begins_after_time(since) {
             replayed.begins_after = self.backups.first().map(BackupFile::revision);
         }
         let mut played_up_to = None;

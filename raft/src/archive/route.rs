@@ -108,7 +108,7 @@ impl History {
     ) -> ArchiveError {
         let is_later = |backup: &&BackupFile| before.is_none_or(|before| backup.revision() > before.revision);
         let after = self.backups.iter().filter(is_later).find(|backup| backup.check(&Unwatched).is_ok());
-        let after = after.map(BackupFile::moment);
+        let after = after.map(|backup| self.dated_within(backup.moment()));
         ArchiveError::OutOfReach(Box::new(OutOfReach { directory: self.directory(), wanted, obstacle, before, after }))
     }
 
@@ -135,7 +135,7 @@ impl History {
                 continue;
             };
             let survey = self.survey(base.revision(), base.dates(), span.last);
-            spans.push((first.moment(), survey.reached));
+            spans.push((self.dated_within(first.moment()), self.dated_within(survey.reached)));
             let last = survey.reached.revision;
             uncompared.extend(survey.unchecked_after().map(|after| Revisions { first: after + 1, last }));
         }

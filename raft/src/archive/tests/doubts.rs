@@ -137,3 +137,13 @@ fn a_damaged_backup_gets_its_dates_from_an_intact_one_of_its_revision() {
     assert!(damaged.check_clocks().is_err());
     assert_eq!(history.dates_at(damaged).unwrap().last_ms, Some(DAY.as_millis() as u64));
 }
+
+#[test]
+fn a_time_is_refused_if_the_files_of_the_cluster_that_ran_then_begin_later() {
+    let files = Files::new();
+    // Cluster `b` has run from day 3 to day 5, and only its last backup is left.
+    files.add_backups("a1@1 a2@2 b5@5 a6@6");
+    let until = Some(Point::Date((4 * DAY).as_millis() as u64));
+    let refusal = files.archive().choose(Wanted { until, ..Wanted::default() }).err();
+    assert!(matches!(refusal, Some(ArchiveError::WhichHistory { doubt: Doubt::FitsSeveral, .. })), "{refusal:?}");
+}

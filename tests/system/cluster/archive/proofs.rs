@@ -396,6 +396,28 @@ async fn an_archiver_that_stops_after_its_cluster_still_records_where_its_files_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restored_cluster_does_not_claim_the_time_since_the_moment_that_it_came_from() {
+    let mut site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    let first = site.add_archived("first").await;
+    let since = site.lines("log").await.pop().unwrap()["date"].as_str().unwrap().to_owned();
+    // This waits for a file, which takes longer than the clocks of two leaders may differ.
+    site.add_archived("lost").await;
+    stop(archiver).await;
+    site.out(&format!("restore archive --until {first} --data restored")).await;
+    fs::remove_dir_all(site.path("archive")).unwrap();
+    site.replace_data("restored").await;
+    let archiver = site.follow().await;
+    site.add_jobs(1).await;
+    stop(archiver).await;
+
+    let begin = site.verify().await.unwrap()["spans"][0]["first"]["date"].as_str().unwrap().to_owned();
+    assert!(begin > since, "{begin}");
+    let listed = site.run(&format!("log archive --since {since}")).await;
+    assert!(listed.error.contains("begins after"), "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_a_restore_that_was_given_up_a_command_must_name_its_cluster() {
     let mut site = Site::start(1, &[]).await;
     let mut archiver = site.follow().await;
