@@ -406,6 +406,7 @@ async fn a_restored_cluster_does_not_claim_the_time_since_the_moment_that_it_cam
     stop(archiver).await;
     site.out(&format!("restore archive --until {first} --data restored")).await;
     fs::remove_dir_all(site.path("archive")).unwrap();
+    fs::create_dir(site.path("archive")).unwrap();
     site.replace_data("restored").await;
     let archiver = site.follow().await;
     site.add_jobs(1).await;
