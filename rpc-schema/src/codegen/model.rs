@@ -98,6 +98,9 @@ pub(crate) struct Task {
     pub(crate) options: TaskOptions,
 }
 
+/// The name on the wire of the last parameter of a `then` method, which gets the result of its task.
+pub(crate) const OUTCOME: &str = "outcome";
+
 /// The options of a task. The runtime has the defaults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TaskOptions {
@@ -280,8 +283,6 @@ pub struct Parameter {
     pub check: Option<Expr>,
     /// The attributes `#[schemars(..)]` of the field.
     pub schema: Vec<Attribute>,
-    /// Whether it is the last one of a `then` method, and gets the result of a task.
-    pub is_outcome: bool,
 }
 
 /// The value of a parameter that a caller omits.

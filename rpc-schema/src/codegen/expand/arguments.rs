@@ -7,17 +7,17 @@ use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{Ident, Path, Type};
+use syn::{Ident, Type};
 
 use crate::codegen::fingerprint::tokens_text;
-use crate::codegen::model::{Extensions, Method, Parameter, ParameterDefault, Service};
+use crate::codegen::model::{Extensions, Method, OUTCOME, Parameter, ParameterDefault, Service};
 use crate::codegen::names::{is_named, unused};
 
 /// The structs of all methods that need one.
 pub(super) fn all(service: &Service, extensions: &Extensions) -> TokenStream {
     let structs = service.methods.iter().filter_map(|method| {
         let arguments = method.parameters.arguments.as_ref()?;
-        Some(one(service, method, arguments, &extensions.derives))
+        Some(one(service, method, arguments, extensions))
     });
     let structs: TokenStream = structs.collect();
     if structs.is_empty() {
@@ -32,7 +32,8 @@ pub(super) fn all(service: &Service, extensions: &Extensions) -> TokenStream {
 }
 
 /// The struct `arguments`, whose fields are the parameters of `method`. It also gets the author's `derives`.
-fn one(service: &Service, method: &Method, arguments: &Ident, derives: &[Path]) -> TokenStream {
+fn one(service: &Service, method: &Method, arguments: &Ident, extensions: &Extensions) -> TokenStream {
+    let derives = &extensions.derives;
     let Service { runtime, visibility, .. } = service;
     let cfgs = &method.cfgs;
     // A field gets a type parameter that stands for its real type, as in `T0 = String`. One with `#[rpc(default)]` is
@@ -51,7 +52,7 @@ fn one(service: &Service, method: &Method, arguments: &Ident, derives: &[Path]) 
             next_generic += 1;
             generic_type.to_token_stream()
         };
-        fields.push(field(service, method, parameter, &ty));
+        fields.push(field(service, method, parameter, &ty, extensions));
     }
     let name = arguments.to_string();
     let docs = format!(" The arguments of `{}`.", method.wire_name.text);
@@ -102,7 +103,13 @@ fn generic_fields(method: &Method) -> impl Iterator<Item = &Parameter> {
 }
 
 /// The declaration of the field for `parameter`, of the type `ty`, with its attributes for serde and schemars.
-fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenStream) -> TokenStream {
+fn field(
+    service: &Service,
+    method: &Method,
+    parameter: &Parameter,
+    ty: &TokenStream,
+    extensions: &Extensions,
+) -> TokenStream {
     let visibility = &service.visibility;
     let ident = &parameter.ident;
     let docs = &parameter.docs;
@@ -126,7 +133,8 @@ fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenSt
     };
     let skip = is_left_out.map(|path| quote! { #[serde(skip_serializing_if = #path)] });
     let schema = &parameter.schema;
-    let outcome = if parameter.is_outcome { Some(read_as_outcome(service, ty)) } else { None };
+    let is_outcome = extensions.is_then(method) && parameter.name.as_deref() == Some(OUTCOME);
+    let outcome = if is_outcome { Some(read_as_outcome(service, ty)) } else { None };
     quote! { #docs #rename #default #skip #outcome #(#schema)* #visibility #ident: #ty }
 }
 

@@ -110,7 +110,6 @@ fn parameter(
             // Only the compiler knows the text of `#[doc = include_str!(..)]`, so it is passed on to the field.
             let computed_docs = attributes.iter().filter(|attribute| is_computed_doc(attribute)).cloned();
             Some(Parameter {
-                is_outcome: false,
                 mutability: pattern.mutability,
                 ident: pattern.ident.clone(),
                 ty: sized.unwrap_or(ty),

@@ -13,14 +13,11 @@ use super::{Owner, Style, method};
 use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, TASK_OPTIONS};
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Extensions, Method, Parameter, Task};
+use crate::codegen::model::{Extensions, Method, OUTCOME, Parameter, Task};
 use crate::codegen::names;
 
 /// The options that a task shares with other methods.
 const SHARED_OPTIONS: [&str; 3] = ["task", "name", "timeout"];
-
-/// The wire name of the last parameter of a `then` method. A node adds that member to the arguments of the task.
-const OUTCOME: &str = "outcome";
 
 /// Parses a method with the option `task`, and adds it to `extensions`. `None` if it has no usable signature.
 pub(super) fn parse(
@@ -161,10 +158,7 @@ fn take_wire_form(service: &Ident, task: &Method, then: &mut Method) {
                 parameter.default.clone_from(&given.default);
                 parameter.schema.clone_from(&given.schema);
             }
-            None => {
-                parameter.name = Some(OUTCOME.to_owned());
-                parameter.is_outcome = true;
-            }
+            None => parameter.name = Some(OUTCOME.to_owned()),
         }
     }
 }
