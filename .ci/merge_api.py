@@ -4,6 +4,7 @@ Usage: merge_api.py OUTER.json INNER.json > MERGED.json. cargo-semver-checks see
 take every item that has moved to the inner crate for a removed one, and would not compare it.
 """
 
+import gc
 import json
 import sys
 from pathlib import Path
@@ -41,6 +42,11 @@ def merge(outer: dict[str, Any], inner: dict[str, Any]) -> None:
 
     for key, crate in inner["external_crates"].items():
         outer["external_crates"][str(int(key) + crate_offset)] = crate
+    # The tool knows a trait by the path of its definition.
+    outer_name = outer["index"][str(outer["root"])]["name"]
+    for summary in inner["paths"].values():
+        if summary["crate_id"] == 0:
+            summary["path"][0] = outer_name
     for table in ["index", "paths"]:
         for key, entry in inner[table].items():
             moved = shifted(entry, offset)
@@ -52,9 +58,11 @@ def merge(outer: dict[str, Any], inner: dict[str, Any]) -> None:
 def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
+    # The collector would search the loaded documents again and again.
+    gc.disable()
     outer = json.loads(Path(sys.argv[1]).read_text())
     merge(outer, json.loads(Path(sys.argv[2]).read_text()))
-    json.dump(outer, sys.stdout)
+    sys.stdout.write(json.dumps(outer))
 
 
 if __name__ == "__main__":
