@@ -125,7 +125,8 @@ impl History {
     fn lacks_moment_of(&self, path: &Path) -> bool {
         let Ok(backup) = backup_file::open(&*self.archive.store, path) else { return false };
         let header = backup.header();
-        let is_restorable = self.segments().iter().any(|it| (it.after..=it.last).contains(&header.revision));
+        let is_restorable =
+            self.segments().iter().any(|segment| (segment.after..=segment.last).contains(&header.revision));
         header.membership.cluster_id != self.id.cluster_id || !is_restorable
     }
 

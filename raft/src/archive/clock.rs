@@ -170,8 +170,8 @@ impl History {
         matches!(since, Some(Point::Date(since_ms)) if self.begins_after(since_ms))
     }
 
-    /// A moment as an operator is told it. A restored cluster keeps the date of the moment that it came from until its
-    /// first call, and no history can restore a time before its first backup.
+    /// Moves the date of a moment forward to the first backup, because no earlier time can be restored. Until its first
+    /// call, a restored cluster still has the date of the restored moment.
     pub(super) fn dated_within(&self, moment: Moment) -> Moment {
         match self.backups.first().zip(moment.date_ms) {
             Some((first, date_ms)) if self.begins_after(date_ms) && !self.log_files.is_empty() => {

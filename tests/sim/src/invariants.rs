@@ -302,7 +302,7 @@ impl Invariants {
             (first - 1)
                 .checked_sub(1)
                 .and_then(|at| self.history(folder).committed.get(at as usize))
-                .map_or(0, |it| it.term)
+                .map_or(0, |entry| entry.term)
         };
         for (index, entry) in (first..).zip(entries) {
             let seen = Seen { term: entry.term, payload: hash_entry(entry), prev_term };

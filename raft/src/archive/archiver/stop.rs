@@ -33,7 +33,7 @@ impl Archiver<'_> {
         };
         // What has come since the signal is saved too.
         let saved = self.save_entries();
-        // Even an archive that lacks the last calls must show a copy that lacks its last files.
+        // The record is needed after a failure too: without it, an incomplete copy would look complete.
         if proven.is_err()
             && let Err(error) = self.record_end()
         {

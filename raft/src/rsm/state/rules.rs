@@ -55,7 +55,7 @@ pub(super) fn refuses_by_own_sizes(in_force: &Versions) -> bool {
     !in_force.rsm().leaves_sizes_to_leader() || BoundBug::OwnSizesApply.is_seeded()
 }
 
-/// A command that is refused for lack of memory leaves only its refusal. Its caller is told that it has not run.
+/// Records that a command is refused for lack of memory. The command must not run, since its error says "not executed".
 pub(super) fn refuse_for_memory(state: &mut AppliedState, cx: &mut ApplyContext, command: &str) -> Result<(), Halt> {
     if BoundBug::RefusedCommandRuns.is_seeded() {
         state.run(cx, Step::Command, command)?;

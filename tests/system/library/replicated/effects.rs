@@ -293,7 +293,7 @@ async fn a_live_query_reports_each_different_answer_until_it_fails() {
 async fn a_thousand_followers_cost_one_evaluation_for_each_change() {
     let node = node().await;
     let alarms = stub(&node);
-    let evaluations = || node.node().rsm().peek(|it| it.state().evaluations.swap(0, Ordering::Relaxed));
+    let evaluations = || node.node().rsm().peek(|machine| machine.state().evaluations.swap(0, Ordering::Relaxed));
     let mut followers: Vec<_> =
         join_all((0..1_000).map(|_| alarms.rung_live(None))).await.into_iter().flatten().collect();
     for rung in 0..5 {
