@@ -105,7 +105,9 @@ fn is_settled(status: &StatusReply, first: &StatusReply) -> bool {
     let has_same_leader = status.leader.is_some() && status.leader == first.leader;
     let is_in_same_cluster = status.cluster_id == first.cluster_id;
     let has_caught_up = status.applied_index == first.commit_index;
-    takes_part && has_same_leader && is_in_same_cluster && has_caught_up
+    // A node that returns votes before its change has ended. Until then, a quorum needs all the others.
+    let has_nothing_pending = status.last_log_index == status.applied_index;
+    takes_part && has_same_leader && is_in_same_cluster && has_caught_up && has_nothing_pending
 }
 
 /// The status of the node that `client` calls. Panics if it gives none.
