@@ -20,6 +20,7 @@
 #![allow(missing_debug_implementations)]
 
 pub mod archiver;
+mod backup_end;
 pub(crate) mod backup_file;
 pub(crate) mod batches;
 mod chain;

@@ -72,6 +72,8 @@ use self::log::calendar::system_ms;
 use self::log::decision::Decision;
 use self::log::entry::Action;
 pub(crate) use self::log::entry::runs_command;
+#[cfg(any(feature = "cli", feature = "bugs"))]
+pub(crate) use self::log::nonce::{Nonce, nonce_value};
 use self::log::variants::Variants;
 use self::space::budget::Budget;
 use self::state::dropped::{DropRules, KnownFields};

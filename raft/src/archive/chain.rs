@@ -1,8 +1,8 @@
 //! Whether the log of a node continues a history.
 //!
 //! Terms repeat once a cluster has gone back to an earlier copy of its disks. So a reader asks for its own last entries
-//! again, and compares them. A backup beyond those is compared by its term and its log time. That needs nothing of the
-//! node, and so works with those of release 0.1.5.
+//! again, and compares them. A backup beyond those is compared with the entries that lead to it. That needs nothing of
+//! the node, and so works with those of release 0.1.5.
 //!
 //! Invariant: no entry is written where a restore would apply it to files that it was not compared with.
 
@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use traitwire::{Code, RpcClient, RpcError, RpcResult};
 
+use super::backup_end::{BackupEnd, Fit, LogEnd, SEARCH_ENTRIES_MAX};
 use super::backup_file::BackupFile;
 use super::batches::{Batch, Batches};
 use super::history::History;
@@ -20,15 +21,12 @@ use crate::backup::records::write_record;
 use crate::rsm::inspect::facts::Facts;
 use crate::rules;
 use crate::services::backup::{Backup as _, BackupStub, LogPosition, ReadLogArgs};
-use crate::services::raft::{ClusterId, Entry, Index, Term};
+use crate::services::raft::{ClusterId, Entry, Index};
 use crate::services::rsm::{NodeRole, OverviewReply, RsmStub};
 use crate::services::state::{StateReader as _, StateReaderStub};
 
 /// How far back a tail reaches for its witness.
 const WITNESS_DISTANCE_MAX: u64 = 1_024;
-
-/// How many entries before a backup are searched for its log time, if the last ones have earlier times.
-const TIME_DISTANCE_MAX: u64 = 100_000;
 
 /// How many of the last files are tried. The entries of a damaged one are fetched again.
 const TAIL_FILES_MAX: usize = 8;
@@ -51,24 +49,6 @@ pub(super) struct Tail {
     later_backups: Vec<BackupEnd>,
     /// See [`History::end`].
     end: Index,
-}
-
-/// What a backup says about its last entry.
-#[derive(Clone, Copy)]
-pub(super) struct BackupEnd {
-    revision: Index,
-    term: Term,
-    /// The log time, which is the latest of all entries up to there. `None` if the backup does not say.
-    pub(super) time_ms: Option<u64>,
-}
-
-/// What a backup has to do with the log of a node. The worst comes last.
-#[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Eq, Ord)]
-pub(super) enum Fit {
-    /// The log leads to it.
-    Safe,
-    Unknown,
-    Differs,
 }
 
 /// What a stream has to do with a history.
@@ -156,54 +136,31 @@ impl History {
 }
 
 impl BackupEnd {
-    pub(super) fn of(backup: &BackupFile) -> Self {
-        let time_ms = backup.clocks().ok().map(|clocks| clocks.time_ms);
-        Self { revision: backup.revision(), term: backup.header.term, time_ms }
-    }
-
-    /// `term` is that of the node's entry with this revision, and `time_ms` the latest log time of its last entries.
-    pub(super) fn fit(self, term: Option<Term>, time_ms: Option<u64>) -> Fit {
-        match (term, time_ms.zip(self.time_ms)) {
-            (Some(term), _) if term != self.term => Fit::Differs,
-            (Some(_), Some((logged, saved))) if logged != saved => Fit::Differs,
-            (Some(_), Some(_)) => Fit::Safe,
-            (None, _) | (_, None) => Fit::Unknown,
-        }
-    }
-
     async fn compare(self, client: &RpcClient) -> RpcResult<Fit> {
-        let (term, time_ms) = self.end_in_log(client, TAIL_ENTRIES).await?;
+        let log = self.end_in_log(client, self.compared_after()).await?;
         if !rules::archive::compares_tail() {
             return Ok(Fit::Safe);
         }
-        if !self.may_have_time_of_earlier_entry(term, time_ms) {
-            return Ok(self.fit(term, time_ms));
+        if !self.may_have_time_of_earlier_entry(log) {
+            return Ok(self.fit(log));
         }
-        let (term, time_ms) = self.end_in_log(client, TIME_DISTANCE_MAX).await?;
-        Ok(self.fit(term, time_ms))
+        let longer_log = self.end_in_log(client, self.revision.saturating_sub(SEARCH_ENTRIES_MAX)).await?;
+        Ok(self.fit(longer_log))
     }
 
-    /// The first entries of a leader may have earlier times than the last of the one before.
-    pub(super) fn may_have_time_of_earlier_entry(self, term: Option<Term>, time_ms: Option<u64>) -> bool {
-        term == Some(self.term) && time_ms.is_some() && time_ms < self.time_ms
-    }
-
-    /// The term of the node's entry with this revision, and the latest log time of this many entries up to there.
-    async fn end_in_log(self, client: &RpcClient, entry_count: u64) -> RpcResult<(Option<Term>, Option<u64>)> {
-        let args = ReadLogArgs { after: self.revision.saturating_sub(entry_count), follow: false };
-        let (mut batches, first) = Batches::open(client, args).await?;
+    /// The entries from `after` up to the backup, as far as the node has them.
+    async fn end_in_log(self, client: &RpcClient, after: Index) -> RpcResult<LogEnd> {
+        let (mut batches, first) = Batches::open(client, ReadLogArgs { after, follow: false }).await?;
         let mut last = first.after;
-        let mut term = None;
-        let mut time_ms = None;
+        let mut log = LogEnd::default();
         while last < self.revision {
             let batch = batches.next().await?.filter(|batch| batch.after == last).ok_or_else(dropped)?;
-            for (_, entry) in batch.entries()?.iter().take_while(|(index, _)| *index <= self.revision) {
-                term = Some(entry.term);
-                time_ms = time_ms.max(Facts::of(entry).at_ms);
+            for (index, entry) in batch.entries()?.iter().take_while(|(index, _)| *index <= self.revision) {
+                log.push(*index, entry);
             }
             last = batch.last;
         }
-        Ok((term, time_ms))
+        Ok(log)
     }
 }
 
@@ -255,7 +212,7 @@ impl Tail {
                 if !self.agrees_with(*index, entry) {
                     return confirmed_index(client, cluster_id).await.map(|_| Opened::Fork);
                 }
-                seam.push(entry, &Facts::of(entry));
+                seam.push(entry);
             }
             compared = batch.last.min(last);
             batch.drop_up_to(compared);
@@ -339,22 +296,6 @@ mod tests {
             ("no files", None, false, 0, 90, Uncompared),
         ] {
             assert_eq!(Tail { last, has_log, end, ..Tail::default() }.link(after), expected, "{case}");
-        }
-    }
-
-    #[test]
-    fn a_backup_fits_a_log_only_if_its_term_and_its_time_are_found_there() {
-        for (saved_ms, term, logged_ms, expected) in [
-            (Some(900), Some(2), Some(900), Fit::Safe),
-            (Some(900), Some(2), Some(901), Fit::Differs),
-            (Some(900), Some(2), Some(899), Fit::Differs),
-            (Some(900), Some(3), None, Fit::Differs),
-            (Some(900), Some(2), None, Fit::Unknown),
-            (Some(900), None, None, Fit::Unknown),
-            (None, Some(2), Some(900), Fit::Unknown),
-        ] {
-            let backup = BackupEnd { revision: 130, term: 2, time_ms: saved_ms };
-            assert_eq!(backup.fit(term, logged_ms), expected, "{saved_ms:?} {term:?} {logged_ms:?}");
         }
     }
 }

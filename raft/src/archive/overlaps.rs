@@ -7,16 +7,16 @@ use std::path::PathBuf;
 
 use traitwire::sync::Mutex;
 
+use super::backup_end::{BackupEnd, Fit, LogEnd};
 use super::backup_file::BackupFile;
-use super::chain::{BackupEnd, Fit, checksum};
+use super::chain::checksum;
 use super::error::{Unreadable, Warning};
 use super::history::{History, last_after};
 use super::moment::{Revisions, date_ms, joined};
-use super::seam::{Seam, TAIL_ENTRIES};
+use super::seam::Seam;
 use super::store::Stamp;
 use crate::backup::records::read_record;
-use crate::rsm::inspect::facts::Facts;
-use crate::services::raft::{Index, Term};
+use crate::services::raft::Index;
 
 /// The pairs of files that were found to agree. An archiver asks every few seconds, and then reads only new pairs.
 #[derive(Default)]
@@ -117,16 +117,16 @@ impl History {
             return true;
         }
         let mut saved = shared_from.into_iter().flat_map(|first| self.entries_after(first - 1)).peekable();
-        let mut time_ms = None;
+        let mut log = LogEnd::default();
         for index in new.first..=new.last {
             let Some(entry) = read_record(&mut records) else { break };
             let other = saved.next_if(|(saved_index, _)| *saved_index == index);
             if other.is_some_and(|(_, other)| checksum(&other) != checksum(&entry)) {
                 return false;
             }
-            time_ms = time_ms.max(Facts::of(&entry).at_ms);
+            log.push(index, &entry);
             let mut ending_here = backups.iter().filter(|backup| backup.revision() == index);
-            if ending_here.any(|backup| self.differs(backup, entry.term, time_ms, new.first - 1)) {
+            if ending_here.any(|backup| self.differs(BackupEnd::of(backup), log, new.first - 1)) {
                 return false;
             }
         }
@@ -159,41 +159,44 @@ impl History {
         None
     }
 
-    /// Whether a backup has another term or log time than the entries before it give. `file` has its revision.
+    /// Whether the entries before a backup do not lead to it. `file` has its revision.
     fn is_foreign(&self, backup: &BackupFile, file: Revisions) -> bool {
-        let revision = backup.revision();
-        let near = revision.saturating_sub(TAIL_ENTRIES).max(file.first - 1);
-        let Some((term, time_ms)) = self.end_of(near, revision) else { return false };
-        self.differs(backup, term, time_ms, near)
+        let end = BackupEnd::of(backup);
+        // An earlier file may be missing.
+        for after in [end.compared_after(), end.compared_after().max(file.first - 1)] {
+            if let Some(log) = self.end_of(after, end.revision) {
+                return self.differs(end, log, after);
+            }
+        }
+        false
     }
 
-    /// `term` and `time_ms` are what the entries from `after` up to the backup give.
-    fn differs(&self, backup: &BackupFile, term: Term, time_ms: Option<u64>, after: Index) -> bool {
-        let end = BackupEnd::of(backup);
-        if !end.may_have_time_of_earlier_entry(Some(term), time_ms) {
-            return end.fit(Some(term), time_ms) == Fit::Differs;
+    /// `log` is what the entries from `after` up to the backup say.
+    fn differs(&self, end: BackupEnd, log: LogEnd, after: Index) -> bool {
+        if !end.may_have_time_of_earlier_entry(log) {
+            return end.fit(log) == Fit::Differs;
         }
-        self.log_time_at(after, backup).is_some_and(|earlier_ms| end.time_ms > Some(earlier_ms))
+        self.log_time_at(after, end).is_some_and(|earlier_ms| end.time_ms > Some(earlier_ms))
     }
 
     /// A log time that no entry up to this revision has passed, if the files before a backup say.
-    fn log_time_at(&self, revision: Index, backup: &BackupFile) -> Option<u64> {
-        let previous = self.backups.iter().rfind(|other| other.revision() < backup.revision())?;
+    fn log_time_at(&self, revision: Index, end: BackupEnd) -> Option<u64> {
+        let previous = self.backups.iter().rfind(|other| other.revision() < end.revision)?;
         let previous_ms = BackupEnd::of(previous).time_ms?;
         if previous.revision() >= revision {
             return Some(previous_ms);
         }
-        let (_, logged_ms) = self.end_of(previous.revision(), revision)?;
-        logged_ms.max(Some(previous_ms))
+        let log = self.end_of(previous.revision(), revision)?;
+        log.time_ms.max(Some(previous_ms))
     }
 
-    /// The term of the entry `last`, and the latest log time from `after` up to there. `None` if entries are missing.
-    fn end_of(&self, after: Index, last: Index) -> Option<(Term, Option<u64>)> {
-        let mut time_ms = None;
+    /// What the entries from `after` up to `last` say. `None` if some are missing.
+    fn end_of(&self, after: Index, last: Index) -> Option<LogEnd> {
+        let mut log = LogEnd::default();
         for (index, entry) in self.entries_after(after) {
-            time_ms = time_ms.max(Facts::of(&entry).at_ms);
+            log.push(index, &entry);
             if index == last {
-                return Some((entry.term, time_ms));
+                return Some(log);
             }
         }
         None

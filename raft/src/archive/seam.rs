@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 
 use crate::backup::records::write_record;
-use crate::rsm::inspect::facts::Facts;
+use crate::rsm::nonce_value;
 use crate::services::raft::Entry;
 
 /// How many entries are compared. One alone may be equal by chance, as the first entry of a term is.
 pub(super) const TAIL_ENTRIES: u64 = 16;
 
-/// The last entries of a log, back to one with a log time. Blank entries are equal in any history.
+/// The last entries of a log, back to one with a nonce. The others may be equal in two histories.
 #[derive(Clone, Default)]
 pub(super) struct Seam(VecDeque<Entry>);
 
@@ -20,8 +20,8 @@ impl Seam {
     /// The most entries that a seam has.
     pub(super) const ENTRIES_MAX: u64 = TAIL_ENTRIES;
 
-    pub(super) fn push(&mut self, entry: &Entry, facts: &Facts) {
-        if facts.at_ms.is_some() {
+    pub(super) fn push(&mut self, entry: &Entry) {
+        if nonce_value(entry).is_some() {
             self.0.clear();
         } else if self.entry_count() == Self::ENTRIES_MAX {
             self.0.pop_front();
@@ -45,16 +45,17 @@ impl Seam {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::raft::Payload;
+    use crate::services::raft::{Command, Payload};
 
     #[test]
-    fn a_seam_reaches_back_to_an_entry_with_a_log_time_within_its_bound() {
-        let many_blanks = format!("t{}", "-".repeat(40));
-        for (entries, expected) in [("", 0), ("ttt", 1), ("-t--", 3), (&many_blanks, Seam::ENTRIES_MAX)] {
+    fn a_seam_reaches_back_to_an_entry_with_a_nonce_within_its_bound() {
+        let many_without = format!("n{}", "-".repeat(40));
+        for (entries, expected) in [("", 0), ("nnn", 1), ("-n--", 3), (&many_without, Seam::ENTRIES_MAX)] {
             let mut seam = Seam::default();
             for entry in entries.chars() {
-                let at_ms = if entry == 't' { Some(7) } else { None };
-                seam.push(&Entry { term: 1, payload: Payload::Blank }, &Facts { at_ms, ..Facts::default() });
+                let nonce = if entry == 'n' { r#""nonce":5,"# } else { "" };
+                let json = format!(r#"{{"format":7,"term":1,"at":9,{nonce}"decision":"free_keys"}}"#);
+                seam.push(&Entry { term: 1, payload: Payload::Command(Command::from_json(json).unwrap()) });
             }
             assert_eq!(seam.entry_count(), expected, "{entries}");
         }

@@ -193,7 +193,8 @@ impl LeaderTasks {
     /// It waits for `seen` (read) and not for `applied`, because a command that has panicked blocks the latter until
     /// this very leader decides about it.
     async fn decide(&self, term: Term, decision: Decision) -> Result<Index, ReplyErr> {
-        let entry = decision.encode(term, self.handles.clock.log_time_ms(term));
+        let nonce = if self.status.rsm_version().has_nonces() { Some(fastrand::u64(..)) } else { None };
+        let entry = decision.encode(term, self.handles.clock.log_time_ms(term), nonce);
         let (index, _) = self.raft.propose(vec![entry]).await.map_err(refused)?;
         // The wait gives up, with `false`, only if the node stops.
         if !self.status.seen.reach(index).await {

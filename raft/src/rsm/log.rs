@@ -5,4 +5,5 @@ pub(super) mod clock;
 pub(super) mod decision;
 pub(super) mod entry;
 pub(super) mod known_commands;
+pub(super) mod nonce;
 pub(super) mod variants;

@@ -60,6 +60,7 @@ use super::log::clock::LogClock;
 use super::log::decision::Decision;
 use super::log::entry::{Action, Entry, RunEntry, Stamp};
 use super::log::known_commands::KnownCommands;
+use super::log::nonce::Nonce;
 use super::machine::supported::SupportedVersions;
 use super::machine::version::Versions;
 use super::outcome::{CommandOutcome, EntryOutcome};
@@ -117,6 +118,8 @@ pub(super) struct Position {
     /// The last applied entry.
     pub(super) index: Index,
     pub(super) term: Term,
+    /// What tells this log from one that has gone another way with the same terms.
+    pub(super) last_nonce: Option<Nonce>,
     /// Whether the state may differ from the initial one.
     pub(super) is_used: bool,
     /// How often the state has changed in this process. Live queries run again when this grows.
@@ -271,6 +274,11 @@ impl AppliedState {
         }
         self.position.index = index;
         self.position.term = entry.term;
+        let nonce = match run {
+            Some(run) => Some(Nonce { index, value: run.id }),
+            None => Nonce::of(index, entry),
+        };
+        self.position.last_nonce = nonce.or(self.position.last_nonce);
         Ok(outcome)
     }
 

@@ -81,7 +81,7 @@ impl UnsavedEntries {
 
     /// Notes the next entry. Its record follows with those of its batch.
     pub(super) fn note(&mut self, index: Index, entry: &Entry, facts: &Facts, now: Instant) {
-        self.next_seam.push(entry, facts);
+        self.next_seam.push(entry);
         let kind = facts.kind;
         let wait = match kind {
             // A backup is due then, and the files say so.
@@ -175,11 +175,12 @@ mod tests {
 
     use super::*;
     use crate::archive::memory::MemoryStore;
-    use crate::services::raft::{ClusterId, Payload};
+    use crate::services::raft::{ClusterId, Command, Payload};
 
     fn note(unsaved: &mut UnsavedEntries, index: Index, kind: Kind, now: Instant) {
         let facts = Facts { kind, at_ms: Some(index), wall_ms: None };
-        unsaved.note(index, &Entry { term: 1, payload: Payload::Blank }, &facts, now);
+        let with_nonce = Command::from_json(format!(r#"{{"id":{index},"action":"timer"}}"#)).unwrap();
+        unsaved.note(index, &Entry { term: 1, payload: Payload::Command(with_nonce) }, &facts, now);
     }
 
     #[test]

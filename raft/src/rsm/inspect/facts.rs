@@ -7,6 +7,7 @@ use serde::Deserialize;
 use crate::rsm::log::calendar::CalendarSetting;
 use crate::rsm::log::decision::{Comparison, Decision};
 use crate::rsm::log::entry::{self, Action, RunEntry};
+use crate::rsm::log::nonce::Nonce;
 use crate::services::raft::{Entry, Index, Payload};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -85,7 +86,7 @@ fn kind_of(decision: &Decision) -> Kind {
     }
 }
 
-/// The clocks in the header of a snapshot.
+/// The clocks in the header of a snapshot, and the last nonce before it.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(crate) struct SavedClocks {
     /// The log time. It runs only while a node leads, and never jumps.
@@ -93,6 +94,8 @@ pub(crate) struct SavedClocks {
     pub(crate) time_ms: u64,
     #[serde(default)]
     calendar: CalendarSetting,
+    #[serde(default)]
+    pub(crate) last_nonce: Option<Nonce>,
 }
 
 impl SavedClocks {

@@ -1,7 +1,8 @@
 //! The entries that a leader writes on its own, from version 2 of `rsm` on.
 //!
 //! An entry is `{"format":2,"term":7,"at":1500,"decision":{…}}`. It counts only if it is in the log with that term: the
-//! leader knew the whole log before it, and nobody else has written since.
+//! leader knew the whole log before it, and nobody else has written since. From version 7 on, each has format 7 and a
+//! [nonce](super::nonce).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,8 @@ use crate::services::raft::{Command, Entry, Index, MemoryLimits, NodeId, Payload
 const PREFIX: &str = r#"{"format":"#;
 const AFTER_PREFIX: [&str; 5] = ["2,", r#"4,"term":"#, r#"5,"term":"#, r#"6,"term":"#, r#"7,"term":"#];
 
+const NONCE_FORMAT: u32 = 7;
+
 /// A release that knows only format 1 skips an entry that it cannot read, but exits at a command that it cannot read.
 /// It must not continue past a raised version, so such an entry ends like this. No type accepts the number.
 const STOPS_FORMAT_1: &str =
@@ -29,6 +32,8 @@ struct Envelope {
     term: Term,
     /// The log time, in milliseconds.
     at: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    nonce: Option<u64>,
     decision: Decision,
 }
 
@@ -147,9 +152,10 @@ pub(in crate::rsm) enum Comparison {
 
 impl Decision {
     /// The entry of a leader in `term`, at the log time `at`.
-    pub(in crate::rsm) fn encode(self, term: Term, at: u64) -> Command {
+    pub(in crate::rsm) fn encode(self, term: Term, at: u64, nonce: Option<u64>) -> Command {
         let sets_versions = matches!(self, Self::Begin(_) | Self::Bootstrap { .. } | Self::Raise { .. });
-        let envelope = Envelope { format: self.lowest_format(), term, at, decision: self };
+        let format = if nonce.is_some() { NONCE_FORMAT } else { self.lowest_format() };
+        let envelope = Envelope { format, term, at, nonce, decision: self };
         let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
         // A node of the first release must not continue past new versions. It skips an entry that it cannot read, but
         // exits at a command that it cannot read. So the suffix adds such a command.
@@ -261,7 +267,7 @@ mod tests {
             binaries: binaries.iter().copied().collect(),
         };
         for decision in [Decision::BeginCheck { with_state: true }, raise(&[]), raise(&[7, u64::MAX])] {
-            let entry = decision.clone().encode(7, 1_500);
+            let entry = decision.clone().encode(7, 1_500, None);
             assert!(Decision::is_in(&entry));
             assert_eq!(Decision::read(&entry, 7).unwrap(), Some((decision, 1_500)));
             assert_eq!(Decision::read(&entry, 8).unwrap(), None);
@@ -300,7 +306,7 @@ mod tests {
 
     #[test]
     fn to_a_reader_of_format_1_a_raise_is_a_command_that_nobody_understands() {
-        let entry = Decision::Begin([("rsm".to_owned(), 2)].into()).encode(1, 0);
+        let entry = Decision::Begin([("rsm".to_owned(), 2)].into()).encode(1, 0, None);
         let entry::Entry { action: Action::Run { command, .. }, .. } = serde_json::from_str(entry.json()).unwrap()
         else {
             panic!("{entry:?} would be skipped");

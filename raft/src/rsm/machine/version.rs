@@ -270,6 +270,11 @@ impl RsmVersion {
         self.0 >= 7
     }
 
+    /// Each decision has a nonce, and a snapshot names the last nonce before it.
+    pub(crate) fn has_nonces(self) -> bool {
+        self.0 >= 7
+    }
+
     /// An operator can pause timers, and many methods in one entry, which names the operator.
     pub(crate) fn pauses_timers(self) -> bool {
         self.0 >= 7

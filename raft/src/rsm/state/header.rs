@@ -8,7 +8,7 @@
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //! | 5 | `limits`, `row_sums`, `unreadable_rows`, `gaps`, `splits_values`, the callers of keys, the dates of events |
 //! | 6 | `failed_upgrade` and `pauses` |
-//! | 7 | `in_force`, tasks, pauses that hold timers, the timers that they hold, and timers under a savepoint |
+//! | 7 | `in_force`, `last_nonce`, tasks, pauses that hold timers, the timers that they hold, timers under a savepoint |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
@@ -28,6 +28,7 @@ use crate::rsm::effects::{EffectsHeader, RecordReader};
 use crate::rsm::guard::release::SavedRelease;
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::log::calendar::CalendarSetting;
+use crate::rsm::log::nonce::Nonce;
 use crate::rsm::machine::parts::{Layout, SavedParts};
 use crate::rsm::machine::pieces;
 use crate::rsm::machine::version::Versions;
@@ -86,6 +87,8 @@ pub(in crate::rsm) struct SnapshotHeader {
     pub(super) pauses: Pauses,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) in_force: Option<SavedRelease>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_nonce: Option<Nonce>,
     pub(super) sessions: Sessions,
 }
 
@@ -152,6 +155,7 @@ impl SnapshotHeader {
             failed_upgrade: None,
             pauses: Pauses::default(),
             in_force: None,
+            last_nonce: None,
             sessions: Sessions::default(),
         }
     }

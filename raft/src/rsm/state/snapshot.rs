@@ -151,6 +151,9 @@ impl AppliedState {
         header.set_pauses(self.pauses.clone());
         header.in_force = self.in_force.as_ref().map(|binaries| SavedRelease::new(binaries, self.position.index));
         header.row_sums = self.digests.row_sums(&self.supported).into_saved();
+        if self.versions.rsm().has_nonces() {
+            header.last_nonce = self.position.last_nonce;
+        }
         if self.versions.rsm().names_state_parts() {
             header.parts = self.parts.layout();
         }
@@ -186,8 +189,9 @@ impl AppliedState {
         self.note_restored_rows(index, &header);
         self.handles.effects.restore(effects, index);
         self.machine.note_restored(index);
+        let change_count = self.position.change_count + 1;
+        self.position = Position { index, term, last_nonce: header.last_nonce, is_used: index > 0, change_count };
         self.restore_from_header(index, header);
-        self.position = Position { index, term, is_used: index > 0, change_count: self.position.change_count + 1 };
         // Services that the snapshot lacks go into the next one, if its commands or versions show that they are in use.
         self.include_new_services();
         self.restored.index = index;

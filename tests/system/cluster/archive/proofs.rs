@@ -2,7 +2,10 @@
 //! cases.
 
 use std::fs;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
+
+use traitwire_raft::backup::{Reader, Writer};
 
 use super::{Site, stop};
 use crate::alerts::gauge;
@@ -161,6 +164,42 @@ async fn a_backup_beyond_the_log_is_not_joined_to_the_log_of_another_history() {
     archiver.logged(&["saved revision", "fork-1"]).await;
     stop(archiver).await;
     assert_eq!([site.archived_jobs(" --from-fork 0").await, site.archived_jobs(" --from-fork 1").await], [25, 95]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_told_from_one_of_another_history_with_the_same_term_and_log_time() {
+    let site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.add_jobs(5).await;
+    site.out("backup --out archive --keep 7d").await;
+    site.add_jobs(5).await;
+    stop(archiver).await;
+    site.out("backup verify archive").await;
+
+    change_last_nonce(&last_file(&site.path("archive"), "backup"));
+    for line in ["backup verify archive", "restore archive --data restored"] {
+        let ran = site.run(line).await;
+        assert!(ran.code == exit::FAILED && (ran.out + &ran.error).contains("two histories"), "{line}");
+    }
+
+    site.out("backup --out series --keep 7").await;
+    site.out("backup --out series --keep 7").await;
+    assert!(!site.path("series/fork-1").exists());
+    change_last_nonce(&last_file(&site.path("series"), "backup"));
+    assert!(site.run("backup --out series --keep 7").await.error.contains("the cluster has gone back"));
+}
+
+/// Makes a backup look like one of a cluster that had another last entry, at the same time.
+fn change_last_nonce(path: &Path) {
+    let mut reader = Reader::open(fs::File::open(path).unwrap()).unwrap();
+    let mut state = Vec::new();
+    reader.read_to_end(&mut state).unwrap();
+    let nonce = regex::bytes::Regex::new(r#""last_nonce":\{"index":\d+,"value":\d+"#).unwrap();
+    let place = nonce.find(&state).unwrap().end() - 1;
+    state[place] = if state[place] == b'0' { b'1' } else { b'0' };
+    let mut writer = Writer::new(Vec::new(), reader.header()).unwrap();
+    writer.write(&state).unwrap();
+    fs::write(path, writer.finish().unwrap().0).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
