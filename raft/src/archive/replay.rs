@@ -14,6 +14,8 @@ use crate::services::raft::Index;
 /// What was found equal.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Replayed {
+    /// The last revision that has run. Only a backup may have later ones.
+    pub revision: Index,
     pub calls: u64,
     /// Those that have compared replies.
     pub checks: u64,
@@ -77,6 +79,9 @@ impl History {
             replayed.calls += self.play_segment(&route, playback, progress)?;
             replayed.checks += playback.comparisons().check_count;
             played_up_to = Some(playback.revision());
+            if playback.revision() > segment.after {
+                replayed.revision = playback.revision();
+            }
         }
         replayed.missing += played_up_to.map_or(0, |played| self.end().saturating_sub(played));
         replayed.uncompared_after = playback.comparisons().uncompared_after();

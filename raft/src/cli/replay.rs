@@ -48,11 +48,11 @@ impl Replay {
 
     fn replay(&self, mut playback: Playback) -> Result<(), Failure> {
         let history = self.history.open(&self.archive, None)?;
-        let Replayed { calls, checks, backups, missing, begins_after, uncompared_after } =
+        let Replayed { revision, calls, checks, backups, missing, begins_after, uncompared_after } =
             history.replay(self.since, &mut playback, &Bars::new()).map_err(explain)?;
-        let revision = playback.revision();
-        let upgrades =
-            playback.upgrade(revision + 1).map_err(|error| Failure::new(format!("an upgrade fails: {error}")))?;
+        let upgrades = playback
+            .upgrade(playback.revision() + 1)
+            .map_err(|error| Failure::new(format!("an upgrade fails: {error}")))?;
         if checks == 0 {
             return Err(Failure::new(format!(
                 "nothing could be compared (calls: {calls}), since the first check after a backup does not count: let \

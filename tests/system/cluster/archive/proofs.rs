@@ -390,6 +390,22 @@ async fn a_gap_after_the_first_backup_and_a_backup_without_a_header_are_named() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replay_claims_no_revision_that_only_a_backup_has() {
+    let site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    until(2 * PATIENCE, "a replay that compares", async || {
+        site.add_archived("a call").await;
+        (site.run("replay archive").await.code == exit::SUCCESS).then_some(())
+    })
+    .await;
+    stop(archiver).await;
+    let log_end = site.lines("replay archive --json").await[0]["revision"].clone();
+    site.add_jobs(5).await;
+    site.out("backup --out archive --keep 7d").await;
+    assert_eq!(site.lines("replay archive --json").await[0]["revision"], log_end);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn calls_before_the_first_backup_do_not_spoil_a_list_by_time() {
     let site = Site::start(1, &[]).await;
     let archiver = site.follow().await;
