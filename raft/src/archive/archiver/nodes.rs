@@ -74,12 +74,16 @@ impl<'a> Nodes<'a> {
 
     /// Whether the cluster at a URL may take the place of the followed one.
     pub(super) fn may_replace(&self, followed: ClusterId, url: &str) -> bool {
-        let known = [self.given.clone(), self.members()].concat();
-        self.is_given(url) && self.sources.borrow().may_replace(followed, url, &known, Instant::now())
+        self.is_given(url) && self.sources.borrow().may_replace(followed, url, &self.known(), Instant::now())
     }
 
     fn members(&self) -> Vec<String> {
         self.learned.borrow().as_ref().map(|(urls, _)| urls.clone()).unwrap_or_default()
+    }
+
+    /// The given URLs, and then the learned ones.
+    fn known(&self) -> Vec<String> {
+        [self.given.clone(), self.members()].concat()
     }
 
     pub(super) fn client(&self, url: &str) -> RpcClient {
@@ -105,7 +109,7 @@ impl<'a> Nodes<'a> {
             let own = self.sources.borrow().cluster_at(url, now);
             own.is_some() && (cluster_id.is_none() || own == cluster_id)
         };
-        self.given.iter().cloned().chain(self.members()).filter(is_of_cluster).collect()
+        self.known().into_iter().filter(is_of_cluster).collect()
     }
 
     /// Behind a load balancer the members may be out of reach, so they are asked only while they are needed.
@@ -116,8 +120,7 @@ impl<'a> Nodes<'a> {
         let is_fit = |url: &String| sources.rank(url, now).is_fit() && sources.cluster_at(url, now) == cluster_id;
         let has_fit_node = self.given.iter().any(is_fit);
         let reads_member = self.source.borrow().as_ref().is_some_and(|url| !self.is_given(url));
-        let members = if has_fit_node && !reads_member { Vec::new() } else { self.members() };
-        [self.given.clone(), members].concat()
+        if has_fit_node && !reads_member { self.given.clone() } else { self.known() }
     }
 
     /// Waits until the nodes could have answered for the first time.

@@ -17,7 +17,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A node of release 0.1.5 takes a report for the present, so it gets only those that are about that.
 const CURRENT_AGE_MS_MAX: u64 = 10_000;
 
-fn age_ms(time: Instant) -> u64 {
+pub(super) fn age_ms(time: Instant) -> u64 {
     u64::try_from(time.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::followed::Run;
+use super::report::age_ms;
 use super::shared::Archiver;
 use super::sources::ReadIndex;
 use super::trouble::{Lack, Trouble};
 use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
-use crate::archive::record::Followed;
 use crate::rules;
 use crate::services::backup::{ArchiveReach, ArchiveReport};
 
@@ -35,7 +35,7 @@ impl Archiver<'_> {
         let saved = self.save_entries();
         // The record is needed after a failure too: without it, an incomplete copy would look complete.
         if proven.is_err()
-            && let Err(error) = self.record_end()
+            && let Err(error) = self.record_end(None)
         {
             tracing::warn!("{error}");
         }
@@ -66,11 +66,10 @@ impl Archiver<'_> {
                 return Err(ArchiveError::Unreadable(file).into());
             }
             if let Ok(base) = stock.sound_base() {
-                let reach =
-                    ArchiveReach { revision: base.reach, age_ms: read_index.asked_at.elapsed().as_millis() as u64 };
+                let reach = ArchiveReach { revision: base.reach, age_ms: age_ms(read_index.asked_at) };
                 self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
                 // The calls are safe even if this fails.
-                if let Err(error) = self.record(Some(Followed { history: run.history, revision: base.reach })) {
+                if let Err(error) = self.record_end(Some(run.history)) {
                     tracing::warn!("{error}");
                 }
                 tracing::info!("the archive restores all calls up to revision {}", base.reach);

@@ -11,6 +11,7 @@ use crate::archive::error::ArchiveError;
 use crate::archive::history::History;
 use crate::archive::moment::HistoryId;
 use crate::archive::record::{Followed, Record};
+use crate::services::raft::Index;
 
 /// The time between two rounds. A backup, another history or a full disk shortens it to the second.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -72,39 +73,47 @@ impl Archiver<'_> {
             self.send(&self.report(stock.as_ref())).await;
         }
         // While no node answers, the files of the last history still grow older.
-        let Some(history) = stock.map(|stock| stock.run.history).or_else(|| self.recorded_history()) else {
-            return self.record(None);
-        };
-        let revision = self.with_files(move |archive| Ok(archive.history(history)?.end_in_every_copy())).await?;
-        self.record(Some(Followed { history, revision }))
+        let history = stock.map(|stock| stock.run.history).or_else(|| self.recorded_history());
+        let list = self.with_files(move |archive| {
+            let histories = archive.histories()?;
+            let followed = history.map(|history| reached(history, &histories, History::end_in_every_copy));
+            Ok((followed, histories))
+        });
+        let (followed, histories) = list.await?;
+        // A write on another thread could outlast this loop, and replace the last record.
+        self.record(followed, &histories)
     }
 
     fn recorded_history(&self) -> Option<HistoryId> {
         Some(self.archive.record().ok()??.followed?.history)
     }
 
-    /// Records where the files end, for an archiver that writes no more.
-    pub(super) fn record_end(&self) -> Result<(), ArchiveError> {
-        let Some(history) = self.recorded_history() else { return Ok(()) };
-        self.record(Some(Followed { history, revision: self.archive.history(history)?.end() }))
+    /// Records where the files of a history end, for an archiver that writes no more. By default, that is the history
+    /// which was recorded last.
+    pub(super) fn record_end(&self, history: Option<HistoryId>) -> Result<(), ArchiveError> {
+        let Some(history) = history.or_else(|| self.recorded_history()) else { return Ok(()) };
+        let histories = self.archive.histories()?;
+        self.record(Some(reached(history, &histories, History::end)), &histories)
     }
 
     /// Writes the record, unless it says all this already.
-    pub(super) fn record(&self, followed: Option<Followed>) -> Result<(), ArchiveError> {
+    fn record(&self, followed: Option<Followed>, histories: &[History]) -> Result<(), ArchiveError> {
         let Some(keep) = self.keep else { return Ok(()) };
         let old = self.archive.record().ok().flatten();
         let mut record = old.clone().unwrap_or(Record::new(keep, None)).next(keep, followed);
         // The histories that it has left end where their files do. A second archiver may have added to those.
-        if !record.earlier.is_empty() {
-            let histories = self.archive.histories()?;
-            for earlier in &mut record.earlier {
-                let own = histories.iter().find(|history| history.id == earlier.history);
-                earlier.revision = own.map_or(0, History::end).max(earlier.revision);
-            }
+        for earlier in &mut record.earlier {
+            earlier.revision = earlier.revision.max(reached(earlier.history, histories, History::end).revision);
         }
         if old.as_ref() == Some(&record) {
             return Ok(());
         }
         record.write(&*self.archive.store, &self.archive.root).map_err(ArchiveError::writing(&self.archive.root))
     }
+}
+
+/// How far one of these histories has come, by the measure `end`.
+fn reached(history: HistoryId, histories: &[History], end: fn(&History) -> Index) -> Followed {
+    let revision = histories.iter().find(|other| other.id == history).map_or(0, end);
+    Followed { history, revision }
 }
