@@ -182,6 +182,7 @@ async fn a_backup_is_told_from_one_of_another_history_with_the_same_term_and_log
         assert!(ran.code == exit::FAILED && (ran.out + &ran.error).contains("two histories"), "{line}");
     }
 
+    fs::create_dir(site.path("series")).unwrap();
     site.out("backup --out series --keep 7").await;
     site.out("backup --out series --keep 7").await;
     assert!(!site.path("series/fork-1").exists());
