@@ -60,7 +60,7 @@ impl Archive {
             warnings.push(Warning::Unreadable(unreadable));
         }
         warnings.extend(renamed.into_iter().filter(|path| history.lacks_moment_of(path)).map(Warning::RenamedBackup));
-        warnings.extend(history.backups_out_of_order());
+        warnings.extend(history.backups_out_of_order().or_else(|| history.log_out_of_order()));
         if history.log_files.is_empty() && followed == Some(history.id) {
             warnings.push(Warning::NoLogFiles);
         }

@@ -190,6 +190,13 @@ pub enum Warning {
         higher.display()
     )]
     OutOfOrder { lower: PathBuf, higher: PathBuf },
+    #[error(
+        "revision {lower} has a later date than {}, and a gap lies between them. Unless a clock was wrong, the cluster \
+         has gone back, and the revisions after the gap are those that it has lost. To get the later data, use \
+         --until {lower}",
+        higher.display()
+    )]
+    LogOutOfOrder { lower: Index, higher: PathBuf },
     #[error("an archiver has followed this history, and there is no log file: a copy may lack the subdirectory `log`")]
     NoLogFiles,
     #[error("the calls up to revision {0} do not run again: no intact log leads there from an earlier backup")]

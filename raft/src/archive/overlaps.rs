@@ -12,7 +12,7 @@ use super::backup_file::BackupFile;
 use super::chain::checksum;
 use super::error::{Unreadable, Warning};
 use super::history::{History, last_after};
-use super::moment::{Revisions, date_ms, joined};
+use super::moment::{Revisions, SKEW_MS_MAX, date_ms, joined};
 use super::seam::Seam;
 use super::store::Stamp;
 use crate::backup::records::read_record;
@@ -154,6 +154,23 @@ impl History {
         for (place, lower) in self.backups.iter().enumerate().rev() {
             if let Some(higher) = self.backups[place + 1..].iter().rfind(|higher| self.is_out_of_order(lower, higher)) {
                 return Some(Warning::OutOfOrder { lower: lower.path.clone(), higher: higher.path.clone() });
+            }
+        }
+        None
+    }
+
+    /// The last gap before which the log has a later date than the backup after it, if any has. As with two backups,
+    /// that is a wrong clock or a cluster that has gone back.
+    pub(super) fn log_out_of_order(&self) -> Option<Warning> {
+        let runs = joined(self.log_files.iter().copied());
+        for (lower, higher) in self.backups.iter().zip(self.backups.iter().skip(1)).rev() {
+            let last = last_after(&runs, lower.revision());
+            if last == lower.revision() || last >= higher.revision() {
+                continue;
+            }
+            let reached = self.survey(lower.revision(), lower.dates(), last).reached;
+            if reached.date_ms > Some(higher.header.time_ms.saturating_add(SKEW_MS_MAX)) {
+                return Some(Warning::LogOutOfOrder { lower: reached.revision, higher: higher.path.clone() });
             }
         }
         None

@@ -5,11 +5,13 @@ use std::path::Path;
 use super::{DAY, FIRST, Files, WEEK};
 use crate::archive::choice::Wanted;
 use crate::archive::error::{ArchiveError, Doubt, Warning};
-use crate::archive::moment::{HistoryId, Point};
+use crate::archive::moment::{HistoryId, Point, Revisions};
 use crate::archive::progress::Unwatched;
 use crate::archive::record::{Followed, Record};
 use crate::archive::rerun::Departures;
 use crate::archive::store::Store as _;
+use crate::backup::records::write_record;
+use crate::services::raft::{Command, Entry, Payload};
 
 #[test]
 fn backups_whose_dates_contradict_their_revisions_get_a_warning_unless_a_log_joins_them() {
@@ -26,6 +28,22 @@ fn backups_whose_dates_contradict_their_revisions_get_a_warning_unless_a_log_joi
         }
         let (_, warnings) = files.archive().choose(Wanted::default()).unwrap();
         let warning = Warning::OutOfOrder { lower: paths[1].clone(), higher: paths[2].clone() };
+        assert_eq!(warnings.contains(&warning), is_warned, "{series}");
+    }
+}
+
+#[test]
+fn a_log_with_a_later_date_than_the_backup_after_its_gap_gets_a_warning() {
+    for (series, is_warned) in [("a1@1 a9@2", true), ("a1@1 a9@6", false)] {
+        let files = Files::new();
+        let paths = files.add_backups(series);
+        let wall = (4 * DAY).as_millis();
+        let call = Command::from_json(format!(r#"{{"id":1,"at":9,"wall":{wall},"action":"timer"}}"#)).unwrap();
+        let mut record = Vec::new();
+        write_record(&Entry { term: 1, payload: Payload::Command(call) }, &mut record);
+        files.history().log().write(Revisions { first: 2, last: 2 }, &record).unwrap();
+        let (_, warnings) = files.archive().choose(Wanted::default()).unwrap();
+        let warning = Warning::LogOutOfOrder { lower: 2, higher: paths[1].clone() };
         assert_eq!(warnings.contains(&warning), is_warned, "{series}");
     }
 }
