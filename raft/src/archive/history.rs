@@ -67,6 +67,15 @@ impl Archive {
         if fork == 0 { self.root.clone() } else { self.root.join(format!("{FORK_PREFIX}{fork}")) }
     }
 
+    /// The archive of which this directory is a fork, and the number of that fork. Only the record of that archive says
+    /// how far the files should reach.
+    pub(crate) fn as_fork(&self) -> Option<(Self, u32)> {
+        let fork = fork_number(self.root.file_name()?.to_str()?)?;
+        let whole = Self::new(self.store.clone(), self.root.parent()?);
+        let has_record = |archive: &Self| archive.record() != Ok(None);
+        if has_record(&whole) && !has_record(self) { Some((whole, fork)) } else { None }
+    }
+
     pub(super) fn record(&self) -> Result<Option<Record>, Unreadable> {
         Record::read(&*self.store, &self.root)
     }
@@ -74,10 +83,7 @@ impl Archive {
     /// The numbers of the directories, from 0 on.
     pub(super) fn forks(&self) -> Result<Vec<u32>, ArchiveError> {
         let mut forks = vec![0];
-        let mut visit = |name: &str| {
-            let fork = name.strip_prefix(FORK_PREFIX).and_then(|digits| digits.parse().ok());
-            forks.extend(fork.filter(|fork| *fork > 0 && self.directory(*fork).ends_with(name)));
-        };
+        let mut visit = |name: &str| forks.extend(fork_number(name));
         self.store.list(&self.root, &mut visit).map_err(ArchiveError::reading(&self.root))?;
         forks.sort_unstable();
         Ok(forks)
@@ -206,6 +212,12 @@ impl History {
         let later = self.unreadable.last().map(|unreadable| &unreadable.path).filter(|path| *path > newest);
         Some(later.unwrap_or(newest))
     }
+}
+
+/// The number in the name of a fork's directory, as [`Archive::directory`] writes it.
+fn fork_number(name: &str) -> Option<u32> {
+    let digits = name.strip_prefix(FORK_PREFIX)?;
+    digits.parse().ok().filter(|fork: &u32| *fork > 0 && fork.to_string() == digits)
 }
 
 /// Cuts the runs of entries at the revisions of the backups.

@@ -98,7 +98,8 @@ impl FromHistory {
 
     /// Opens the history that has a moment, or by default the newest one.
     pub(super) fn open(self, path: &Path, until: Option<Point>) -> Result<History, Failure> {
-        open(path, self.wanted(until))
+        let (archive, wanted) = locate(path, self.wanted(until))?;
+        open(&archive, wanted)
     }
 
     fn wanted(self, until: Option<Point>) -> Wanted {
@@ -106,12 +107,23 @@ impl FromHistory {
     }
 }
 
-fn open(path: &Path, wanted: Wanted) -> Result<History, Failure> {
+/// The archive at a path. The directory of a fork stands for its archive and `--from-fork`.
+fn locate(path: &Path, wanted: Wanted) -> Result<(Archive, Wanted), Failure> {
     if !path.is_dir() {
         let path = path.display();
         return Err(Failure::usage(format!("{path} is not a directory: name the one that `backup --follow` writes")));
     }
-    let (history, warnings) = on_disk(path).choose(wanted)?;
+    let Some((archive, fork)) = path.canonicalize().ok().and_then(|path| on_disk(&path).as_fork()) else {
+        return Ok((on_disk(path), wanted));
+    };
+    if wanted.fork.is_some_and(|wanted| wanted != fork) {
+        return Err(Failure::usage(format!("{} is fork {fork}: for another one, name its archive", path.display())));
+    }
+    Ok((archive, Wanted { fork: Some(fork), ..wanted }))
+}
+
+fn open(archive: &Archive, wanted: Wanted) -> Result<History, Failure> {
+    let (history, warnings) = archive.choose(wanted)?;
     warn(&warnings);
     Ok(history)
 }
@@ -123,14 +135,13 @@ impl Until {
 
     /// The history that has the moment, and that moment.
     pub(super) fn open(self, path: &Path) -> Result<(History, Option<Point>), Failure> {
-        let mut wanted = self.history.wanted(self.until.map(|typed| typed.point));
+        let (archive, mut wanted) = locate(path, self.history.wanted(self.until.map(|typed| typed.point)))?;
         if let Some(TypedPoint { point: Point::Date(date_ms), is_name_of_backup: true }) = self.until
-            && path.is_dir()
-            && let Some(named) = on_disk(path).resolve_name(&name_at(date_ms), wanted)?
+            && let Some(named) = archive.resolve_name(&name_at(date_ms), wanted)?
         {
             wanted = named;
         }
-        Ok((open(path, wanted)?, wanted.until))
+        Ok((open(&archive, wanted)?, wanted.until))
     }
 
     /// The way to the moment. `None` for a single backup, which has only one.

@@ -91,6 +91,11 @@ async fn a_cluster_that_returns_to_a_copy_of_its_disk_begins_a_fork() {
     }
     fs::remove_file(last_file(&site.path("archive/log"), "log")).unwrap();
     site.assert_fails("restore archive --from-fork 0 --data restored", exit::FAILED, &["are missing"]).await;
+
+    site.out("backup verify archive/fork-1").await;
+    site.assert_fails("log archive/fork-1 --from-fork 0", exit::USAGE, &["is fork 1"]).await;
+    fs::remove_file(last_file(&site.path("archive/fork-1/log"), "log")).unwrap();
+    site.assert_fails("restore archive/fork-1 --data restored", exit::FAILED, &["are missing"]).await;
 }
 
 fn last_file(directory: &Path, extension: &str) -> PathBuf {
