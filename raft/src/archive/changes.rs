@@ -83,9 +83,25 @@ pub(crate) struct Tally {
     /// The calls that their service has refused, and that have not run again. They are not in the list.
     pub(crate) left_refused: u64,
     /// The skipped retries of calls that are not skipped.
-    pub(crate) skipped_retries: Vec<Index>,
+    pub(crate) skipped_retries: Calls,
+    /// The retries that are not skipped, and have run in place of a skipped call.
+    pub(crate) spared_retries: Calls,
     /// How many timers of a method are left at the end of the old history and of the new one, if that differs.
     pub(crate) unequal_timers: BTreeMap<String, [u64; 2]>,
+}
+
+/// How many calls there are of a kind, and the revision of the first.
+#[derive(Debug, Default)]
+pub(crate) struct Calls {
+    pub(crate) count: u64,
+    pub(crate) first: Option<Index>,
+}
+
+impl Calls {
+    pub(super) fn add(&mut self, revision: Index) {
+        self.count += 1;
+        self.first.get_or_insert(revision);
+    }
 }
 
 impl Tally {

@@ -64,6 +64,14 @@ impl Departures {
         is_retry && is_skipped(revision) && !first_copy.is_some_and(is_skipped)
     }
 
+    /// Whether the list has the first copy of a call, and not this retry. That has had the effect, since the first copy
+    /// was refused. It is not skipped for the operator, because another call may have taken the free key.
+    fn spares_retry_that_ran(&self, revision: Index, played: Option<&Played>, first_copy: Option<Index>) -> bool {
+        let has_run = played.is_some_and(|played| matches!(played.outcome, Outcome::Ran(_)));
+        let is_skipped = |revision| self.skipped.contains_key(&revision);
+        has_run && !is_skipped(revision) && first_copy.is_some_and(is_skipped)
+    }
+
     /// Fails if the list skips this revision, and means another call.
     fn check(&self, revision: Index, is_call: bool, date_ms: Option<u64>) -> Result<(), RerunError> {
         let Some(listed_ms) = self.skipped.get(&revision) else { return Ok(()) };
@@ -157,7 +165,10 @@ impl History {
             if !skipped.is_empty() {
                 let first_copy = describe(step.entry()).and_then(|call| repeats.note(step.index, &call));
                 if departures.skips_only_retry(step.index, compared.before.as_ref(), first_copy) {
-                    tally.skipped_retries.push(step.index);
+                    tally.skipped_retries.add(step.index);
+                }
+                if departures.spares_retry_that_ran(step.index, compared.before.as_ref(), first_copy) {
+                    tally.spared_retries.add(step.index);
                 }
             }
             tally.left_refused += u64::from(compared.stays_refused);
@@ -204,6 +215,23 @@ mod tests {
         ] {
             let played = Played { timer: None, outcome };
             assert_eq!(departures.skips_only_retry(revision, Some(&played), first_copy), expected, "{first_copy:?}");
+        }
+    }
+
+    #[test]
+    fn a_retry_that_has_run_in_place_of_a_skipped_call_is_noticed_unless_it_is_skipped_too() {
+        let departures = Departures { skipped: [(5, None), (7, None)].into(), ..Departures::default() };
+        let ran = || Outcome::Ran(String::new());
+        for (revision, outcome, first_copy, expected) in [
+            (8, ran(), Some(5), true),
+            (7, ran(), Some(5), false),
+            (8, ran(), Some(4), false),
+            (8, ran(), None, false),
+            (8, Outcome::Repeat, Some(5), false),
+        ] {
+            let played = Played { timer: None, outcome };
+            let is_noticed = departures.spares_retry_that_ran(revision, Some(&played), first_copy);
+            assert_eq!(is_noticed, expected, "{revision}, {first_copy:?}");
         }
     }
 

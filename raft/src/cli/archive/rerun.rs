@@ -44,11 +44,18 @@ pub(in crate::cli) fn rerun(
         let count = new.tally.left_refused;
         note(format_args!("calls that the service had refused, and that stay out: {count}. --run-refused runs them"));
     }
-    if let Some(revision) = new.tally.skipped_retries.first() {
-        let count = new.tally.skipped_retries.len();
+    if let Some(revision) = new.tally.skipped_retries.first {
+        let count = new.tally.skipped_retries.count;
         note(format_args!(
             "warning: skipped calls that are only retries: {count}, from revision {revision} on. Their first copies \
              are not skipped, and keep their effects. `log` names those in \"repeats\""
+        ));
+    }
+    if let Some(revision) = new.tally.spared_retries.first {
+        let count = new.tally.spared_retries.count;
+        note(format_args!(
+            "warning: retries of skipped calls that keep their effects: {count}, from revision {revision} on. They have \
+             run because their first copies were refused. To leave them out, skip them too"
         ));
     }
     if let Some(revision) = new.fields_uncompared_from {
