@@ -59,17 +59,18 @@ impl DynRsm {
         Err(RpcError::new(Code::FailedPrecondition, message).not_executed())
     }
 
-    /// Fails unless the state that this node had at `index` is fit for a backup. If the nodes in force may yet outvote
-    /// it, this waits for a check.
+    /// Fails unless the state that this node had at `index` is fit for a backup. If other nodes may yet outvote it,
+    /// this waits for a check.
     pub(crate) async fn vouch_for(&self, index: Index) -> RpcResult<()> {
-        let is_compared = !self.lacks_comparison(index) || self.await_comparison(index, BACKUP_CHECK_WAIT).await;
+        let needs_check = self.lacks_comparison(index) || self.may_have_other_log(index);
+        let is_compared = !needs_check || self.await_comparison(index, BACKUP_CHECK_WAIT).await;
         self.refuse_if_outvoted()?;
         if is_compared {
             return Ok(());
         }
         let message = format!(
-            "node {} is on trial, and no check has compared its state in time: back up another node, or ask for a \
-             stale backup",
+            "node {} is on trial or has just started, and no check has compared its state in time: back up another \
+             node, or ask for a stale backup",
             self.raft.id()
         );
         Err(RpcError::unavailable(message).not_executed())
@@ -95,6 +96,14 @@ impl DynRsm {
         let is_compared = self.status.summary().checks.compared_index >= index;
         let can_ask = self.status.rsm_version().compares_states_on_request();
         self.status.release().ranks_above(self.status.binary) && can_ask && !is_compared
+    }
+
+    /// Whether this is a follower that no check has compared since its start. It may have entries that a quorum has lost
+    /// by going back to earlier disks, and Raft sees no conflict while the terms are equal.
+    fn may_have_other_log(&self, index: Index) -> bool {
+        let checks = self.status.summary().checks.clone();
+        let is_unchecked = checks.standing == Standing::Unchecked && checks.compared_index < index;
+        is_unchecked && self.status.rsm_version().compares_states_on_request() && !self.raft.is_leader()
     }
 
     /// Asks for a check that compares the state up to `index`. Returns whether one has ended within `time`.

@@ -123,11 +123,15 @@ async fn a_node_that_keeps_what_a_quorum_has_lost_does_not_pass_for_the_cluster(
     site.machines.start_together(&[1, 2], |_| Vec::new()).await;
     site.add_jobs(5).await;
     site.machines.start(3, &[]).await;
-    // If the elections have given other terms than before, Raft finds the conflict, and either log may win.
-    let backup = site.run(&format!("backup --out third.backup --endpoints {}", site.machines.url(3))).await;
-    if backup.code == exit::SUCCESS {
-        let of_first = site.out(&format!("state get added --endpoints {}", site.machines.url(1))).await;
-        assert_eq!(site.out("state get added --backup third.backup").await, of_first);
+    // The leader is first behind the third node, and then ahead of it.
+    for (job_count, file) in [(0, "behind.backup"), (230, "ahead.backup")] {
+        site.add_jobs(job_count).await;
+        // If the elections have given other terms than before, Raft finds the conflict, and either log may win.
+        let backup = site.run(&format!("backup --out {file} --timeout 5 --endpoints {}", site.machines.url(3))).await;
+        if backup.code == exit::SUCCESS {
+            let of_first = site.out(&format!("state get added --endpoints {}", site.machines.url(1))).await;
+            assert_eq!(site.out(&format!("state get added --backup {file}")).await, of_first);
+        }
     }
 }
 
