@@ -43,7 +43,8 @@ struct Outline {
 impl Archive {
     /// The history that is wanted, and what an operator should know about the rest of the directory.
     pub fn choose(&self, wanted: Wanted) -> Result<(History, Vec<Warning>), ArchiveError> {
-        let Contents { histories, followed, damaged_record, mut without_header, renamed } = self.contents()?;
+        let Contents { histories, followed, damaged_record, mut without_header, renamed, last_fork } =
+            self.contents()?;
         if histories.iter().all(|history| history.backups.is_empty()) {
             let damaged = without_header.pop().map(|(_, unreadable)| ArchiveError::Unreadable(unreadable));
             return Err(damaged.unwrap_or_else(|| ArchiveError::NoBackup(self.root.clone())));
@@ -61,6 +62,9 @@ impl Archive {
         }
         warnings.extend(renamed.into_iter().filter(|path| history.lacks_moment_of(path)).map(Warning::RenamedBackup));
         warnings.extend(history.backups_out_of_order().or_else(|| history.log_out_of_order()));
+        if wanted.fork.is_none() && histories.iter().all(|history| history.id.fork < last_fork) {
+            warnings.push(Warning::EmptyFork(self.directory(last_fork)));
+        }
         if history.log_files.is_empty() && followed == Some(history.id) {
             warnings.push(Warning::NoLogFiles);
         }

@@ -197,6 +197,8 @@ pub enum Warning {
         higher.display()
     )]
     LogOutOfOrder { lower: Index, higher: PathBuf },
+    #[error("{} has no backup that can be read. The cluster has gone back, and its later data was there", .0.display())]
+    EmptyFork(PathBuf),
     #[error("an archiver has followed this history, and there is no log file: a copy may lack the subdirectory `log`")]
     NoLogFiles,
     #[error("the calls up to revision {0} do not run again: no intact log leads there from an earlier backup")]

@@ -49,6 +49,8 @@ pub(super) struct Contents {
     pub(super) without_header: Vec<(u32, Unreadable)>,
     /// The files that may be backups under other names.
     pub(super) renamed: Vec<PathBuf>,
+    /// The highest number of a fork's directory, which may be empty.
+    pub(super) last_fork: u32,
 }
 
 /// The entries after one revision, up to the next backup or to a gap.
@@ -107,7 +109,9 @@ impl Archive {
         let mut histories = Vec::new();
         let mut without_header = Vec::new();
         let mut renamed = Vec::new();
-        for fork in self.forks()? {
+        let forks = self.forks()?;
+        let last_fork = forks.last().copied().unwrap_or(0);
+        for fork in forks {
             let directory = self.directory(fork);
             let mut backups = Backups::list(&self.store, &directory).map_err(ArchiveError::reading(&directory))?;
             without_header.extend(backups.unreadable.iter().map(|unreadable| (fork, unreadable.clone())));
@@ -128,7 +132,7 @@ impl Archive {
         }
         histories.sort_by_key(|history| history.id);
         let followed = followed.map(|followed| followed.history);
-        Ok(Contents { histories, followed, damaged_record, without_header, renamed })
+        Ok(Contents { histories, followed, damaged_record, without_header, renamed, last_fork })
     }
 
     fn histories_of_fork(&self, fork: u32, backups: Backups) -> Result<Vec<History>, ArchiveError> {

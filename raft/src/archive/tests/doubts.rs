@@ -60,6 +60,15 @@ fn a_copy_without_its_log_does_not_pass_for_a_series() {
 }
 
 #[test]
+fn a_fork_whose_backups_are_gone_gets_a_warning() {
+    let files = Files::new();
+    files.add_backups("a5@1");
+    files.store.write(Path::new("archive/fork-1/compressed.gz"), vec![7]);
+    let (_, warnings) = files.archive().choose(Wanted::default()).unwrap();
+    assert_eq!(warnings, [Warning::EmptyFork("archive/fork-1".into())]);
+}
+
+#[test]
 fn a_rerun_says_so_if_it_cannot_begin_at_the_first_backup() {
     let files = Files::new();
     files.add_backups("a5@1 a9@2");
