@@ -14,6 +14,11 @@ type Definitions<'a> = BTreeMap<String, &'a str>;
 
 /// A doc comment as plain Markdown, for readers who do not have the Rust source.
 pub fn description(docs: &str) -> String {
+    // A node describes thousands of fields when it starts, and most comments have nothing to remove.
+    let may_have_rustdoc = docs.contains('[') || docs.contains('#') || docs.contains("```") || docs.contains('~');
+    if !may_have_rustdoc {
+        return docs.to_owned();
+    }
     let blocks = blocks(docs);
     let prose = blocks.iter().filter(|block| block.kind == Kind::Prose).flat_map(|block| &block.lines);
     let definitions: Definitions<'_> = prose.filter_map(|line| definition(line)).collect();
