@@ -80,7 +80,7 @@ fn seeded_bugs_stay_out_of_the_logic() {
 #[test]
 fn no_debug_assertion_stands_where_the_tests_turn_them_off() {
     // The profile `dev` in `Cargo.toml` names these crates.
-    let crates = ["raft/", "raft-client/", "raft-core/", "rpc-schema/", "tests/sim/", "tests/testkit/"];
+    let crates = ["lib/", "raft/", "raft-client/", "raft-core/", "rpc-schema/", "tests/sim/", "tests/testkit/"];
     let debug_assertion = Regex::new(r"\bdebug_assert(_eq|_ne)?!").unwrap();
     check("no test would run a `debug_assert!` here: use `assert!`", |path, text| {
         crates.iter().any(|directory| shown(path).starts_with(directory)) && debug_assertion.is_match(text)

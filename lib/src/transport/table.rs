@@ -74,7 +74,7 @@ impl<T> CallTable<T> {
     /// Notes that the transport has finished with a call, whose caller has an answer or has gone.
     pub(super) fn close(&mut self, id: usize) {
         let slot = &mut self.slots[id];
-        debug_assert!(slot.is_open && !matches!(slot.caller, Caller::Waiting { .. }), "a caller would wait forever");
+        assert!(slot.is_open && !matches!(slot.caller, Caller::Waiting { .. }), "a caller would wait forever");
         slot.is_open = false;
         if matches!(slot.caller, Caller::Gone) {
             self.free.push(id);
