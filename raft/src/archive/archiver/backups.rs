@@ -161,6 +161,7 @@ impl Archiver<'_> {
         self.inventory.note_intact(&path, stamp);
         self.nodes.learn(&header.membership);
         let revision = header.revision;
+        self.note_written(run.history, revision);
         let node = header.node;
         let bytes = stamp.bytes;
         tracing::info!("saved revision {revision} from node {node} at {url} to {}: {bytes} bytes", path.display());

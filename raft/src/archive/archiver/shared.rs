@@ -1,6 +1,7 @@
 //! What the loops of an archiver share. No borrow lasts across an `await`.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, Notify};
@@ -16,6 +17,7 @@ use crate::archive::moment::HistoryId;
 use crate::archive::overlaps::Agreements;
 use crate::archive::record::{DEFAULT_KEEP, Keep};
 use crate::archive::store::unblocked;
+use crate::services::raft::Index;
 
 pub struct Settings {
     pub archive: Archive,
@@ -35,6 +37,8 @@ pub(super) struct Archiver<'a> {
     pub(super) followed: RefCell<Option<Followed>>,
     /// The history that this archiver, or the one before, has followed last.
     pub(super) last_history: Cell<Option<HistoryId>>,
+    /// The last revision that it has written in each history. The record needs that even if the file is gone.
+    written: RefCell<BTreeMap<HistoryId, Index>>,
     pub(super) inventory: Arc<Inventory>,
     pub(super) agreements: Arc<Agreements>,
     /// Held while stock is taken, so that no file is read twice at once.
@@ -71,6 +75,7 @@ impl<'a> Archiver<'a> {
             nodes: Nodes::new(connector),
             followed: RefCell::new(None),
             last_history: Cell::new(followed.map(|followed| followed.history)),
+            written: RefCell::default(),
             inventory: Arc::default(),
             agreements: Arc::default(),
             stocktaking: Mutex::new(()),
@@ -105,11 +110,29 @@ impl<'a> Archiver<'a> {
     /// again.
     pub(super) fn save_entries(&self) -> Result<(), Trouble> {
         self.drop_contradicted_entries()?;
-        let saved = self.with_followed(Followed::save_entries).unwrap_or(Ok(()));
+        let save = |followed: &mut Followed| {
+            let before = followed.unsaved.last_saved();
+            followed.save_entries()?;
+            if followed.unsaved.last_saved() > before {
+                self.note_written(followed.run.history, followed.unsaved.last_saved());
+            }
+            Ok(())
+        };
+        let saved = self.with_followed(save).unwrap_or(Ok(()));
         if saved.as_ref().is_err_and(ArchiveError::is_disk_full) {
             self.tidy_now.notify_one();
         }
         Ok(saved?)
+    }
+
+    pub(super) fn note_written(&self, history: HistoryId, revision: Index) {
+        let last = self.last_written(history).max(revision);
+        self.written.borrow_mut().insert(history, last);
+    }
+
+    /// 0 if this archiver has written nothing there.
+    pub(super) fn last_written(&self, history: HistoryId) -> Index {
+        self.written.borrow().get(&history).copied().unwrap_or(0)
     }
 
     /// The cluster may have gone back since the entries came, and somebody else may have saved its new ones.

@@ -37,7 +37,7 @@ impl Archiver<'_> {
         if proven.is_err()
             && let Err(error) = self.record_end(None)
         {
-            tracing::warn!("{error}");
+            tracing::warn!("archive.json will not show if the last files go missing: {error}");
         }
         proven.map_err(|trouble| saved.err().unwrap_or(trouble))
     }
@@ -70,7 +70,7 @@ impl Archiver<'_> {
                 self.send(&ArchiveReport { reach: Some(reach), is_last: true, ..self.report(Some(&stock)) }).await;
                 // The calls are safe even if this fails.
                 if let Err(error) = self.record_end(Some(run.history)) {
-                    tracing::warn!("{error}");
+                    tracing::warn!("archive.json will not show if the last files go missing: {error}");
                 }
                 tracing::info!("the archive restores all calls up to revision {}", base.reach);
                 return Ok(());

@@ -76,10 +76,11 @@ impl Archiver<'_> {
         let history = stock.map(|stock| stock.run.history).or_else(|| self.recorded_history());
         let list = self.with_files(move |archive| {
             let histories = archive.histories()?;
-            let followed = history.map(|history| reached(history, &histories, History::end_in_every_copy));
-            Ok((followed, histories))
+            let own = histories.iter().find(|other| Some(other.id) == history);
+            Ok((own.map_or(0, History::end_in_every_copy), histories))
         });
-        let (followed, histories) = list.await?;
+        let (revision, histories) = list.await?;
+        let followed = history.map(|history| Followed { history, revision });
         // A write on another thread could outlast this loop, and replace the last record.
         self.record(followed, &histories)
     }
@@ -93,7 +94,13 @@ impl Archiver<'_> {
     pub(super) fn record_end(&self, history: Option<HistoryId>) -> Result<(), ArchiveError> {
         let Some(history) = history.or_else(|| self.recorded_history()) else { return Ok(()) };
         let histories = self.archive.histories()?;
-        self.record(Some(reached(history, &histories, History::end)), &histories)
+        self.record(Some(Followed { history, revision: self.end_of(history, &histories) }), &histories)
+    }
+
+    /// How far a history has come, by its files and by those that this archiver has written.
+    fn end_of(&self, history: HistoryId, histories: &[History]) -> Index {
+        let listed_end = histories.iter().find(|other| other.id == history).map_or(0, History::end);
+        listed_end.max(self.last_written(history))
     }
 
     /// Writes the record, unless it says all this already.
@@ -103,17 +110,11 @@ impl Archiver<'_> {
         let mut record = old.clone().unwrap_or(Record::new(keep, None)).next(keep, followed);
         // The histories that it has left end where their files do. A second archiver may have added to those.
         for earlier in &mut record.earlier {
-            earlier.revision = earlier.revision.max(reached(earlier.history, histories, History::end).revision);
+            earlier.revision = earlier.revision.max(self.end_of(earlier.history, histories));
         }
         if old.as_ref() == Some(&record) {
             return Ok(());
         }
         record.write(&*self.archive.store, &self.archive.root).map_err(ArchiveError::writing(&self.archive.root))
     }
-}
-
-/// How far one of these histories has come, by the measure `end`.
-fn reached(history: HistoryId, histories: &[History], end: fn(&History) -> Index) -> Followed {
-    let revision = histories.iter().find(|other| other.id == history).map_or(0, end);
-    Followed { history, revision }
 }

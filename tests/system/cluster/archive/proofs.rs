@@ -461,6 +461,21 @@ async fn an_archiver_that_stops_after_its_cluster_still_records_where_its_files_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_archiver_records_a_file_of_its_own_that_is_gone_when_it_stops() {
+    let mut site = Site::start(1, &[]).await;
+    let mut archiver = site.follow().await;
+    site.add_archived("first").await;
+    site.add_archived("second").await;
+    site.machines.kill(1).await;
+    // It has written its last file by then.
+    archiver.logged(&["trying again"]).await;
+    fs::remove_file(last_file(&site.path("archive/log"), "log")).unwrap();
+    archiver.signal("TERM").await;
+    assert_eq!(archiver.exited().await.code(), Some(exit::FAILED));
+    site.assert_fails("restore archive --data restored", exit::FAILED, &["are missing"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_does_not_claim_the_time_since_the_moment_that_it_came_from() {
     let mut site = Site::start(1, &[]).await;
     let archiver = site.follow().await;
