@@ -54,8 +54,8 @@ pub(in crate::cli) fn rerun(
     if let Some(revision) = new.tally.spared_retries.first {
         let count = new.tally.spared_retries.count;
         note(format_args!(
-            "warning: retries of skipped calls that keep their effects: {count}, from revision {revision} on. They have \
-             run because their first copies were refused, or their keys gone. To leave them out, skip them too"
+            "warning: retries of skipped calls that keep their effects: {count}, from revision {revision} on. They \
+             have run because their first copies were refused, or their keys gone. To leave them out, skip them too"
         ));
     }
     if let Some(revision) = new.fields_uncompared_from {

@@ -98,8 +98,8 @@ impl DynRsm {
         self.status.release().ranks_above(self.status.binary) && can_ask && !is_compared
     }
 
-    /// Whether this is a follower that no check has compared since its start. It may have entries that a quorum has lost
-    /// by going back to earlier disks, and Raft sees no conflict while the terms are equal.
+    /// Whether this is a follower that no check has compared since its start. It may have entries that a quorum has
+    /// lost by going back to earlier disks, and Raft sees no conflict while the terms are equal.
     fn may_have_other_log(&self, index: Index) -> bool {
         let checks = self.status.summary().checks.clone();
         let is_unchecked = checks.standing == Standing::Unchecked && checks.compared_index < index;

@@ -8,7 +8,7 @@
 //! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //! | 5 | `limits`, `row_sums`, `unreadable_rows`, `gaps`, `splits_values`, the callers of keys, the dates of events |
 //! | 6 | `failed_upgrade` and `pauses` |
-//! | 7 | `in_force`, `last_nonce`, tasks, pauses that hold timers, the timers that they hold, timers under a savepoint |
+//! | 7 | `in_force`, `last_nonce`, tasks, pauses that hold timers and those timers, and timers under a savepoint |
 //!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
