@@ -25,6 +25,7 @@ use crate::rsm::guard::Guard;
 use crate::rsm::guard::binary::binary_id;
 use crate::rsm::log::decision::{CheckResult, Comparison, Decision};
 use crate::rsm::log::entry::{self, Action, Stamp};
+use crate::rsm::log::nonce::Nonce;
 use crate::rsm::machine::digest::{Sums, differences};
 use crate::rsm::machine::version::is_service;
 use crate::rsm::memory::memory_limit;
@@ -195,6 +196,7 @@ impl Playback {
         if !is_command && let Some(call) = parse_call(entry) {
             if matches!(call.action, Action::Timer) {
                 let mut cx = self.enter(index, entry.term, &call);
+                self.state.position.last_nonce = Nonce::of(index, entry);
                 return self.run_first_timer(&mut cx);
             }
             is_command = true;
