@@ -18,8 +18,12 @@ use crate::queue::Queue;
 use crate::violation::{Rule, Violation, ensure};
 use traitwire_testkit::disk::FaultyDisk;
 
-/// How long a node may take to shut down.
-const STOP_MAX: Duration = Duration::from_secs(5);
+/// How long a node may take to shut down, as in `serve`. Without a leader, the last one in force waits in vain for a
+/// successor, for a check of its replies, and for one of its snapshot.
+const STOP_MAX: Duration = Duration::from_secs(10);
+
+/// How long a lost cluster is gone.
+const OUTAGE_TIME: Duration = Duration::from_secs(5);
 
 /// How long it may take until a node leads.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
@@ -346,7 +350,7 @@ impl World {
                 *host = Host::new(host.id, self.plan.seed);
             }
         }
-        sleep(STOP_MAX).await;
+        sleep(OUTAGE_TIME).await;
     }
 
     fn lose_power(&mut self, id: NodeId) {

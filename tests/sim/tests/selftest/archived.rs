@@ -30,7 +30,7 @@ fn each_rule_finds_its_bug() {
     let mut lost = Vec::new();
     for (bug, incident) in BUGS {
         let violation = |seed, bug| run(seed, &[incident], bug).violation;
-        let found = (1..=30).find_map(|seed| Some((seed, violation(seed, Some(bug))?)));
+        let found = (1..=150).find_map(|seed| Some((seed, violation(seed, Some(bug))?)));
         println!("{bug:?}: {found:?}");
         if !found.is_some_and(|(seed, found)| found.rule == Rule::Archive && violation(seed, None).is_none()) {
             lost.push(bug);

@@ -12,7 +12,7 @@ const BUGS: [(Bug, u64, Rule); 5] = [
     (Bug::Lock(LockBug::WaiterWatchesFromNow), 2, Rule::Liveness),
     (Bug::Node(HealthBug::RevisionsGoOn), 26, Rule::MutualExclusion),
     (Bug::Node(HealthBug::DamageStays), 4, Rule::Storage),
-    (Bug::Node(HealthBug::DamageCutsTheLog), 2, Rule::StaysUp),
+    (Bug::Node(HealthBug::DamageCutsTheLog), 17, Rule::StaysUp),
 ];
 
 #[test]

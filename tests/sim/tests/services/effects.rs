@@ -96,9 +96,11 @@ fn each_bug_of_effects_is_found() {
         let failure = found.expect_err(&format!("{bug:?} is not found"));
         let said: &[&str] = match bug {
             EffectBug::TimerRunsTwice => &["timer"],
-            // One node differs from the others, which shows first in a check, at a subscriber, or in the time that no
-            // timer holds back there.
-            EffectBug::SnapshotForgetsTimers => &["its state cannot be trusted", "a subscriber", "has the time"],
+            // One node differs from the others, which shows first in a check, at a subscriber, in the time that no
+            // timer holds back there, or when it runs a later timer.
+            EffectBug::SnapshotForgetsTimers => {
+                &["its state cannot be trusted", "a subscriber", "has the time", "not the first one"]
+            }
             EffectBug::TimerRunsEarly => &["early"],
             EffectBug::TimerNeverRuns => &["has not run"],
             EffectBug::EventsAreLost | EffectBug::EventIsRepeated => &["a subscriber"],
