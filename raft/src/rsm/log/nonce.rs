@@ -2,7 +2,8 @@
 //!
 //! In Raft, an index and a term identify a log up to there. That ends when a cluster goes back to an earlier copy of
 //! its disks, since it then uses the same terms again, and often the same log times. A nonce is drawn once, for one
-//! place in one log. So two logs that have it at the same index are equal up to there.
+//! place in one log. So two logs that have it at the same index are equal up to there, unless Raft has joined them: a
+//! node that keeps what a quorum has lost takes new entries after its own, until a consistency check stops it.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
