@@ -1,10 +1,14 @@
-//! Locks that ignore poisoning.
+//! Locks that ignore poisoning, and [`OnDemand`].
 //!
 //! A poisoned lock turns one panic into a failure of every later call that takes the lock. The code of this workspace
 //! never leaves a value half changed where it can panic, so the value behind a poisoned lock is as good as any other,
 //! and callers need not handle an error that cannot matter.
 
+mod on_demand;
+
 use std::sync::{MutexGuard, PoisonError, RwLockReadGuard, RwLockWriteGuard};
+
+pub use self::on_demand::{Found, OnDemand, Turn};
 
 /// A [`std::sync::Mutex`] whose `lock` always succeeds.
 #[derive(Debug, Default)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use traitwire::http::{HeaderValue, header};
+use traitwire::sync::Found;
 use traitwire::{Call, CallOptions, Executed, Refusal, RpcClient, RpcError, RpcResult};
 
 use super::attempts::{Deadline, GivenUp, Pause, within};
@@ -433,19 +434,21 @@ impl Router {
         tries: &mut Tries,
         end: Option<Instant>,
     ) -> Result<Arc<Session>, ReplyErr> {
-        // This is the lock of the session, which another command may hold while it opens one.
-        let mut current = within(end, async { Ok::<_, ReplyErr>(self.sessions.current().await) })
-            .await
-            .map_err(ReplyErr::not_submitted)?;
-        if let Some(session) = &*current {
-            return Ok(session.clone());
-        }
+        let found = within(end, async { Ok::<_, ReplyErr>(self.sessions.find().await) }).await;
+        let turn = match found.map_err(ReplyErr::not_submitted)? {
+            Found::Value(session) => return Ok(session),
+            Found::Turn(turn) => turn,
+        };
         // If the reply is lost, a session stays open that nobody uses, which is harmless.
-        let reply =
-            self.call(endpoint, tries, end, pin!(stub.open_session())).await.map_err(ReplyErr::not_submitted)?;
-        let session = Session::new(reply.session);
-        *current = Some(session.clone());
-        Ok(session)
+        match self.call(endpoint, tries, end, pin!(stub.open_session())).await {
+            Ok(reply) => Ok(turn.finish(Session::new(reply.session))),
+            Err(error) => {
+                if end.is_none_or(|end| Instant::now() < end) {
+                    turn.fail();
+                }
+                Err(error.not_submitted())
+            }
+        }
     }
 }
 

@@ -6,37 +6,14 @@ use std::ops::Deref;
 use std::sync::{Arc, MutexGuard};
 
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
-use traitwire::sync::Mutex;
+use traitwire::sync::{Mutex, OnDemand};
 
 use crate::rules;
 use crate::services::rsm::Ticket;
 use crate::services::rsm::input::REPLIES_MAX;
 
-/// The session that commands currently use, if one is open.
-#[derive(Debug, Default)]
-pub struct Sessions {
-    current: tokio::sync::Mutex<Option<Arc<Session>>>,
-}
-
-impl Sessions {
-    /// The session. A caller that finds none opens one, while the others wait for the lock.
-    pub async fn current(&self) -> tokio::sync::MutexGuard<'_, Option<Arc<Session>>> {
-        self.current.lock().await
-    }
-
-    /// The session, if one is open and no wait is needed to find out.
-    pub fn try_current(&self) -> Option<Arc<Session>> {
-        self.current.try_lock().ok()?.clone()
-    }
-
-    /// Forgets a session that the servers no longer know.
-    pub async fn end(&self, ended: &Arc<Session>) {
-        let mut current = self.current.lock().await;
-        if current.as_ref().is_some_and(|session| Arc::ptr_eq(session, ended)) {
-            *current = None;
-        }
-    }
-}
+/// The session that commands currently use, if one is open. A command that finds none opens one, while the others wait.
+pub type Sessions = OnDemand<Arc<Session>>;
 
 /// A session.
 ///

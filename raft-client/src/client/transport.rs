@@ -337,7 +337,7 @@ impl ClusterTransport {
                 }
             };
             drop(permit);
-            let mut error = match replied {
+            let error = match replied {
                 Ok(outcome) => return outcome,
                 // A refusal of this copy says nothing about an earlier one.
                 Err(ReplyErr::Failed(error)) if may_be_executed(&sent) => return Err(error.maybe_executed()),
@@ -348,20 +348,12 @@ impl ClusterTransport {
             if error == ReplyErr::NoSession
                 && let Some(ended) = sent.take()
             {
-                // Another call may hold the session for longer than this one has time.
-                let forget = async {
-                    self.router.sessions.end(&ended.session).await;
-                    Ok::<_, ReplyErr>(())
-                };
-                let forgotten = Box::pin(within(call.deadline, forget)).await;
+                self.router.sessions.forget_if(|session| Arc::ptr_eq(session, &ended.session));
                 if ended.maybe_executed {
                     return Err(uncertain("its session has ended"));
                 }
-                match forgotten {
-                    // A new session usually helps, but not if the servers forget each one.
-                    Ok(()) => tries.go_on_at_once(self.router.len()),
-                    Err(late) => error = late,
-                }
+                // A new session usually helps, but not if the servers forget each one.
+                tries.go_on_at_once(self.router.len());
             }
             let is_crowded_out = error == ReplyErr::TooManyUnanswered;
             // `reason` picks the error to report. `pause` fails with it if it is permanent, or if the time is up.
@@ -411,7 +403,7 @@ impl ClusterTransport {
             Some(command) => command,
             None => {
                 // The session and the request id are usually at hand. Only otherwise does this wait, in a boxed future.
-                let session = match self.router.sessions.try_current() {
+                let session = match self.router.sessions.get() {
                     Some(session) => session,
                     None => Box::pin(self.router.session(endpoint, &attempt.stub, tries, deadline)).await?,
                 };

@@ -15,10 +15,11 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::oneshot;
 
 use crate::error::{Code, Executed, RpcError, RpcResult};
 use crate::log::{Excerpt, with_causes};
+use crate::sync::{Found, OnDemand};
 use crate::transport::connecting::CONNECT_TIMEOUT;
 use crate::transport::items::ItemsBody;
 use crate::transport::receive::{is_refused_by_alert, with_advice};
@@ -43,7 +44,7 @@ pub(super) struct Connector {
     base: Uri,
     #[cfg(feature = "tls")]
     tls: Option<tokio_rustls::TlsConnector>,
-    current: Mutex<Option<SendRequest<RequestBody>>>,
+    current: OnDemand<SendRequest<RequestBody>>,
 }
 
 /// The response to a request that is on its way.
@@ -69,7 +70,7 @@ impl Connector {
             base,
             #[cfg(feature = "tls")]
             tls: None,
-            current: Mutex::new(None),
+            current: OnDemand::default(),
         };
         #[cfg(feature = "tls")]
         let connector = connector.with_tls(crate::tls::client_config());
@@ -114,23 +115,9 @@ impl Connector {
         }))
     }
 
-    /// Puts a request on the current connection, or on a new one if that is closed. Returns the future of its response.
+    /// Puts a request on the connection, and returns the future of its response.
     async fn send_once(&self, head: Request<()>, body: RequestBody) -> RpcResult<Responding> {
-        let mut current = self.current.lock().await;
-        let open_sender = current.take().filter(|sender| !sender.is_closed());
-        let sender = match open_sender {
-            Some(sender) => sender,
-            None => {
-                let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect())).await;
-                let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
-                connected.map_err(|error| {
-                    // The error and its causes as text, with advice for common mistakes in TLS or the URL.
-                    let why = with_advice(with_causes(&*error));
-                    RpcError::unavailable(format!("cannot connect to {}: {why}", self.base)).not_executed()
-                })?
-            }
-        };
-        let responding = current.insert(sender).try_send_request(head.map(|()| body));
+        let responding = self.sender().await?.try_send_request(head.map(|()| body));
         Ok(Box::pin(responding.map(|responded| {
             responded.map_err(|mut failed| {
                 // hyper gives a request back only if it has not begun to send it.
@@ -139,6 +126,25 @@ impl Connector {
                 if is_unsent { error.not_executed() } else { error }
             })
         })))
+    }
+
+    /// The current connection, or a new one if that is closed.
+    async fn sender(&self) -> RpcResult<SendRequest<RequestBody>> {
+        self.current.forget_if(SendRequest::is_closed);
+        let turn = match self.current.find().await {
+            Found::Value(sender) => return Ok(sender),
+            Found::Turn(turn) => turn,
+        };
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect())).await;
+        match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(sender) => Ok(turn.finish(sender)),
+            Err(error) => {
+                turn.fail();
+                // The error and its causes as text, with advice for common mistakes in TLS or the URL.
+                let why = with_advice(with_causes(&*error));
+                Err(RpcError::unavailable(format!("cannot connect to {}: {why}", self.base)).not_executed())
+            }
+        }
     }
 
     /// Opens a TCP connection, with TLS for an `https://` URL, and starts HTTP/2 on it.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout_at};
+use traitwire::sync::Found;
 use traitwire::{Backoff, CallContext, RpcError};
 
 use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_safe_to_retry, no_answer_in_time};
@@ -123,7 +124,7 @@ impl DynLeaderClient {
                     // A failed call to one node becomes `unavailable`, because another node may answer.
                     Err(error) => error.for_cluster(),
                 };
-                if !Box::pin(self.may_repeat(&mut pending, &last_error)).await {
+                if !self.may_repeat(&mut pending, &last_error) {
                     break;
                 }
             }
@@ -144,14 +145,14 @@ impl DynLeaderClient {
 
     /// Notes a failed attempt. Returns whether another one may succeed, and cannot take effect twice. If the leader no
     /// longer knows this node's session, that session is given up.
-    async fn may_repeat(&self, pending: &mut Pending<'_>, error: &ReplyErr) -> bool {
+    fn may_repeat(&self, pending: &mut Pending<'_>, error: &ReplyErr) -> bool {
         pending.is_uncertain |= error.may_be_submitted();
         let has_key = pending.origin.key.is_some();
         match error {
             ReplyErr::NoSession => {
                 // Only the caller can replace a session of its own.
                 let Some(OwnRequestId { session, .. }) = pending.own.take() else { return false };
-                self.forwarder.sessions.end(&session).await;
+                self.forwarder.sessions.forget_if(|current| Arc::ptr_eq(current, &session));
                 pending.request_id = None;
                 // The next copy gets a new request id, so only a key can match it with a copy that has run.
                 has_key || !pending.is_uncertain
@@ -218,7 +219,7 @@ impl DynLeaderClient {
 
     /// The next request id of this node, if one is available without a wait.
     fn try_request_id(&self) -> Option<OwnRequestId> {
-        let session = self.forwarder.sessions.try_current()?;
+        let session = self.forwarder.sessions.get()?;
         let request_id = session.try_ticket()?;
         Some(OwnRequestId { session, request_id })
     }
@@ -226,17 +227,17 @@ impl DynLeaderClient {
     /// Waits for the next request id of this node, and opens a session first if there is none. `None` if the leader
     /// refuses a session, as a layer may.
     async fn request_id(&self, stub: &RsmStub) -> Result<Option<OwnRequestId>, ReplyErr> {
-        // This is a lock, so that concurrent commands open only one session.
-        let mut current = self.forwarder.sessions.current().await;
-        let session = match &*current {
-            Some(session) => session.clone(),
-            None => match self.for_caller(stub.clone()).open_session().await {
-                Ok(opened) => current.insert(Session::new(opened.session)).clone(),
-                Err(error @ (ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. })) => return Err(error),
-                Err(_) => return Ok(None),
+        let session = match self.forwarder.sessions.find().await {
+            Found::Value(session) => session,
+            Found::Turn(turn) => match self.for_caller(stub.clone()).open_session().await {
+                Ok(opened) => turn.finish(Session::new(opened.session)),
+                Err(error) => {
+                    turn.fail();
+                    let is_refusal = !matches!(error, ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. });
+                    return if is_refusal { Ok(None) } else { Err(error) };
+                }
             },
         };
-        drop(current);
         let request_id = session.ticket().await;
         Ok(Some(OwnRequestId { session, request_id }))
     }
