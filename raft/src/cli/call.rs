@@ -41,7 +41,7 @@ const STANDARD_INPUT: &str = "-";
 /// node fails, a live query or a stream that can resume continues at another node of --endpoints.
 ///
 /// The nodes of --endpoints are tried one after the other until one can be reached. With --idempotency-key, the command
-/// of a replicated service is also retried while its outcome is unknown.
+/// of a replicated service is retried until --timeout, also while its outcome is unknown.
 ///
 /// Exit codes: 0 the reply is on standard output; 1 the call failed; 2 the call was not sent because the method does
 /// not exist, the arguments are invalid, or the usage is wrong; 5 the call may or may not have changed something.
@@ -171,8 +171,8 @@ impl Call {
         }
     }
 
-    /// Tries the nodes in turn until one answers. Only a broken stream, and a command with an idempotency key whose
-    /// outcome is unknown, get further rounds, until the caller drops this future.
+    /// Tries the nodes in turn until one answers. Only a broken stream and a command with an idempotency key get
+    /// further rounds, until the caller drops this future.
     ///
     /// `may_change` is set while a call is under way that may change something, and after one that may have. It lives
     /// outside of the future, so that the caller can read it after a timeout.
@@ -190,11 +190,11 @@ impl Call {
                 Ok(result) => return result,
                 Err(reasons) => reasons,
             };
-            // No node has answered. That of a broken stream may be restarting. The wait for it ends just before the
-            // deadline, so that the failure has the reasons.
+            // No node has answered. One may be restarting, or a load balancer may have picked a dead one each time. The
+            // wait ends just before the deadline, so that the failure has the reasons.
             let has_time = deadline.is_none_or(|deadline| Instant::now() + 2 * RETRY_PAUSE < deadline);
-            let awaits_restart = request.is_reopening && has_time;
-            if !may_change.get() && !awaits_restart {
+            let awaits_node = has_time && (request.is_reopening || self.idempotency_key.is_some());
+            if !may_change.get() && !awaits_node {
                 reasons.sort();
                 reasons.dedup();
                 return Err(Failure::new(reasons.join("\n")).with("code", Code::Unavailable.as_str()));

@@ -11,7 +11,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use traitwire_kv::index::SERVICES;
 
@@ -179,6 +179,26 @@ async fn unreachable_nodes_are_skipped() {
     let broken = Router::new().fallback(|| async { StatusCode::INTERNAL_SERVER_ERROR });
     let first_broken = format!("{},{}", foreign(broken).await, server.url());
     assert_eq!(traitwire(&first_broken, &put).await.0, exit::MAYBE);
+}
+
+#[tokio::test]
+async fn a_command_with_a_key_outlasts_a_balancer_that_keeps_picking_a_dead_node() {
+    let (server, _folder) = server().await;
+    let node = server.url().trim_start_matches("http://").to_owned();
+    let balancer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", balancer.local_addr().unwrap());
+    tokio::spawn(async move {
+        for _ in 0..10 {
+            drop(balancer.accept().await);
+        }
+        while let Ok((mut caller, _)) = balancer.accept().await {
+            let mut node = TcpStream::connect(&node).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut caller, &mut node).await });
+        }
+    });
+    let grant = ["call", "lease.grant", r#"{"ttl_ms":60000}"#, "--idempotency-key", "once", "--timeout", "10m"];
+    let (code, _, error) = traitwire(&url, &grant).await;
+    assert_eq!(code, exit::SUCCESS, "{error}");
 }
 
 #[tokio::test]
