@@ -19,7 +19,7 @@ pub(super) struct BackupEnd {
     term: Term,
     /// The log time, which is the latest of all entries up to there. `None` if the backup does not say.
     pub(super) time_ms: Option<u64>,
-    last_nonce: Option<Nonce>,
+    pub(super) last_nonce: Option<Nonce>,
 }
 
 /// What some consecutive entries say about the log up to the last of them.
@@ -29,7 +29,7 @@ pub(super) struct LogEnd {
     term: Option<Term>,
     /// The latest log time.
     pub(super) time_ms: Option<u64>,
-    last_nonce: Option<Nonce>,
+    pub(super) last_nonce: Option<Nonce>,
 }
 
 /// What a backup has to do with a log. The worst comes last.
@@ -42,6 +42,10 @@ pub(super) enum Fit {
 }
 
 impl LogEnd {
+    pub(super) fn is_empty(self) -> bool {
+        self.first.is_none()
+    }
+
     pub(super) fn push(&mut self, index: Index, entry: &Entry) {
         self.first.get_or_insert(index);
         self.term = Some(entry.term);

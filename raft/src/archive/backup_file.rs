@@ -85,6 +85,10 @@ pub(super) fn open(store: &dyn Store, path: &Path) -> Result<Reader<Box<dyn Read
     Reader::open(file).map_err(|error| Unreadable::damaged(path, error))
 }
 
+pub(super) fn clocks(store: &dyn Store, path: &Path) -> Result<SavedClocks, Unreadable> {
+    SavedClocks::read(open(store, path)?).map_err(|error| Unreadable::damaged(path, error))
+}
+
 impl BackupFile {
     pub(crate) fn revision(&self) -> Index {
         self.header.revision
@@ -106,7 +110,7 @@ impl BackupFile {
     }
 
     pub(super) fn clocks(&self) -> Result<SavedClocks, Unreadable> {
-        SavedClocks::read(self.open()?).map_err(|error| Unreadable::damaged(&self.path, error))
+        clocks(&*self.store, &self.path)
     }
 
     /// The date of its last entry, and what gives the following ones theirs. The node's clock stands in until a command

@@ -1,8 +1,9 @@
 //! Whether the log of a node continues a history.
 //!
 //! Terms repeat once a cluster has gone back to an earlier copy of its disks. So a reader asks for its own last entries
-//! again, and compares them. A backup beyond those is compared with the entries that lead to it. That needs nothing of
-//! the node, and so works with those of release 0.1.5.
+//! again, and compares them. A backup beyond those is compared with the entries that lead to it, and files that are
+//! gone by the nonce that was recorded of them. That needs nothing of the node, and so works with those of release
+//! 0.1.5.
 //!
 //! Invariant: no entry is written where a restore would apply it to files that it was not compared with.
 
@@ -16,8 +17,10 @@ use super::backup_file::BackupFile;
 use super::batches::{Batch, Batches};
 use super::history::History;
 use super::moment::joined;
+use super::record::HighWater;
 use super::seam::{Seam, TAIL_ENTRIES};
 use crate::backup::records::write_record;
+use crate::rsm::Nonce;
 use crate::rsm::inspect::facts::Facts;
 use crate::rules;
 use crate::services::backup::{Backup as _, BackupStub, LogPosition, ReadLogArgs};
@@ -47,6 +50,8 @@ pub(super) struct Tail {
     has_log: bool,
     /// The backups that those entries do not vouch for.
     later_backups: Vec<BackupEnd>,
+    /// The last nonce of later files, which are damaged or gone.
+    lost_nonce: Option<Nonce>,
     /// See [`History::end`].
     end: Index,
 }
@@ -93,6 +98,7 @@ pub(super) fn checksum(entry: &Entry) -> u32 {
 impl History {
     pub(super) fn tail(&self) -> Tail {
         let end = self.end();
+        let lost_after = |last: Index| self.high_water.last_nonce.filter(|nonce| nonce.index > last);
         let mut files = self.log_files.clone();
         files.sort_unstable_by_key(|file| file.last);
         let runs = joined(self.log_files.iter().copied());
@@ -109,11 +115,25 @@ impl History {
             if witness.is_none() && later_backups.is_empty() {
                 later_backups.extend(self.backups.last().map(BackupEnd::of));
             }
-            return Tail { last: Some(file.last), checksums, witness, has_log: true, later_backups, end };
+            let lost_nonce = lost_after(file.last);
+            return Tail { last: Some(file.last), checksums, witness, has_log: true, later_backups, lost_nonce, end };
         }
         let last = self.backups.last().map(BackupFile::revision);
         let later_backups = Vec::from_iter(self.backups.last().map(BackupEnd::of));
-        Tail { last, later_backups, end, ..Tail::default() }
+        Tail { last, later_backups, lost_nonce: lost_after(last.unwrap_or(0)), end, ..Tail::default() }
+    }
+
+    /// Its high-water mark, raised to a revision that one of its files has.
+    pub(super) fn high_water_at(&self, revision: Index) -> HighWater {
+        if revision <= self.high_water.revision {
+            return self.high_water;
+        }
+        let of_backup = self.backup_at(revision).and_then(|backup| BackupEnd::of(backup).last_nonce);
+        let of_log = || {
+            let file = self.log_files.iter().rfind(|file| file.contains(revision))?;
+            self.end_of(file.first - 1, revision)?.last_nonce
+        };
+        self.high_water.max(HighWater { revision, last_nonce: of_backup.or_else(of_log) })
     }
 
     /// The checksums and the witness of a tail within these revisions. `None` unless all of it can be read.
@@ -137,31 +157,39 @@ impl History {
 
 impl BackupEnd {
     async fn compare(self, client: &RpcClient) -> RpcResult<Fit> {
-        let log = self.end_in_log(client, self.compared_after()).await?;
+        let log = end_in_log(client, self.compared_after(), self.revision).await?;
         if !rules::archive::compares_tail() {
             return Ok(Fit::Safe);
         }
         if !self.may_have_time_of_earlier_entry(log) {
             return Ok(self.fit(log));
         }
-        let longer_log = self.end_in_log(client, self.revision.saturating_sub(SEARCH_ENTRIES_MAX)).await?;
+        let longer_log = end_in_log(client, self.revision.saturating_sub(SEARCH_ENTRIES_MAX), self.revision).await?;
         Ok(self.fit(longer_log))
     }
+}
 
-    /// The entries from `after` up to the backup, as far as the node has them.
-    async fn end_in_log(self, client: &RpcClient, after: Index) -> RpcResult<LogEnd> {
-        let (mut batches, first) = Batches::open(client, ReadLogArgs { after, follow: false }).await?;
-        let mut last = first.after;
-        let mut log = LogEnd::default();
-        while last < self.revision {
-            let batch = batches.next().await?.filter(|batch| batch.after == last).ok_or_else(dropped)?;
-            for (index, entry) in batch.entries()?.iter().take_while(|(index, _)| *index <= self.revision) {
-                log.push(*index, entry);
-            }
-            last = batch.last;
-        }
-        Ok(log)
+async fn compare_nonce(client: &RpcClient, nonce: Nonce) -> RpcResult<Fit> {
+    let log = end_in_log(client, nonce.index - 1, nonce.index).await?;
+    if log.is_empty() {
+        return Err(dropped());
     }
+    Ok(if log.last_nonce == Some(nonce) { Fit::Safe } else { Fit::Differs })
+}
+
+/// The entries from `after` up to `last`, as far as the node has them.
+async fn end_in_log(client: &RpcClient, after: Index, last: Index) -> RpcResult<LogEnd> {
+    let (mut batches, first) = Batches::open(client, ReadLogArgs { after, follow: false }).await?;
+    let mut received = first.after;
+    let mut log = LogEnd::default();
+    while received < last {
+        let batch = batches.next().await?.filter(|batch| batch.after == received).ok_or_else(dropped)?;
+        for (index, entry) in batch.entries()?.iter().take_while(|(index, _)| *index <= last) {
+            log.push(*index, entry);
+        }
+        received = batch.last;
+    }
+    Ok(log)
 }
 
 fn dropped() -> RpcError {
@@ -223,6 +251,10 @@ impl Tail {
         let mut fit = if lacks_witness { Fit::Unknown } else { Fit::Safe };
         for backup in self.later_backups.iter().filter(|backup| would_join || backup.revision >= compared) {
             fit = fit.max(backup.compare(client).await?);
+        }
+        // A node that has dropped that entry leaves a gap there, which shows the loss.
+        if let Some(lost) = self.lost_nonce.filter(|lost| lost.index > first.after) {
+            fit = fit.max(compare_nonce(client, lost).await?);
         }
         match fit {
             Fit::Safe => {}

@@ -10,7 +10,7 @@ use super::backup_file::{BackupFile, Backups};
 use super::error::{ArchiveError, Unreadable};
 use super::log_file::{self, Log};
 use super::moment::{HistoryId, Revisions, joined};
-use super::record::Record;
+use super::record::{HighWater, Record};
 use super::store::Store;
 use crate::services::raft::{ClusterId, Index};
 
@@ -34,8 +34,8 @@ pub struct History {
     pub(super) log_files: Vec<Revisions>,
     /// The backups in its directory whose headers cannot be read. They may be of any cluster.
     pub(super) unreadable: Vec<Unreadable>,
-    /// The archiver has recorded that the files reach this revision.
-    recorded: Index,
+    /// How far an archiver has seen the files reach.
+    pub(super) high_water: HighWater,
 }
 
 /// All that one reading of an archive's directories has found.
@@ -120,14 +120,17 @@ impl Archive {
         }
         // An earlier history that has no files has been deleted on purpose.
         for history in &mut histories {
-            history.recorded =
-                earlier.iter().find(|known| known.history == history.id).map_or(0, |known| known.revision);
+            let known = earlier.iter().find(|known| known.history == history.id);
+            history.high_water = known.map(|known| known.high_water).unwrap_or_default();
         }
         // A copy may lack all files of the history that has the latest calls.
         if let Some(followed) = followed {
             match histories.iter_mut().find(|history| history.id == followed.history) {
-                Some(history) => history.recorded = followed.revision,
-                None => histories.push(History { recorded: followed.revision, ..self.empty_history(followed.history) }),
+                Some(history) => history.high_water = followed.high_water,
+                None => {
+                    let empty = self.empty_history(followed.history);
+                    histories.push(History { high_water: followed.high_water, ..empty });
+                }
             }
         }
         histories.sort_by_key(|history| history.id);
@@ -156,7 +159,14 @@ impl Archive {
 
     pub(super) fn empty_history(&self, id: HistoryId) -> History {
         let archive = self.clone();
-        History { id, archive, backups: Vec::new(), log_files: Vec::new(), unreadable: Vec::new(), recorded: 0 }
+        History {
+            id,
+            archive,
+            backups: Vec::new(),
+            log_files: Vec::new(),
+            unreadable: Vec::new(),
+            high_water: HighWater::default(),
+        }
     }
 
     /// A history, which may have no files.
@@ -195,7 +205,7 @@ impl History {
     /// The last revision that it is known to have had, whether or not that can be restored.
     pub fn end(&self) -> Index {
         let newest_backup = self.backups.last().map_or(0, BackupFile::revision);
-        self.log_end().unwrap_or(0).max(newest_backup).max(self.recorded)
+        self.log_end().unwrap_or(0).max(newest_backup).max(self.high_water.revision)
     }
 
     /// All that it has, by the names of its files. Each backup begins a segment, which may be empty.

@@ -208,7 +208,7 @@ impl History {
     }
 
     /// What the entries from `after` up to `last` say. `None` if some are missing.
-    fn end_of(&self, after: Index, last: Index) -> Option<LogEnd> {
+    pub(super) fn end_of(&self, after: Index, last: Index) -> Option<LogEnd> {
         let mut log = LogEnd::default();
         for (index, entry) in self.entries_after(after) {
             log.push(index, &entry);

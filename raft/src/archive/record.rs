@@ -12,6 +12,7 @@ use super::error::{Flaw, Unreadable};
 use super::moment::HistoryId;
 use super::store::Store;
 use crate::publish::IfExists;
+use crate::rsm::Nonce;
 use crate::services::raft::Index;
 use crate::storage::format;
 
@@ -19,7 +20,7 @@ const NAME: &str = "archive.json";
 const FORMAT: u32 = 1;
 const BYTES_MAX: u64 = 4 << 10;
 
-/// How many earlier histories are recorded. Each takes about 110 bytes.
+/// How many earlier histories are recorded. Each takes at most 200 bytes.
 const EARLIER_MAX: usize = 16;
 
 /// The default retention of an archiver. Release 0.1.5 has the same.
@@ -57,8 +58,25 @@ pub(super) struct Record {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Followed {
     pub(super) history: HistoryId,
-    /// Its files have reached this revision, so some are missing if they end earlier.
+    #[serde(flatten)]
+    pub(super) high_water: HighWater,
+}
+
+/// How far the files of a history have reached. It is all that is left of them once they are gone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct HighWater {
+    /// Files are missing if they end earlier.
     pub(super) revision: Index,
+    /// The last one that is known up to there. A log with another one must not fill their place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_nonce: Option<Nonce>,
+}
+
+impl HighWater {
+    pub(super) fn max(self, other: Self) -> Self {
+        let last_nonce = self.last_nonce.into_iter().chain(other.last_nonce).max_by_key(|nonce| nonce.index);
+        Self { revision: self.revision.max(other.revision), last_nonce }
+    }
 }
 
 impl Record {
@@ -71,7 +89,7 @@ impl Record {
         let mut known = Vec::from_iter(self.earlier.iter().copied().chain(self.followed));
         if let Some(mut new) = followed {
             if let Some(place) = known.iter().position(|old| old.history == new.history) {
-                new.revision = new.revision.max(known.remove(place).revision);
+                new.high_water = new.high_water.max(known.remove(place).high_water);
             }
             known.push(new);
         }
@@ -114,15 +132,15 @@ mod tests {
         let directory = Path::new("archive");
         let path = directory.join(NAME);
         assert_eq!(Record::read(&store, directory), Ok(None));
-        let followed = Followed { history: HistoryId { cluster_id: Some(ClusterId(7)), fork: 1 }, revision: 9 };
-        let history = format!(r#"{{"cluster_id":"{}","fork":1}}"#, ClusterId(7));
+        let high_water = HighWater { revision: 9, last_nonce: Some(Nonce { index: 8, value: 5 }) };
+        let followed = Followed { history: HistoryId { cluster_id: Some(ClusterId(7)), fork: 1 }, high_water };
+        let history = format!(r#""history":{{"cluster_id":"{}","fork":1}}"#, ClusterId(7));
+        let end = r#""revision":9,"last_nonce":{"index":8,"value":5}"#;
         for (record, stored) in [
             (Record::new(Keep::Count(NonZeroUsize::MIN), None), r#""keep":{"backups":1},"followed":null"#.to_owned()),
             (
                 Record::new(DEFAULT_KEEP, Some(followed)),
-                format!(
-                    r#""keep":{{"time":{{"secs":604800,"nanos":0}}}},"followed":{{"history":{history},"revision":9}}"#
-                ),
+                format!(r#""keep":{{"time":{{"secs":604800,"nanos":0}}}},"followed":{{{history},{end}}}"#),
             ),
         ] {
             record.write(&store, directory).unwrap();
@@ -135,7 +153,10 @@ mod tests {
 
     #[test]
     fn the_end_of_a_history_stays_known_while_another_is_followed() {
-        let at = |fork, revision| Followed { history: HistoryId { cluster_id: None, fork }, revision };
+        let at = |fork, revision| {
+            let high_water = HighWater { revision, last_nonce: Some(Nonce { index: revision, value: u64::MAX }) };
+            Followed { history: HistoryId { cluster_id: Some(ClusterId(u128::MAX)), fork }, high_water }
+        };
         let mut record = Record::new(DEFAULT_KEEP, Some(at(0, 90)));
         for followed in [Some(at(0, 0)), Some(at(1, 7)), None] {
             record = record.next(DEFAULT_KEEP, followed);
@@ -143,9 +164,10 @@ mod tests {
         assert_eq!((record.followed, &record.earlier[..]), (Some(at(1, 7)), &[at(0, 90)][..]));
         record = record.next(DEFAULT_KEEP, Some(at(0, 0)));
         assert_eq!((record.followed, &record.earlier[..]), (Some(at(0, 90)), &[at(1, 7)][..]));
-        for fork in 2..100 {
+        for fork in u32::MAX - 100..u32::MAX {
             record = record.next(DEFAULT_KEEP, Some(at(fork, u64::MAX)));
         }
         assert_eq!(record.earlier.len(), EARLIER_MAX);
+        assert!((serde_json::to_vec(&record).unwrap().len() as u64) < BYTES_MAX);
     }
 }

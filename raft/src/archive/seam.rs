@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use crate::backup::records::write_record;
-use crate::rsm::nonce_value;
-use crate::services::raft::Entry;
+use crate::rsm::{Nonce, nonce_value};
+use crate::services::raft::{Entry, Index};
 
 /// How many entries are compared. One alone may be equal by chance, as the first entry of a term is.
 pub(super) const TAIL_ENTRIES: u64 = 16;
@@ -31,6 +31,12 @@ impl Seam {
 
     pub(super) fn entry_count(&self) -> u64 {
         self.0.len() as u64
+    }
+
+    /// `last` is the index of its last entry.
+    pub(super) fn nonce(&self, last: Index) -> Option<Nonce> {
+        let first = self.0.front()?;
+        Nonce::of(last + 1 - self.entry_count(), first)
     }
 
     pub(super) fn records(&self) -> Vec<u8> {

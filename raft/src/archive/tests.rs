@@ -17,7 +17,7 @@ use super::memory::MemoryStore;
 use super::merge::COPY_TIME_MAX;
 use super::moment::{HistoryId, Point, Revisions};
 use super::progress::Unwatched;
-use super::record::{Followed, Keep, Record};
+use super::record::{Followed, HighWater, Keep, Record};
 use super::store::Store as _;
 use crate::backup::Writer;
 use crate::backup::records::write_record;
@@ -286,7 +286,7 @@ fn files_that_the_archiver_has_recorded_are_missed() {
     let files = Files::new();
     files.add_backups("a5@1");
     files.add_log(6, 9);
-    let followed = Followed { history: FIRST, revision: 12 };
+    let followed = Followed { history: FIRST, high_water: HighWater { revision: 12, last_nonce: None } };
     Record::new(WEEK, Some(followed)).write(&files.store, Path::new("archive")).unwrap();
     let (history, _) = files.archive().choose(Wanted::default()).unwrap();
     let missing = Revisions { first: 10, last: 12 };

@@ -16,6 +16,7 @@ use crate::archive::backup_file;
 use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
 use crate::archive::moment::date_ms;
+use crate::archive::record::HighWater;
 use crate::archive::record::Keep;
 use crate::archive::series::refuse_if_in_doubt;
 use crate::archive::store::Unfinished;
@@ -153,15 +154,17 @@ impl Archiver<'_> {
                 return Ok(Err(damage));
             }
             file.publish(&target, IfExists::Fail).map_err(ArchiveError::writing(&target))?;
-            Ok(Ok(archive.store.stamp(&target).map_err(ArchiveError::reading(&target))?))
+            let stamp = archive.store.stamp(&target).map_err(ArchiveError::reading(&target))?;
+            let clocks = backup_file::clocks(&*archive.store, &target).ok();
+            Ok(Ok((stamp, clocks.and_then(|clocks| clocks.last_nonce))))
         });
         let damaged =
             |damage| at_node(RpcError::new(Code::DataLoss, format!("the backup has arrived damaged: {damage}")));
-        let stamp = published.await?.map_err(damaged)?;
+        let (stamp, last_nonce) = published.await?.map_err(damaged)?;
         self.inventory.note_intact(&path, stamp);
         self.nodes.learn(&header.membership);
         let revision = header.revision;
-        self.note_written(run.history, revision);
+        self.note_written(run.history, HighWater { revision, last_nonce });
         let node = header.node;
         let bytes = stamp.bytes;
         tracing::info!("saved revision {revision} from node {node} at {url} to {}: {bytes} bytes", path.display());

@@ -95,10 +95,9 @@ impl Archiver<'_> {
         let (_, head) =
             Batches::open(&client, ReadLogArgs { after: Index::MAX, follow: false }).await.map_err(&at_node)?;
         let cluster_id = self.check_cluster(url, &head).map_err(&at_node)?;
-        let read_end = self.with_files(move |archive| {
-            let history = archive.latest_history(Some(cluster_id))?;
-            Ok((history.tail(), history))
-        });
+        let mut history = self.with_files(move |archive| archive.latest_history(Some(cluster_id))).await?;
+        history.high_water = history.high_water.max(self.last_written(history.id));
+        let read_end = self.with_files(move |_| Ok((history.tail(), history)));
         let (mut tail, mut history) = read_end.await?;
         let mut incomparable_after = None;
         // An empty history cannot fork, so this ends in its second round.

@@ -15,9 +15,8 @@ use crate::archive::error::ArchiveError;
 use crate::archive::history::Archive;
 use crate::archive::moment::HistoryId;
 use crate::archive::overlaps::Agreements;
-use crate::archive::record::{DEFAULT_KEEP, Keep};
+use crate::archive::record::{DEFAULT_KEEP, HighWater, Keep};
 use crate::archive::store::unblocked;
-use crate::services::raft::Index;
 
 pub struct Settings {
     pub archive: Archive,
@@ -37,8 +36,8 @@ pub(super) struct Archiver<'a> {
     pub(super) followed: RefCell<Option<Followed>>,
     /// The history that this archiver, or the one before, has followed last.
     pub(super) last_history: Cell<Option<HistoryId>>,
-    /// The last revision that it has written in each history. The record needs that even if the file is gone.
-    written: RefCell<BTreeMap<HistoryId, Index>>,
+    /// How far it has written each history. The record and the next stream need that even if the file is gone.
+    written: RefCell<BTreeMap<HistoryId, HighWater>>,
     pub(super) inventory: Arc<Inventory>,
     pub(super) agreements: Arc<Agreements>,
     /// Held while stock is taken, so that no file is read twice at once.
@@ -114,7 +113,7 @@ impl<'a> Archiver<'a> {
             let before = followed.unsaved.last_saved();
             followed.save_entries()?;
             if followed.unsaved.last_saved() > before {
-                self.note_written(followed.run.history, followed.unsaved.last_saved());
+                self.note_written(followed.run.history, followed.unsaved.high_water());
             }
             Ok(())
         };
@@ -125,14 +124,14 @@ impl<'a> Archiver<'a> {
         Ok(saved?)
     }
 
-    pub(super) fn note_written(&self, history: HistoryId, revision: Index) {
-        let last = self.last_written(history).max(revision);
+    pub(super) fn note_written(&self, history: HistoryId, high_water: HighWater) {
+        let last = self.last_written(history).max(high_water);
         self.written.borrow_mut().insert(history, last);
     }
 
-    /// 0 if this archiver has written nothing there.
-    pub(super) fn last_written(&self, history: HistoryId) -> Index {
-        self.written.borrow().get(&history).copied().unwrap_or(0)
+    /// At revision 0 if this archiver has written nothing there.
+    pub(super) fn last_written(&self, history: HistoryId) -> HighWater {
+        self.written.borrow().get(&history).copied().unwrap_or_default()
     }
 
     /// The cluster may have gone back since the entries came, and somebody else may have saved its new ones.

@@ -10,8 +10,7 @@ use crate::archive::coverage::Reading;
 use crate::archive::error::ArchiveError;
 use crate::archive::history::History;
 use crate::archive::moment::HistoryId;
-use crate::archive::record::{Followed, Record};
-use crate::services::raft::Index;
+use crate::archive::record::{Followed, HighWater, Record};
 
 /// The time between two rounds. A backup, another history or a full disk shortens it to the second.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -77,10 +76,11 @@ impl Archiver<'_> {
         let list = self.with_files(move |archive| {
             let histories = archive.histories()?;
             let own = histories.iter().find(|other| Some(other.id) == history);
-            Ok((own.map_or(0, History::end_in_every_copy), histories))
+            let high_water = own.map(|own| own.high_water_at(own.end_in_every_copy())).unwrap_or_default();
+            Ok((high_water, histories))
         });
-        let (revision, histories) = list.await?;
-        let followed = history.map(|history| Followed { history, revision });
+        let (high_water, histories) = list.await?;
+        let followed = history.map(|history| Followed { history, high_water });
         // A write on another thread could outlast this loop, and replace the last record.
         self.record(followed, &histories)
     }
@@ -94,12 +94,13 @@ impl Archiver<'_> {
     pub(super) fn record_end(&self, history: Option<HistoryId>) -> Result<(), ArchiveError> {
         let Some(history) = history.or_else(|| self.recorded_history()) else { return Ok(()) };
         let histories = self.archive.histories()?;
-        self.record(Some(Followed { history, revision: self.end_of(history, &histories) }), &histories)
+        self.record(Some(Followed { history, high_water: self.end_of(history, &histories) }), &histories)
     }
 
     /// How far a history has come, by its files and by those that this archiver has written.
-    fn end_of(&self, history: HistoryId, histories: &[History]) -> Index {
-        let listed_end = histories.iter().find(|other| other.id == history).map_or(0, History::end);
+    fn end_of(&self, history: HistoryId, histories: &[History]) -> HighWater {
+        let listed = histories.iter().find(|other| other.id == history);
+        let listed_end = listed.map(|listed| listed.high_water_at(listed.end())).unwrap_or_default();
         listed_end.max(self.last_written(history))
     }
 
@@ -110,7 +111,7 @@ impl Archiver<'_> {
         let mut record = old.clone().unwrap_or(Record::new(keep, None)).next(keep, followed);
         // The histories that it has left end where their files do. A second archiver may have added to those.
         for earlier in &mut record.earlier {
-            earlier.revision = earlier.revision.max(self.end_of(earlier.history, histories));
+            earlier.high_water = earlier.high_water.max(self.end_of(earlier.history, histories));
         }
         if old.as_ref() == Some(&record) {
             return Ok(());

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use crate::archive::history::History;
 use crate::archive::log_file::{FULL_BYTES, Log};
 use crate::archive::moment::Revisions;
+use crate::archive::record::HighWater;
 use crate::archive::seam::Seam;
 use crate::rsm::inspect::facts::{Facts, Kind};
 use crate::services::raft::{Entry, Index};
@@ -63,6 +64,10 @@ impl UnsavedEntries {
 
     pub(super) fn last_saved(&self) -> Index {
         self.after
+    }
+
+    pub(super) fn high_water(&self) -> HighWater {
+        HighWater { revision: self.after, last_nonce: self.seam.nonce(self.after) }
     }
 
     /// The files have all changes up to here.
@@ -175,6 +180,7 @@ mod tests {
 
     use super::*;
     use crate::archive::memory::MemoryStore;
+    use crate::rsm::Nonce;
     use crate::services::raft::{ClusterId, Command, Payload};
 
     fn note(unsaved: &mut UnsavedEntries, index: Index, kind: Kind, now: Instant) {
@@ -209,6 +215,8 @@ mod tests {
             assert!(unsaved.is_due(now + IDLE_WAIT_MAX));
             unsaved.save(&log).unwrap();
         }
+        let last_nonce = Some(Nonce { index: 11, value: 11 });
+        assert_eq!(unsaved.high_water(), HighWater { revision: 11, last_nonce });
         let with_seams = (1..=11).map(|last| Revisions { first: last.max(2) - 1, last });
         assert_eq!(log.files().unwrap(), Vec::from_iter(with_seams));
 

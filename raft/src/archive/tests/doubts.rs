@@ -7,7 +7,7 @@ use crate::archive::choice::Wanted;
 use crate::archive::error::{ArchiveError, Doubt, Warning};
 use crate::archive::moment::{HistoryId, Point, Revisions};
 use crate::archive::progress::Unwatched;
-use crate::archive::record::{Followed, Record};
+use crate::archive::record::{Followed, HighWater, Record};
 use crate::archive::rerun::Departures;
 use crate::archive::store::Store as _;
 use crate::backup::records::write_record;
@@ -54,7 +54,7 @@ fn a_copy_without_its_log_does_not_pass_for_a_series() {
     files.add_backups("a5@1 a9@2");
     let warnings = || files.archive().choose(Wanted::default()).unwrap().1;
     assert_eq!(warnings(), []);
-    let followed = Followed { history: FIRST, revision: 0 };
+    let followed = Followed { history: FIRST, high_water: HighWater::default() };
     Record::new(WEEK, Some(followed)).write(&files.store, Path::new("archive")).unwrap();
     assert_eq!(warnings(), [Warning::NoLogFiles]);
 }
@@ -101,7 +101,7 @@ fn a_time_at_which_another_cluster_had_the_latest_calls_is_refused() {
 fn a_copy_that_lacks_all_of_a_young_fork_does_not_pass_for_the_archive() {
     let files = Files::new();
     files.add_backups("a5@1");
-    let followed = Followed { history: HistoryId { fork: 1, ..FIRST }, revision: 0 };
+    let followed = Followed { history: HistoryId { fork: 1, ..FIRST }, high_water: HighWater::default() };
     Record::new(WEEK, Some(followed)).write(&files.store, Path::new("archive")).unwrap();
     let refusal = files.archive().choose(Wanted::default()).err();
     assert!(matches!(refusal, Some(ArchiveError::WhichHistory { doubt: Doubt::LacksLatestCall, .. })), "{refusal:?}");
