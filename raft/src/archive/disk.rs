@@ -22,7 +22,8 @@ pub(crate) struct DiskStore;
 
 impl Store for DiskStore {
     fn list(&self, directory: &Path, visit: &mut dyn FnMut(&str)) -> io::Result<()> {
-        for entry in fs::read_dir(directory)? {
+        let entries = fs::read_dir(directory).map_err(|error| unless_broken_link(error, directory))?;
+        for entry in entries {
             if let Some(name) = entry?.file_name().to_str() {
                 visit(name);
             }
@@ -31,11 +32,7 @@ impl Store for DiskStore {
     }
 
     fn stamp(&self, path: &Path) -> io::Result<Stamp> {
-        let metadata = match fs::metadata(path) {
-            // Unlike a file that has been pruned, this one is still listed.
-            Err(_) if path.is_symlink() => return Err(io::Error::other("it is a link that leads nowhere")),
-            metadata => metadata?,
-        };
+        let metadata = fs::metadata(path).map_err(|error| unless_broken_link(error, path))?;
         if !metadata.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
         }
@@ -94,6 +91,11 @@ impl Unfinished for NamedTempFile {
     }
 }
 
+/// A link to a disk that is not mounted must not pass for a file that was pruned, or for a directory without files.
+fn unless_broken_link(error: io::Error, path: &Path) -> io::Error {
+    if path.is_symlink() && !path.exists() { io::Error::other("it is a link that leads nowhere") } else { error }
+}
+
 /// Creates a directory and its parents, so that they outlast a crash.
 pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
@@ -139,6 +141,8 @@ mod tests {
         std::os::unix::fs::symlink(&deleted, &link).unwrap();
         let kinds = [&link, &deleted].map(|path| DiskStore.open(path).err().map(|error| error.kind()));
         assert_eq!(kinds, [Some(io::ErrorKind::Other), Some(io::ErrorKind::NotFound)]);
+        let kinds = [&link, &deleted].map(|path| DiskStore.list(path, &mut |_| {}).unwrap_err().kind());
+        assert_eq!(kinds, [io::ErrorKind::Other, io::ErrorKind::NotFound]);
     }
 
     #[test]
