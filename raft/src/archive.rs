@@ -7,6 +7,7 @@
 //! | `store`, `disk`, `memory` | where the files are |
 //! | `backup_file`, `log_file`, `record` | the three kinds of files |
 //! | `history`, `choice` | the files of one cluster, and which cluster a command means |
+//! | `suffixed` | files that are ignored, and may have the latest calls |
 //! | `coverage` | what can be restored |
 //! | `entries`, `steps` | the log across its files, and with its aborts |
 //! | `clock`, `route` | the revision of a time, and the way to it |
@@ -14,7 +15,7 @@
 //! | `lines`, `changes` | calls as JSON, and how a rerun changes them |
 //! | `pauses` | what a restore keeps paused |
 //! | `prune`, `merge` | which files go |
-//! | `batches`, `chain`, `seam`, `overlaps` | the log of a node, and whether it continues a history |
+//! | `batches`, `chain`, `seam`, `backup_end`, `overlaps` | the log of a node, and whether it continues a history |
 //! | `archiver`, `series` | who adds files |
 #![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the simulator uses a part of this"))]
 #![allow(missing_debug_implementations)]
@@ -59,5 +60,6 @@ pub(crate) mod series;
 pub mod simulated;
 mod steps;
 pub mod store;
+mod suffixed;
 #[cfg(test)]
 mod tests;

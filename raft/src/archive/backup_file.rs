@@ -45,7 +45,7 @@ pub(crate) fn name_at(date_ms: u64) -> String {
 }
 
 /// The names of all backups are equal apart from their digits.
-fn is_name(file: &str) -> bool {
+pub(super) fn is_name(file: &str) -> bool {
     let shape = |name: &str| name.replace(|character: char| character.is_ascii_digit(), "0");
     file.ends_with(".backup") && shape(file) == shape(&name_at(0))
 }

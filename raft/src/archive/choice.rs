@@ -1,6 +1,6 @@
 //! Which history of an archive a command means. It takes one only if that is no guess.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::backup_file::{self, BackupFile};
 use super::error::{ArchiveError, Doubt, Summary, Warning};
@@ -60,7 +60,10 @@ impl Archive {
             }
             warnings.push(Warning::Unreadable(unreadable));
         }
-        warnings.extend(renamed.into_iter().filter(|path| history.lacks_moment_of(path)).map(Warning::RenamedBackup));
+        let suffixed = history.suffixed_files();
+        let is_missed = |path: &PathBuf| !suffixed.contains(path) && history.lacks_moment_of(path);
+        warnings.extend(renamed.into_iter().filter(is_missed).map(Warning::RenamedBackup));
+        warnings.extend(suffixed.into_iter().map(Warning::Suffixed));
         warnings.extend(history.backups_out_of_order().or_else(|| history.log_out_of_order()));
         if wanted.fork.is_none() && histories.iter().all(|history| history.id.fork < last_fork) {
             warnings.push(Warning::EmptyFork(self.directory(last_fork)));

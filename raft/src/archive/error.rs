@@ -183,6 +183,10 @@ pub enum Warning {
     StrayLogFile(PathBuf),
     #[error("{} is ignored, since its name is not a date. To use that backup, name the file", .0.display())]
     RenamedBackup(PathBuf),
+    #[error("{0} is damaged or gone, so its name is read as a time, which may mean another revision than it had")]
+    NameReadAsTime(String),
+    #[error("{} is ignored because of its suffix: unpack it, or copy it again", .0.display())]
+    Suffixed(PathBuf),
     #[error(
         "{} was taken after {}, and has a lower revision. Unless a clock was wrong or a backup stale, the cluster has \
          gone back, and the higher revisions are those that it has lost. To get the later data, name the file",

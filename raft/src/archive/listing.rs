@@ -17,6 +17,8 @@ pub(crate) enum Listed {
     Call(CallLine),
     /// The log begins after this revision, which is later than the range does.
     BeginsAfter(Index),
+    /// The same for a range of times, since the entries up to this revision come before every backup and have no dates.
+    DatesBeginAfter(Index),
     /// By this revision, the date has gone back across an end of the range.
     ClockSetBack(Index),
     /// Calls are missing.
@@ -80,7 +82,12 @@ impl History {
         let has_earlier_backup = !self.backups.is_empty() && first_backup < log_start;
         let lacks_revisions = start < log_start && (since.is_some() || has_earlier_backup || files_start < log_start);
         if lacks_revisions || self.begins_after_time(since) {
-            visit(Listed::BeginsAfter(log_start))?;
+            let has_undated_entries = files_start < log_start;
+            visit(if has_undated_entries {
+                Listed::DatesBeginAfter(log_start)
+            } else {
+                Listed::BeginsAfter(log_start)
+            })?;
         }
         if first > self.end() || ends_later {
             visit(Listed::EndsAt(self.end()))?;

@@ -70,7 +70,7 @@ fn name(cluster_id: ClusterId, Revisions { first, last }: Revisions) -> String {
     format!("{cluster_id}-{first:016}-{last:016}.log")
 }
 
-fn parse_name(file: &str) -> Option<(ClusterId, Revisions)> {
+pub(super) fn parse_name(file: &str) -> Option<(ClusterId, Revisions)> {
     let mut parts = file.strip_suffix(".log")?.splitn(3, '-');
     let cluster_id = parts.next()?.parse().ok()?;
     let revisions = Revisions { first: parts.next()?.parse().ok()?, last: parts.next()?.parse().ok()? };

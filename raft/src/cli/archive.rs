@@ -24,6 +24,7 @@ use super::progress::Bars;
 use crate::archive::backup_file::name_at;
 use crate::archive::choice::Wanted;
 use crate::archive::disk::DiskStore;
+use crate::archive::error::Warning;
 use crate::archive::history::{Archive, History};
 use crate::archive::moment::Point;
 use crate::archive::restore::{IfUnproven, Past};
@@ -136,10 +137,12 @@ impl Until {
     /// The history that has the moment, and that moment.
     pub(super) fn open(self, path: &Path) -> Result<(History, Option<Point>), Failure> {
         let (archive, mut wanted) = locate(path, self.history.wanted(self.until.map(|typed| typed.point)))?;
-        if let Some(TypedPoint { point: Point::Date(date_ms), is_name_of_backup: true }) = self.until
-            && let Some(named) = archive.resolve_name(&name_at(date_ms), wanted)?
-        {
-            wanted = named;
+        if let Some(TypedPoint { point: Point::Date(date_ms), is_name_of_backup: true }) = self.until {
+            let name = name_at(date_ms);
+            match archive.resolve_name(&name, wanted)? {
+                Some(named) => wanted = named,
+                None => warn(&[Warning::NameReadAsTime(name)]),
+            }
         }
         Ok((open(&archive, wanted)?, wanted.until))
     }

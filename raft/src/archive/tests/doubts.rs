@@ -127,6 +127,25 @@ fn a_backup_with_another_name_gets_a_warning_if_the_archive_lacks_its_moment() {
 }
 
 #[test]
+fn a_file_with_a_suffix_gets_a_warning_unless_the_archive_has_it_without() {
+    for is_original_kept in [false, true] {
+        let files = Files::new();
+        files.add_backups("a5@1");
+        files.add_log(6, 9);
+        let mut expected = Vec::new();
+        for path in [files.add_backups("a12@3").remove(0), files.add_log(9, 12)] {
+            let packed = path.with_added_extension("gz");
+            files.store.write(&packed, vec![7]);
+            if !is_original_kept {
+                files.store.remove(&path).unwrap();
+                expected.push(Warning::Suffixed(packed));
+            }
+        }
+        assert_eq!(files.archive().choose(Wanted::default()).unwrap().1, expected);
+    }
+}
+
+#[test]
 fn the_name_of_a_backup_means_its_revision_although_another_history_has_run_then() {
     let files = Files::new();
     let paths = files.add_backups("a1@1 b3@3 a6@6");

@@ -24,6 +24,10 @@ pub(super) fn print(history: &History, playback: Playback, printer: &mut Printer
             Listed::BeginsAfter(revision) => {
                 say(format!("warning: the log of the archive begins after revision {revision}"));
             }
+            Listed::DatesBeginAfter(revision) => say(format!(
+                "warning: the dated log of the archive begins after revision {revision}. For earlier calls, give \
+                 revisions"
+            )),
             Listed::EndsAt(revision) => {
                 say(format!("warning: the archive ends before {last_option}, at revision {revision}"));
             }

@@ -126,15 +126,17 @@ impl Printer {
         if let Some(revision) = self.set_back_at {
             self.holes.push(format!("the clock was set back across that time, at revision {revision}: give revisions"));
         }
-        if self.printed == 0 {
-            // An old release may have had the method, so an unknown name is not refused.
-            let services = application().services.iter();
-            let methods = services.flat_map(|service| service.methods.iter().chain(service.extensions().timers()));
-            let is_known = |name: &str| methods.clone().any(|method| method.name == name);
-            match self.filter.method.iter().find(|name| !is_known(name) && *name != PAUSE_METHOD) {
-                Some(name) => note(format_args!("no call matches, and this binary has no method `{name}`")),
-                None => note("no call matches"),
+        // An old release may have had the method, so an unknown name is not refused.
+        let services = application().services.iter();
+        let methods = services.flat_map(|service| service.methods.iter().chain(service.extensions().timers()));
+        let is_known = |name: &str| name == PAUSE_METHOD || methods.clone().any(|method| method.name == name);
+        match self.filter.method.iter().find(|name| !is_known(name)) {
+            Some(name) if self.printed == 0 => {
+                note(format_args!("no call matches, and this binary has no method `{name}`"));
             }
+            Some(name) => note(format_args!("warning: this binary has no method `{name}`")),
+            None if self.printed == 0 => note("no call matches"),
+            None => {}
         }
         if self.holes.is_empty() {
             Ok(0)

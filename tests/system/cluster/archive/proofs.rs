@@ -175,6 +175,67 @@ async fn a_backup_beyond_the_log_is_not_joined_to_the_log_of_another_history() {
     assert_eq!([site.archived_jobs(" --from-fork 0").await, site.archived_jobs(" --from-fork 1").await], [25, 95]);
 }
 
+/// Archives 25 jobs, keeps a copy of the node after the first 5, and deletes the log files of the others.
+async fn site_whose_last_files_are_gone() -> Site {
+    let mut site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.add_jobs(5).await;
+    stop(archiver).await;
+    site.copy_data("copy").await;
+    let last_kept = last_file(&site.path("archive/log"), "log");
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["following cluster"]).await;
+    site.add_jobs(20).await;
+    stop(archiver).await;
+    while last_file(&site.path("archive/log"), "log") > last_kept {
+        fs::remove_file(last_file(&site.path("archive/log"), "log")).unwrap();
+    }
+    site.assert_fails("restore archive --data restored", exit::FAILED, &["are missing"]).await;
+    site
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_are_gone_are_not_replaced_by_the_log_of_another_history() {
+    let mut site = site_whose_last_files_are_gone().await;
+    site.replace_data("copy").await;
+    site.add_jobs(90).await;
+    let mut archiver = site.start_archiver();
+    archiver.logged(&["the cluster has gone back", "fork-1"]).await;
+    archiver.logged(&["saved revision", "fork-1"]).await;
+    stop(archiver).await;
+    site.assert_fails("restore archive --from-fork 0 --data restored", exit::FAILED, &["are missing"]).await;
+    assert_eq!(site.archived_jobs(" --from-fork 1").await, 95);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_are_gone_are_fetched_again_from_their_own_history() {
+    let site = site_whose_last_files_are_gone().await;
+    stop(site.follow().await).await;
+    let report = site.verify().await.unwrap();
+    assert_eq!(report["spans"].as_array().unwrap().len(), 1, "{report}");
+    assert!(!site.path("archive/fork-1").exists());
+    assert_eq!(site.archived_jobs("").await, 25);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_that_mean_nothing_get_a_warning() {
+    let site = Site::start(1, &[]).await;
+    let archiver = site.follow().await;
+    site.add_jobs(5).await;
+    site.out("backup --out archive --keep 7d").await;
+    site.add_jobs(5).await;
+    stop(archiver).await;
+
+    let listed = site.run("log archive --method jobs.add --method jobs.tkae").await;
+    assert!(listed.out.lines().count() == 10 && listed.error.contains("has no method `jobs.tkae`"), "{listed:?}");
+
+    let backup = last_file(&site.path("archive"), "backup");
+    let line = format!("state get added --backup archive --until {}", backup.file_name().unwrap().display());
+    assert!(!site.run(&line).await.error.contains("read as a time"));
+    fs::write(backup, "lost").unwrap();
+    assert!(site.run(&line).await.error.contains("read as a time"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_told_from_one_of_another_history_with_the_same_term_and_log_time() {
     let site = Site::start(1, &[]).await;
@@ -428,7 +489,7 @@ async fn calls_before_the_first_backup_do_not_spoil_a_list_by_time() {
     fs::remove_file(first_backup).unwrap();
     let listed = site.run("log archive --since 2001-01-01T00:00Z").await;
     assert_eq!((listed.code, listed.out.lines().count()), (exit::SUCCESS, 2), "{listed:?}");
-    assert!(listed.error.contains("begins after revision"), "{listed:?}");
+    assert!(listed.error.contains("For earlier calls, give revisions"), "{listed:?}");
     assert!(site.run("log archive").await.error.contains("so have no outcomes and no timers"));
 }
 
