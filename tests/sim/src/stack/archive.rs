@@ -13,6 +13,7 @@ use traitwire_raft::archive::error::ArchiveError;
 use traitwire_raft::archive::history;
 use traitwire_raft::archive::memory::MemoryStore;
 use traitwire_raft::archive::moment::Point;
+use traitwire_raft::archive::store::Store as _;
 use traitwire_raft::rsm::RawStateMachine;
 use traitwire_raft::services::backup::{Backup as _, BackupStub, ReadLogArgs};
 use traitwire_raft::services::raft::{ClusterId, Index};
@@ -24,6 +25,9 @@ const PAUSE: Duration = Duration::from_millis(1);
 
 /// A restore goes at most this far from its backup.
 const ENTRIES_PER_RESTORE_MAX: u64 = 40;
+
+/// Each restore lists all log files, so a long run must not have one for each batch.
+const LOG_FILES_MAX: usize = 64;
 
 /// Nodes with fixed members have no id of a cluster, and the files need one.
 const CLUSTER_ID: ClusterId = ClusterId(1);
@@ -101,23 +105,39 @@ impl Archive {
         last: Index,
         mut random: Rng,
     ) -> Result<(), ArchiveError> {
-        let files = history::Archive::new(Arc::new(MemoryStore::new(|| UNIX_EPOCH)), Path::new("archive"));
+        let store = MemoryStore::new(|| UNIX_EPOCH);
+        let directory = Path::new("archive");
+        let files = history::Archive::new(Arc::new(store.clone()), directory);
         files.add_initial_backup(CLUSTER_ID, new_machine())?;
         let mut after = 0;
-        for (batch_last, records) in &self.saved().batches {
-            files.add_log(CLUSTER_ID, after, *batch_last, records)?;
-            after = *batch_last;
+        let batches = self.saved().batches.clone();
+        for of_file in batches.chunks(batches.len().div_ceil(LOG_FILES_MAX).max(1)) {
+            let records = Vec::from_iter(of_file.iter().flat_map(|(_, records)| records).copied());
+            let (file_last, _) = of_file[of_file.len() - 1];
+            files.add_log(CLUSTER_ID, after, file_last, &records)?;
+            after = file_last;
         }
         let mut revision = 0;
         while revision < last {
             revision = last.min(revision + random.u64(1..=ENTRIES_PER_RESTORE_MAX));
             let wanted = Wanted { until: Some(Point::Revision(revision)), ..Wanted::default() };
-            files.add_backup(files.restore(wanted, new_machine())?)?;
+            let restored = files.restore(wanted, new_machine())?;
+            // Each restore would compare all earlier backups with the log again.
+            remove_backups(&store, directory);
+            files.add_backup(restored)?;
         }
         Ok(())
     }
 
     fn saved(&self) -> MutexGuard<'_, Saved> {
         self.0.lock().expect("nobody panics while it is held")
+    }
+}
+
+fn remove_backups(store: &MemoryStore, directory: &Path) {
+    let mut paths = Vec::new();
+    store.list(directory, &mut |name| paths.push(directory.join(name))).expect("it is in memory");
+    for path in paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "backup")) {
+        store.remove(path).expect("it is in memory");
     }
 }
