@@ -61,8 +61,8 @@ async fn is_all_there(cluster: &Cluster, keys: usize, puts: u64, value: &str) {
 #[tokio::test]
 #[ignore = "slow: large data"]
 async fn a_snapshot_is_as_large_as_the_state() {
-    // Members, versions and limits take about 1 kB. The 100 puts of one round would add over 3 kB.
-    const SNAPSHOT_BYTES_MAX: u64 = 1_200;
+    // Members, versions, binaries and limits take about 1.3 kB. The 100 puts of one round would add over 3 kB.
+    const SNAPSHOT_BYTES_MAX: u64 = 1_500;
     const PUTS: u64 = 100;
     let mut cluster = start(3, NetworkConfig::reliable(), "1000").await;
     let client = cluster.client();
