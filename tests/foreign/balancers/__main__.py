@@ -16,8 +16,10 @@ from .site import BALANCERS, NODES, WAIT_SECONDS_MAX, Site, spawn, wait_until
 HOLDERS = 20
 BACKUPS = 12
 WRITERS = 4
+# A lease must outlast the failover, which takes seconds on a busy machine.
+LEASE_SECONDS = 30
 # Longer than the lease of a lock, so that a holder that cannot renew it is noticed.
-HOLD_SECONDS_MIN = 12
+HOLD_SECONDS_MIN = LEASE_SECONDS + 2
 TUNNEL_RUNS = 21
 
 
@@ -52,7 +54,8 @@ def check_balancer(site: Site, kind: str, puts: int) -> None:
     wait_until("the archive has a backup", lambda: any(archive.glob("*.backup")))
     holders = []
     for number in range(HOLDERS):
-        lock = site.command(client(number), url, "lock", f"lock-{number}", "--ttl=10", "--", "sh", "-c", "echo && cat")
+        words = ["lock", f"lock-{number}", f"--ttl={LEASE_SECONDS}", "--", "sh", "-c", "echo && cat"]
+        lock = site.command(client(number), url, *words)
         holder = subprocess.Popen(lock, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         # One at a time: on a slow machine, a proxy needs longer for the handshakes of all than `lock` waits.
         assert holder.stdout and holder.stdout.readline(), f"holder {number} has not got its lock"
