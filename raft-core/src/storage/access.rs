@@ -16,7 +16,7 @@ use crate::services::raft::{Index, NodeId, SnapshotBytes, SnapshotMeta};
 pub struct Saving {
     /// Reads the saved state back. The snapshot is published only if this succeeds.
     pub check: Option<Check>,
-    /// Whether the saving thread pauses to leave the disk to the log; see [`Paced`].
+    /// Whether the saving thread pauses to leave the disk to the log.
     pub is_paced: bool,
     /// How much of the log a leader keeps for nodes that are behind, because sending the state would cost more.
     pub kept_log_bytes: usize,
