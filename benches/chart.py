@@ -38,7 +38,7 @@ COMPARISONS = [
     Comparison("Updates, 10 million rows", "Beside PostgreSQL", "| update | 10 million |", 2, "PostgreSQL", 3),
     Comparison("Reads by key, 10 million rows", "Beside PostgreSQL", "| read | 10 million |", 2, "PostgreSQL", 3),
     # This comes last, because only Traitwire's client batches.
-    Comparison("Puts, only Traitwire batches", "Callers that share a client", "| puts a second | 256 |", 2, "etcd", 4),
+    Comparison("Puts, only Traitwire batches", "Callers that share a client", "| puts a second | 256 |", 2, "etcd", 5),
 ]
 
 

@@ -53,14 +53,16 @@ def processor_us(row: Row) -> float | None:
 
 
 def store(rows: list[Row]) -> Table:
+    puts = [PUTS[0], "traitwire-grpc put-if-version", *PUTS[1:]]
+    gets = [GETS[0], "traitwire-grpc get", *GETS[1:]]
     lines: list[tuple[str, list[str], list[int], Figure]] = [
-        ("puts a second", PUTS, [1, 64, 256], rate),
-        ("gets a second", GETS, [1, 64, 256], rate),
-        ("median latency of a put, ms", PUTS, [1], milliseconds("p50_us")),
-        ("p99 latency of a put, ms", PUTS, [256], milliseconds("p99_us")),
-        ("CPU time of a put, µs", PUTS, [256], processor_us),
+        ("puts a second", puts, [1, 64, 256], rate),
+        ("gets a second", gets, [1, 64, 256], rate),
+        ("median latency of a put, ms", puts, [1], milliseconds("p50_us")),
+        ("p99 latency of a put, ms", puts, [256], milliseconds("p99_us")),
+        ("CPU time of a put, µs", puts, [256], processor_us),
     ]
-    table = [["", "callers", "Traitwire", "etcd", "etcd, plain put"]]
+    table = [["", "callers", "Traitwire, in batches", "Traitwire, gRPC", "etcd", "etcd, plain put"]]
     for label, names, counts, figure in lines:
         table += [[label, str(callers), *cells(rows, names, callers, figure)] for callers in counts]
     return table
@@ -113,17 +115,15 @@ def streams(rows: list[Row]) -> Table:
 def grpc(rows: list[Row]) -> Table:
     calls = [row for row in rows if "name" in row]
     lines = [
-        ("small calls a second", ["traitwire-grpc", "tonic"], "tonic", [1, 64, 256]),
-        ("the same, a connection each", ["traitwire-grpc-connections", "tonic-connections"], "tonic", [256]),
-        ("replies of 100 entries a second", ["traitwire-grpc-lists", "tonic-lists"], "tonic", [64]),
-        ("puts a second", ["traitwire-grpc put-if-version", PUTS[1]], "etcd", [256]),
-        ("puts a second", ["traitwire-grpc put-if-version", PUTS[2]], "etcd, plain put", [256]),
+        ("small calls a second", ["traitwire-grpc", "tonic"], [1, 64, 256]),
+        ("the same, a connection each", ["traitwire-grpc-connections", "tonic-connections"], [256]),
+        ("replies of 100 entries a second", ["traitwire-grpc-lists", "tonic-lists"], [64]),
     ]
-    table = [["", "callers", "Traitwire", "the other server", ""]]
-    for label, names, other, counts in lines:
-        table += [[label, str(callers), *cells(calls, names, callers, rate), other] for callers in counts]
+    table = [["", "callers", "Traitwire", "tonic"]]
+    for label, names, counts in lines:
+        table += [[label, str(callers), *cells(calls, names, callers, rate)] for callers in counts]
     items = [spread([row["items_per_second"] for row in rows if row.get("peer") == peer]) for peer in lines[0][1]]
-    return [*table, ["items of a stream a second", "1", *items, "tonic"]]
+    return [*table, ["items of a stream a second", "1", *items]]
 
 
 def failover(rows: list[Row]) -> Table:
