@@ -107,7 +107,8 @@ impl Application {
     /// Makes this the application of the process, unless that has one.
     pub(super) fn install(self, name: String) {
         program_name::set(name, self.version);
-        APPLICATION.get_or_init(|| self);
+        let installed = APPLICATION.get_or_init(|| self);
+        program_name::rename_commands(installed.renamed_commands());
     }
 
     /// Adds the settings to the commands that start nodes.
@@ -138,11 +139,16 @@ impl Application {
 
     /// The name that a built-in command has in this binary; see [`YIELDING_COMMANDS`].
     pub(super) fn name_of<'a>(&self, command: &'a str) -> &'a str {
-        let Some((_, second_name)) = YIELDING_COMMANDS.iter().find(|(name, _)| *name == command) else {
+        if YIELDING_COMMANDS.iter().all(|(usual, _)| *usual != command) {
             return command;
-        };
+        }
+        self.renamed_commands().get(command).copied().unwrap_or(command)
+    }
+
+    /// The second names that are in use, by the usual ones.
+    fn renamed_commands(&self) -> BTreeMap<&'static str, &'static str> {
         let own_commands = (self.add_commands)(Command::new(program_name()));
-        if own_commands.find_subcommand(command).is_some() { second_name } else { command }
+        YIELDING_COMMANDS.into_iter().filter(|(usual, _)| own_commands.find_subcommand(usual).is_some()).collect()
     }
 
     /// The usual name of the built-in command that has this name in this binary. `None` for one of the application.

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use self::changes::Changes;
 pub(super) use self::owner::keeping_owner;
-use super::application::{Service, application};
+use super::application::Service;
 use super::archive::Until;
 use super::archive::rerun::rerun;
 use super::archive::scratch::Scratch;
@@ -22,7 +22,7 @@ use super::output::{note, print_line};
 use super::progress::progress;
 use crate::archive::history::History;
 use crate::backup::{NewNode, Reader, RestoredNode, mark_unfinished, restore_dyn};
-use crate::program_name::program_name;
+use crate::program_name::{command_line, program_name};
 use crate::rsm::{DynMachine, MachineType, Pauses};
 
 /// What no restore can take back.
@@ -164,7 +164,7 @@ impl Restore {
         }
         let tasks = (machine_type.task_types)();
         if !tasks.is_empty() {
-            let method = format!("{} {}", program_name(), application().name_of("method"));
+            let method = command_line("method");
             let commands: Vec<_> = tasks.iter().map(|task| format!("`{method} resume {}`", task.method.name)).collect();
             note(format_args!("{TASKS_ARE_PAUSED} {}", commands.join(", ")));
         }

@@ -8,12 +8,12 @@ use serde::Serialize;
 use traitwire::log::Excerpt;
 
 use self::source::{Reader, Source, not_found};
-use super::application::{Service, application};
+use super::application::Service;
 use super::arguments::JsonFailures;
 use super::failure::Failure;
 use super::output::{note, print_line};
 use super::signals::or_signal;
-use crate::program_name::program_name;
+use crate::program_name::command_line;
 use crate::reflect::json::quoted;
 use crate::rsm::inspect::PAGE_ITEMS_MAX;
 use crate::services::state::{StateEventsArgs, StateGetArgs, StateKeyArgs, StateRow, StateRowsArgs, StateTimersArgs};
@@ -219,9 +219,8 @@ async fn print_value(reader: &mut Reader, table: String, key: Option<String>) ->
         }
         Some(StateRow { error: Some(error), .. }) => Err(Failure::new(format!("in `{table}`, {error}"))),
         Some(StateRow { cut: Some(_), .. }) => Err(Failure::new(format!(
-            "this value is too large for the node to send between its commands: `{} {} export --table {table}` has it",
-            program_name(),
-            application().name_of("state")
+            "this value is too large for the node to send between its commands: `{} export --table {table}` has it",
+            command_line("state")
         ))),
         Some(StateRow { value, .. }) => print_line(value),
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use traitwire::{Code, RpcError};
 use traitwire_raft_client::replicated::call::LoggedCall;
 
-use crate::program_name::program_name;
+use crate::program_name::command_line;
 use crate::rsm::log::decision::{Decision, MethodNames};
 use crate::rsm::machine::task::TaskType;
 use crate::services::rsm::ReplyErr;
@@ -131,7 +131,7 @@ impl Pauses {
             let verb = if names.len() == 1 { "is" } else { "are" };
             groups.push(format!("{} {verb} paused ({reason})", names.join(", ")));
         }
-        Some(format!("{}: `{} method resume --all` ends that", groups.join(", "), program_name()))
+        Some(format!("{}: `{} resume --all` ends that", groups.join(", "), command_line("method")))
     }
 }
 

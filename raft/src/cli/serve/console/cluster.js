@@ -52,7 +52,7 @@ const named = (members) =>
   `node${members.length === 1 ? "" : "s"} ${new Intl.ListFormat("en").format(members.map(({ id }) => `${id}`))}`;
 
 /** A status has all problems in one text, joined by semicolons. This finds the one that `Pauses::describe` writes. */
-const PAUSE = /(?:^|; )(`[^`]+`(?:, `[^`]+`)* (?:is|are) paused \(.* method resume(?: --all)?` ends that)(?=; |$)/;
+const PAUSE = /(?:^|; )(`[^`]+`(?:, `[^`]+`)* (?:is|are) paused \(.*[ -]method resume(?: --all)?` ends that)(?=; |$)/;
 
 /**
  * The problems that a node has reported lately, including a pause. Empty if it has none.
