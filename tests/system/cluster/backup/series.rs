@@ -82,4 +82,11 @@ async fn the_recipe_for_s3_copies_only_whole_backups() {
     machines.kill(1).await;
     let (code, out, error) = desk.shell(&with_s3(&format!("rm -r backups\n({save}) || true\n{fetch}"))).await;
     assert!(code == exit::SUCCESS && out.contains("restores revision") && out.ends_with("\n1\n"), "{out}{error}");
+
+    // The newest backup is in the fork with the highest number.
+    let add_forks =
+        "cd s3/bucket/traitwire && mkdir fork-2 fork-10 && mv *.backup fork-10 && echo old >fork-2/a.backup";
+    assert_eq!(desk.shell(add_forks).await.0, exit::SUCCESS);
+    let (code, out, error) = desk.shell(&with_s3(fetch)).await;
+    assert!(code == exit::SUCCESS && out.contains("restores revision"), "{out}{error}");
 }
