@@ -7,7 +7,7 @@ FULL=(licences workflows simulator seeds slow errors upgrade soak attack user li
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
 
-# How long all ignored tests may take together, in seconds. They need over an hour of CPU time on a Xeon at 2 GHz.
+# How long all ignored tests may take together, in seconds. They need over an hour of CPU time.
 SLOW_MAX=4800
 
 # Debian's rclone is too old to serve S3.
