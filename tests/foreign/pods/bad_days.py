@@ -1,5 +1,6 @@
 """Failures and mistakes that a cluster must survive, or from which the page must lead out."""
 
+import json
 import shutil
 import subprocess
 import threading
@@ -37,9 +38,16 @@ def lose_all_pods_and_a_volume(operator: Operator) -> None:
 
 def lose_the_quorum(operator: Operator) -> None:
     first, survivor, last = operator.pods(3)
+    # A write is acknowledged by two nodes, and a recovery keeps only what has reached the survivor.
+    wait_for("all nodes to have all writes", lambda: lags(operator) == [0, 0, 0])
     lose(operator, [first, last], volumes_of=[first, last])
     wait_for("the survivor to be without a leader", lambda: not survivor.is_ready)
     operator.follow("Recover from a lost quorum")
+
+
+def lags(operator: Operator) -> list[int | None]:
+    """How many entries each node has yet to apply. `None` for one that has not answered."""
+    return [json.loads(line).get("lag") for line in run(*operator.client("status", "--json")).splitlines()]
 
 
 def lose_a_machine(operator: Operator) -> None:
