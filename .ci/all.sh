@@ -2,7 +2,7 @@
 # The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
 
 FULL=(licences workflows simulator seeds slow errors upgrade soak attack user light ruff console documentation
-    crates semver targets foreign descriptions python callers browser mcp names balancers package kubernetes bench)
+    crates newest semver targets foreign descriptions python callers browser mcp names balancers package kubernetes bench)
 
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
@@ -68,7 +68,7 @@ step_slow() {
     cargo build-deep
     # These compute, and do not wait as the other tests do, so each gets a core.
     TRAITWIRE_TEST_LONG=1 with_random_seed cargo deep --no-fail-fast --features gate --lib --bins --test '*' \
-        -- --ignored --test-threads "$(nproc)" --skip rolling::
+        -- --ignored --test-threads "$(nproc)" --skip rolling:: --skip newest_dependencies
     TRAITWIRE_TEST_ROUNDS=50 timeout "$TESTS_MAX" cargo deep --test system cluster::shop::
 }
 
@@ -95,6 +95,12 @@ step_soak() {
 step_user() {
     cargo clippy -p traitwire-user --all-targets -- -D warnings
     timeout "$TESTS_MAX" cargo test --no-fail-fast --profile plain -p traitwire-user
+}
+
+# Every other step has our lock file, and a user's crate does not.
+step_newest() {
+    need_test_tools
+    timeout "$TESTS_MAX" cargo test --test system -- --ignored newest_dependencies
 }
 
 # Debian has no package of it, so the quick gate makes do with flake8.

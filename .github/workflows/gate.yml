@@ -7,6 +7,7 @@ on:
   pull_request:
   schedule:
     - cron: "17 2 * * *"
+    - cron: "43 5 * * 1"
   workflow_dispatch:
 
 permissions:
@@ -56,7 +57,7 @@ jobs:
 
   # Long runs and random seeds, which find faults that no single change has caused.
   nightly:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    if: github.event.schedule == '17 2 * * *' || github.event_name == 'workflow_dispatch'
     name: ${{ matrix.step }}
     strategy:
       fail-fast: false
@@ -81,3 +82,16 @@ jobs:
           sudo apt-get install --yes --no-install-recommends nginx postgresql prometheus python3-pip strace
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 kernel.yama.ptrace_scope=0
       - run: .ci/run ${{ matrix.step }}
+
+  # What a release of somebody else's crate can break, without a change here.
+  weekly:
+    if: github.event.schedule == '43 5 * * 1' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Install the toolchain that rust-toolchain.toml pins
+        run: rustup toolchain install --no-self-update
+      - run: .ci/run newest

@@ -52,21 +52,34 @@ fn script_of(page: &str) -> String {
     script
 }
 
-/// Runs such a script, which makes the crate `name`, with these settings of cargo. The crate shares the lock of this
-/// repository, and depends on it by path: on the code of this folder, and not on that of the last commit.
-async fn run(mut script: String, name: &str, settings: &str) -> (String, String) {
+/// Which versions of its dependencies the crate of a page gets.
+#[derive(Clone, Copy, PartialEq)]
+enum Versions {
+    /// Those of this repository's lock file, which are downloaded already.
+    Locked,
+    /// The newest that the manifests allow, as a reader gets them.
+    Newest,
+}
+
+/// Runs such a script, which makes the crate `name`, with these settings of cargo. The crate depends on this repository
+/// by path: on the code of this folder, and not on that of the last commit.
+async fn run(mut script: String, name: &str, versions: Versions, settings: &str) -> (String, String) {
     let port = free_ports(4);
     let folder = tempfile::tempdir().unwrap();
     let cargo = folder.path().join(".cargo");
     std::fs::create_dir(&cargo).unwrap();
-    std::fs::write(cargo.join("config.toml"), format!("[net]\noffline = true\n{settings}")).unwrap();
+    let is_locked = versions == Versions::Locked;
+    std::fs::write(cargo.join("config.toml"), format!("[net]\noffline = {is_locked}\n{settings}")).unwrap();
     std::os::unix::fs::symlink(root(), folder.path().join("traitwire")).unwrap();
     assert!(script.contains(r#"traitwire = { git = "REPOSITORY_URL""#), "the page does not depend on the URL");
     for (name, folder) in CRATES {
         let by_path = format!("{name} = {{ path = {:?}", root().join(folder));
         script = script.replace(&format!(r#"{name} = {{ git = "REPOSITORY_URL""#), &by_path);
     }
-    script = script.replace(&format!("cd {name}\n"), &format!("cd {name}\ncp {}/Cargo.lock .\n", root().display()));
+    if is_locked {
+        let copy = format!("cd {name}\ncp {}/Cargo.lock .\n", root().display());
+        script = script.replace(&format!("cd {name}\n"), &copy);
+    }
     // A single pass, because a new port can contain one of the page.
     let own_port = |found: &Captures<'_>| (if &found[0] == NODE_PORT { port } else { port + 3 }).to_string();
     let ports = Regex::new(&format!("{NODE_PORT}|{PROVIDER_PORT}")).unwrap();
@@ -76,13 +89,17 @@ async fn run(mut script: String, name: &str, settings: &str) -> (String, String)
     (out, err)
 }
 
+/// The settings of cargo for a build that shares nothing with the workspace, and is kept under this name.
+fn own_build(name: &str) -> String {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    format!("[build]\ntarget-dir = {target:?}\n[profile.dev]\ndebug = false\n")
+}
+
 /// This crate has only the features that the page asks for, so it can share little with the workspace.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "compiles a crate of its own"]
 async fn first_service() {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("first-service");
-    let settings = format!("[build]\ntarget-dir = {target:?}\n[profile.dev]\ndebug = false\n");
-    let (out, _) = run(script_of("first-service.md"), "greeter", &settings).await;
+    let (out, _) = run(script_of("first-service.md"), "greeter", Versions::Locked, &own_build("first-service")).await;
     let parts = [
         r#"{"text":"hello, Ada"}"#,
         "hello, Grace\n",
@@ -109,7 +126,7 @@ async fn run_replicated(script: &str, name: &str) -> String {
     let features = format!("traitwire-features = {{ path = {:?} }}\nschemars =", root().join("tests/features"));
     let script = script.replacen("schemars =", &features, 1);
     let script = script.replace("$PWD/target", target.to_str().unwrap());
-    run(script, name, &settings).await.0
+    run(script, name, Versions::Locked, &settings).await.0
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,11 +143,22 @@ async fn tasks() {
     assert_contains(&out, &["2 passed", "BILLING_PROVIDER"]);
 }
 
+/// What the commands of `rules.md` print: the tests of both releases, and a balance.
+const WALLET_OUTPUT: [&str; 3] = ["4 passed", "5 passed", "\n675\n"];
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "compiles a crate of its own"]
 async fn rules() {
     let out = run_replicated(&script_of("rules.md"), "wallet").await;
-    assert_contains(&out, &["4 passed", "5 passed", "\n675\n"]);
+    assert_contains(&out, &WALLET_OUTPUT);
+}
+
+/// A reader has no lock file of ours, so another crate's release can break this without a change here.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "downloads the newest dependencies, and compiles them"]
+async fn the_wallet_with_the_newest_dependencies() {
+    let (out, _) = run(script_of("rules.md"), "wallet", Versions::Newest, &own_build("newest")).await;
+    assert_contains(&out, &WALLET_OUTPUT);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ use crate::storage::{Disk, RealDisk};
 const CURRENT_NAME: &str = "current";
 
 /// The release of `lsm-tree` that is pinned. A manifest records the one that has written it.
-const ENGINE_RELEASE: &[u8] = b"3.1.10";
+const ENGINE_RELEASE: &[u8] = b"3.1.14";
 
 const FORMAT: u8 = 3;
 const STANDARD_TREE: u8 = 0;
