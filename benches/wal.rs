@@ -19,10 +19,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use traitwire_kv::kv_raft::raft::core::Op;
-use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
-use traitwire_kv::kv_raft::raft::storage::{Disk, Identity, Opened, RealDisk, Storage, Wal};
-use traitwire_kv::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::core::Op;
+use traitwire_raft_core::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{Disk, Identity, Opened, RealDisk, Storage, Wal};
 
 /// The bytes of a command.
 const COMMAND_BYTES: usize = 100;

@@ -1,7 +1,6 @@
-//! The replicated key-value store: its nodes, its backups and the cluster's client. Consensus and everything else that
-//! does not depend on the store are in the crate [`traitwire_raft`].
+//! The replicated key-value store: its nodes and the cluster's client. Consensus and everything else that does not
+//! depend on the store are in the crate [`traitwire_raft`].
 
-pub mod backup;
 pub mod client;
 mod old_leases;
 pub mod raft;

@@ -37,25 +37,25 @@
 //! - One server without Raft, also in the same process: [`kv_single`].
 //! - The same on etcd: [`etcd`].
 //! - To replicate a state of your own: [`traitwire_raft::replicated`], as [`services::kv::Kv`] does for the store.
-//! - A replicated log alone: the crate [`traitwire_raft`], which also explains the algorithm.
+//! - A replicated log alone: the crate `traitwire-raft-core`, which also explains the algorithm.
 //!
 //! The command line, `traitwire`, is in the same package.
 
 pub mod bugs;
 pub mod call;
-mod deprecated;
 pub mod etcd;
 pub mod kv_raft;
 pub mod kv_single;
 pub mod lock;
+#[doc(hidden)]
 pub mod rights;
 mod rules;
 pub mod services;
 pub mod state;
+#[doc(hidden)]
 pub mod store;
+#[doc(hidden)]
 pub mod watch;
-
-pub use traitwire_raft::url;
 
 /// Every annotated service of this crate, found by the build script; the build proves that the attribute and the
 /// script have read the same source.

@@ -2,5 +2,3 @@
 
 pub mod kv;
 pub mod watch;
-
-pub use traitwire_raft::services::{backup, member, raft, rsm, state};

@@ -7,6 +7,8 @@
 //!   expires it at the same entry. One timer expires all leases; `kv_raft/old_leases.rs` does that until a cluster has
 //!   version 3.
 
+#[cfg(test)]
+mod backup_tests;
 mod change;
 mod events;
 mod leases;
@@ -90,11 +92,6 @@ impl KvState {
     /// The keys.
     pub fn store(&self) -> &Store {
         &self.store
-    }
-
-    /// Whether a lease has expired at `time_ms` of the log, so that `lease.expire` has something to do.
-    pub fn has_due_lease(&self, time_ms: u64) -> bool {
-        self.leases.first_due(time_ms).is_some()
     }
 
     /// When the next lease ends, by the time of the log.

@@ -15,8 +15,8 @@
 //! }
 //! ```
 //!
-//! `traitwire-raft` exports the types of this crate under the same paths. What this documentation hides is only for
-//! that crate, and may change.
+//! `traitwire-raft` exports the client and the contracts under the same paths. What this documentation hides is only
+//! for that crate, and may change.
 
 pub mod bugs;
 pub mod client;

@@ -68,8 +68,6 @@ use node::Node;
 
 use crate::services::raft::{Entry, Index, NodeId, SnapshotMeta, Term};
 
-#[allow(deprecated)]
-pub use crate::deprecated::{Options, Refusal, Role};
 pub use bugs::Bug;
 pub use config::{LOG_CACHE_BYTES, RaftConfig};
 pub use identity::{Admission, Receiver, SenderRefusal};

@@ -229,6 +229,7 @@ impl RaftHandle {
     }
 
     /// What keeps this node from taking part, and what it has noticed of others.
+    #[doc(hidden)]
     pub fn problems(&self) -> &Problems {
         &self.problems
     }
@@ -240,6 +241,7 @@ impl RaftHandle {
     }
 
     /// The metrics of this node.
+    #[doc(hidden)]
     pub fn metrics(&self) -> &RaftMetrics {
         &self.metrics
     }
@@ -316,6 +318,7 @@ impl RaftHandle {
     }
 
     /// Whether the other nodes answer this one.
+    #[doc(hidden)]
     pub fn contacts(&self) -> &Contacts {
         &self.contacts
     }

@@ -1,7 +1,7 @@
 //! Raft consensus alone: a log that a cluster of nodes agrees on, with snapshots and changes of its members.
 //!
 //! This crate only puts commands in one order. For a replicated service with clients, backups and upgrades, use
-//! `traitwire-raft`, which exports all of this under the same paths.
+//! `traitwire-raft`.
 //!
 //! One node of three, which prints what is committed:
 //!
@@ -116,7 +116,6 @@ pub mod bugs;
 #[doc(hidden)]
 pub mod caller;
 pub mod core;
-mod deprecated;
 mod driver;
 #[doc(hidden)]
 pub mod error;
@@ -145,17 +144,17 @@ pub use handle::snapshot_reader::{SnapshotReader, Superseded};
 pub use handle::{ApplyStream, RaftHandle};
 #[doc(inline)]
 pub use inbound::RaftService;
-#[doc(inline)]
+#[doc(hidden)]
 pub use inbound::sender_check::SenderRejection;
 #[doc(inline)]
 pub use outbound::{PROTOCOL, PeerTransport, RpcTransport};
-#[doc(inline)]
+#[doc(hidden)]
 pub use shared::contacts::{Contacted, Contacts};
 #[doc(inline)]
 pub use shared::membership::KnownMembership;
-#[doc(inline)]
+#[doc(hidden)]
 pub use shared::metrics::RaftMetrics;
-#[doc(inline)]
+#[doc(hidden)]
 pub use shared::problems::{ProblemKind, Problems};
 #[doc(inline)]
 pub use shared::profile::Profile;

@@ -54,14 +54,12 @@ pub trait PeerTransport: Send + Sync {
         let _ = (node, url);
     }
 
-    /// Calls `raft.report` of a node. Without this, state machines neither compare their nodes nor raise their
-    /// versions.
+    /// Calls `raft.report` of a node. State machines need it to compare their nodes and to raise their versions. A log
+    /// without a state machine never calls it.
     ///
     /// # Errors
-    /// Fails if the node does not answer. The code is `unimplemented` if the transport or the node lacks this method.
-    async fn report(&self, of: NodeId) -> RpcResult<NodeReport> {
-        Err(RpcError::unimplemented(format!("this transport cannot ask node {of} for a report")))
-    }
+    /// Fails if the node does not answer.
+    async fn report(&self, of: NodeId) -> RpcResult<NodeReport>;
 }
 
 /// Larger entries use a connection of their own, because everything behind them on a slow link is delayed.

@@ -11,7 +11,7 @@
 //!
 //! To replicate a state of your own, describe its methods in a trait with `#[traitwire::service(replicated)]`:
 //! [`replicated`] has a complete example. Without a trait, implement [`StateMachine`](rsm::StateMachine) and open it as
-//! a [`Node`](node::Node). If you only need commands in one agreed order, use [`RaftHandle`] directly.
+//! a [`Node`](node::Node). If you only need commands in one agreed order, use [`traitwire_raft_core`].
 //!
 //! A replicated service has snapshots, membership changes, backups, exactly-once commands, timers and rolling upgrades.
 //!
@@ -29,8 +29,7 @@
 //! # Consensus
 //!
 //! Raft itself, its log and its driver are the crate [`traitwire_raft_core`], whose front page says what they guarantee
-//! and why they are safe. This crate exports them under the same paths, such as [`core`], [`storage`] and
-//! [`RaftHandle`].
+//! and why they are safe. This crate exports only the items that its own signatures name, such as [`RaftHandle`].
 //!
 //! # Where things are
 //!
@@ -46,6 +45,7 @@ mod access;
 #[cfg(any(feature = "cli", feature = "bugs"))]
 #[doc(hidden)]
 pub mod archive;
+#[doc(hidden)]
 pub mod backup;
 pub mod bugs;
 #[cfg(feature = "cli")]
@@ -67,23 +67,20 @@ pub mod table;
 #[cfg(test)]
 mod test_volume;
 
-use traitwire_raft_client::program_name;
-use traitwire_raft_core::{error, inbound, outbound, shared};
+use traitwire_raft_client::{program_name, url};
+use traitwire_raft_core::{
+    ChangeError, Contacted, KnownMembership, PROTOCOL, ProblemKind, Profile, RaftError, RpcTransport, SenderRejection,
+    SnapshotReader, Status, core, error, inbound, outbound, platform, shared, storage,
+};
 
 pub use access::caller_name::CALLER_BYTES_MAX;
 pub use access::permissions::{RequireCaller, WatchPermit};
 #[doc(hidden)]
 pub use traitwire_raft_client::seeded_bugs;
 #[doc(inline)]
-pub use traitwire_raft_client::{COMMAND_BYTES_MAX, client, url};
-#[doc(hidden)]
-pub use traitwire_raft_core::platform;
+pub use traitwire_raft_client::{COMMAND_BYTES_MAX, client, url::InvalidUrl};
 #[doc(inline)]
-pub use traitwire_raft_core::{
-    ApplyStream, Caller, ChangeError, Contacted, Contacts, FatalError, KnownMembership, PROTOCOL, PeerTransport,
-    ProblemKind, Problems, Profile, RaftError, RaftHandle, RaftMetrics, RaftService, RpcTransport, SenderRejection,
-    SnapshotReader, Status, Superseded, core, storage,
-};
+pub use traitwire_raft_core::{ApplyStream, Caller, FatalError, PeerTransport, RaftHandle, storage::StorageError};
 
 /// The annotated services of this crate. An application includes them in its own index: see
 /// [`ServiceIndex::with_index`](https://docs.rs/traitwire-schema).

@@ -1,7 +1,7 @@
 //! One node of a replicated state machine: its part of the cluster, its services and its health.
 //!
 //! A node serves three contracts beside that of Raft: [`services::rsm`](crate::services::rsm) for clients of the
-//! cluster, [`services::member`](crate::services::member) and [`services::backup`](crate::services::backup) for
+//! cluster, [`services::member`](crate::services::member) and `backup` for
 //! operators.
 
 // - `service`, `members`, `backup_service` and `state_service` implement those contracts. `overview` relays the status

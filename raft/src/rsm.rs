@@ -462,7 +462,7 @@ impl DynRsm {
         let versions = self.reporter.supported.beside(&self.status.versions());
         let holds_version = self.status.holds_version();
         let release = crate::program_name::release();
-        VersionsReply::new(versions, holds_version, Some(release), self.effects().timer_counts())
+        VersionsReply::new(versions, holds_version, release, self.effects().timer_counts())
     }
 
     /// The size of the state and its limits, as last measured.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::LEASED_NAME_BYTES_MAX;
 use traitwire_kv::store::KEY_BYTES_MAX;
-use traitwire_kv::url::InvalidUrl;
+use traitwire_raft::InvalidUrl;
 pub(super) use traitwire_raft::cli::arguments::{Endpoints, List, ListOf, items, seconds, seconds_or_zero, server_url};
 use traitwire_raft::cli::extras::Foreign;
 

@@ -8,7 +8,7 @@ use traitwire_kv::call::CallError;
 use traitwire_kv::index::SERVICES;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::Lock;
-use traitwire_kv::services::rsm::{Rsm, RsmStub};
+use traitwire_raft::services::rsm::{Rsm, RsmStub};
 use traitwire_schema::Catalogue;
 
 use super::child::Nodes;

@@ -2,7 +2,4 @@
 //!
 //! The store's own state machine is in `src/state.rs`, and `src/kv_raft/server.rs` opens a node of it.
 
-pub use traitwire_raft::rsm::*;
-
-#[allow(deprecated)]
-pub use crate::deprecated::{Rsm, RsmOptions};
+pub use traitwire_raft::rsm::{NodeConfig, OpenError, RsmHandle};

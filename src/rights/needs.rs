@@ -10,9 +10,11 @@ use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, CallContext, Code, RpcError, RpcResult, RpcStream, Server, Version};
 use traitwire_raft::replicated::{Machine, Replicated};
 use traitwire_raft::rsm::{ApplyContext, RawStateMachine};
+use traitwire_raft::services::raft::Member;
 use traitwire_raft::services::rsm::{
-    BatchReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply,
-    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
+    BatchReply, DropKeysArgs, ForwardArgs, KeyHolder, KeyHoldersReply, OverviewArgs, OverviewReply, PauseArgs,
+    QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply, StatusReply,
+    SubmitArgs, SubmitBatchArgs, SubmitReply, UnreachablePeer, VersionsReply,
 };
 
 use crate::services::kv::{
@@ -51,7 +53,7 @@ impl Needs {
 }
 
 /// Calls that need no keys.
-const WITHOUT_KEYS: [&str; 5] = ["member.list", "member.watch", "rsm.versions", "rsm.space", "rsm.overview"];
+const WITHOUT_KEYS: [&str; 4] = ["member.list", "member.watch", "rsm.versions", "rsm.overview"];
 
 /// Finds out which keys a call of the caller `owner` would read or change, without touching the store. Calls of leases
 /// get new arguments that name `owner`. Fails if the arguments are invalid. An unknown method is no error: the result
@@ -323,6 +325,48 @@ impl Rsm for Recorder {
         self.needs_nothing();
         Err(RpcError::new(Code::Unavailable, "these are only notes"))
     }
+
+    async fn versions(&self) -> RpcResult<VersionsReply> {
+        Err(not_for_clients())
+    }
+
+    async fn retry_timers(&self) -> RpcResult<()> {
+        Err(not_for_clients())
+    }
+
+    async fn reset_date(&self) -> RpcResult<()> {
+        Err(not_for_clients())
+    }
+
+    async fn forward(&self, _: ForwardArgs) -> Result<BatchReply, ReplyErr> {
+        Err(ReplyErr::Failed(not_for_clients()))
+    }
+
+    async fn overview(&self, _: OverviewArgs) -> RpcResult<OverviewReply> {
+        Err(not_for_clients())
+    }
+
+    async fn probe(&self, _: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
+        Err(not_for_clients())
+    }
+
+    async fn key_holders(&self) -> RpcResult<KeyHoldersReply> {
+        Err(not_for_clients())
+    }
+
+    async fn drop_keys(&self, _: DropKeysArgs) -> RpcResult<KeyHolder> {
+        Err(not_for_clients())
+    }
+
+    async fn pause(&self, _: PauseArgs) -> RpcResult<()> {
+        Err(not_for_clients())
+    }
+}
+
+/// The error of a method of `Rsm` whose needs the recorder does not know. It notes nothing, so the call fails.
+fn not_for_clients() -> RpcError {
+    RpcError::new(Code::PermissionDenied, "a token that is limited to some keys may not call this method")
+        .not_executed()
 }
 
 #[traitwire::async_trait]

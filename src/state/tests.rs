@@ -172,7 +172,7 @@ fn keys_disappear_with_their_lease() {
     log.seconds = 18;
     assert_eq!(log.names(KeyRange::default()), ["held", "moved"]);
     log.seconds = 19;
-    assert!(log.state.has_due_lease(19_000));
+    assert_eq!(log.state.next_lease_due(), Some(Duration::from_secs(19)));
     assert_eq!(log.names(KeyRange::default()), ["moved"], "the lease is over before any command says so");
     let cx = log.cx();
     assert_eq!(log.state.get(&cx, "held").err, Some(KVError::NoKey));
@@ -213,7 +213,7 @@ fn a_snapshot_has_everything_and_those_of_earlier_versions_can_be_read() {
     let cx = ApplyContext::new(before.revision, Duration::ZERO, 0);
     assert_eq!(copy.range(&cx, Range::new(KeyRange::default())), before);
     assert_eq!(copy.list_leases(&cx)[0].keys, 34);
-    assert!(copy.has_due_lease(5_000) && !copy.has_due_lease(4_999));
+    assert_eq!(copy.next_lease_due(), Some(Duration::from_secs(5)));
 
     copy.restore(&mut &b"[\"a\",\"x\",3]\n[\"b\",\"\",1]\n[\"none\",\"\",0]\n"[..]).unwrap();
     assert_eq!((copy.names.len(), copy.store.len()), (2, 2));

@@ -63,7 +63,7 @@ pub(crate) fn connect(machines: &Machines) -> JobsStub {
 pub(crate) async fn tables(machines: &Machines, id: u64) -> TableSpace {
     let rsm = RsmStub::new(RpcClient::new(machines.url(id), 0));
     until(PATIENCE, "rows on disk", async || {
-        let tables = rsm.space().await.ok()?.tables?;
+        let tables = rsm.overview(Default::default()).await.ok()?.space.tables?;
         if tables.rows > 0 && tables.file_bytes > 0 { Some(tables) } else { None }
     })
     .await

@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use traitwire::{KVError, KvClient, RpcClient, Version};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::client::SingleKvClient;
-use traitwire_kv::services::rsm::{Rsm, RsmStub, StatusReply};
+use traitwire_raft::services::rsm::{Rsm, RsmStub, StatusReply};
 
 use super::credentials::{Connect, Credentials};
 use super::history::{RecordedClient, Recorder};

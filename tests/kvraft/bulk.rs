@@ -8,8 +8,8 @@ use tokio::task::JoinSet;
 use traitwire::{CallOptions, KVError, KvClient, Retry, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KvStub, Operation, Txn};
-use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 use traitwire_kv::state::KEPT_BYTES_MAX;
+use traitwire_raft::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 
 use crate::common::history::{RecordedClient, Recorder};
 use crate::common::kv_cluster::Cluster;

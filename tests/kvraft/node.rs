@@ -9,7 +9,7 @@ use traitwire::{CallOptions, Code, Executed, KvClient, RpcClient, RpcError};
 use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KvStub, PutReply};
-use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
+use traitwire_raft::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 
 use crate::common::exit;
 use crate::common::kv_cluster::{Cluster, ELECTION_TIMEOUT};

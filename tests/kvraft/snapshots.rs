@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use traitwire::KvClient;
-use traitwire_kv::kv_raft::raft::storage::RealDisk;
-use traitwire_kv::kv_raft::raft::storage::wal::inspect;
+use traitwire_raft_core::storage::RealDisk;
+use traitwire_raft_core::storage::wal::inspect;
 
 use crate::common::kv_cluster::{Cluster, load};
 use crate::common::network::NetworkConfig;
@@ -202,7 +202,7 @@ async fn a_log_of_long_entries_stays_small() {
 /// The bytes of each entry in a node's log that is not compacted.
 fn entries_kept(data: &Path) -> Vec<u64> {
     let mut entries = BTreeMap::new();
-    let inspected = inspect(&RealDisk::view(data), &mut |line| match (line.kind, line.index) {
+    let inspected = inspect(&RealDisk::view(data), &mut |line, _| match (line.kind, line.index) {
         ("command", Some(index)) => _ = entries.insert(index, line.bytes),
         ("compact", Some(index)) => entries = entries.split_off(&(index + 1)),
         _ => {}

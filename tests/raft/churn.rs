@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::task::JoinSet;
-use traitwire_kv::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::common::network::NetworkConfig;
 use crate::raft::client::{AGREEMENT_TIMEOUT, Client};

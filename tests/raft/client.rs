@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use traitwire_kv::services::raft::{Index, NodeId};
+use traitwire_raft_core::services::raft::{Index, NodeId};
 
 use crate::common::wait::PATIENCE;
 use crate::raft::log_node::{LogNode, Place};

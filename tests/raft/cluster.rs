@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::task::JoinSet;
-use traitwire_kv::services::raft::{Index, NodeId, Term};
+use traitwire_raft_core::services::raft::{Index, NodeId, Term};
 
 use crate::common::machines::{Machines, Program};
 use crate::common::network::NetworkConfig;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use traitwire_kv::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::common::network::NetworkConfig;
 use crate::raft::cluster::{Cluster, ELECTION_TIMEOUT};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use traitwire::{CallOptions, RpcClient, RpcResult};
-use traitwire_kv::services::raft::{Index, NodeId, Term};
+use traitwire_raft_core::services::raft::{Index, NodeId, Term};
 
 use crate::common::wait::PATIENCE;
 

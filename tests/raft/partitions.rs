@@ -1,7 +1,7 @@
 //! Partitioned networks: the majority decides, and no node ever applies a record of the minority.
 
 use serde_json::Value;
-use traitwire_kv::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::common::network::NetworkConfig;
 use crate::raft::cluster::Cluster;

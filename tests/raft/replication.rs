@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use traitwire::{Code, Executed};
-use traitwire_kv::kv_raft::raft::COMMAND_BYTES_MAX;
-use traitwire_kv::services::raft::Index;
+use traitwire_raft::COMMAND_BYTES_MAX;
+use traitwire_raft_core::services::raft::Index;
 
 use crate::common::network::NetworkConfig;
 use crate::raft::cluster::Cluster;

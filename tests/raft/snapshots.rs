@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use traitwire_kv::services::raft::{Index, NodeId};
+use traitwire_raft_core::services::raft::{Index, NodeId};
 
 use crate::common::network::NetworkConfig;
 use crate::raft::client::AGREEMENT_TIMEOUT;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use traitwire_kv::services::raft::{Index, NodeId, Term};
+use traitwire_raft_core::services::raft::{Index, NodeId, Term};
 
 use crate::raft::log_node::{LogNode, Page, State};
 

@@ -17,8 +17,8 @@ use traitwire::{CallOptions, Code, KvClient, RpcClient};
 use traitwire_checker::Outcome;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::Fence;
-use traitwire_kv::services::rsm::{Agreement, Rsm, RsmStub, StatusReply, VersionInfo};
 use traitwire_raft::rsm::MACHINERY;
+use traitwire_raft::services::rsm::{Agreement, Rsm, RsmStub, StatusReply, VersionInfo};
 
 use crate::common::history::{RecordedClient, Recorder};
 use crate::common::machines::{Machines, PATIENCE, Program};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use traitwire_raft::services::member::{AddMemberArgs, MemberErr, MemberIdArgs, MemberRole, Members as _, MembersStub};
-use traitwire_raft::storage::RealDisk;
-use traitwire_raft::storage::wal::{Line, inspect};
+use traitwire_raft_core::storage::RealDisk;
+use traitwire_raft_core::storage::wal::{Line, inspect};
 
 use crate::common::kv_cluster::Cluster;
 use crate::common::machines::{PATIENCE, SMALL_DISK_BYTES};
@@ -33,7 +33,7 @@ fn place(folder: &Path, random: &mut Rng) -> (String, u64) {
     let files = files.map(|file| (file.file_name().into_string().unwrap(), 0..file.metadata().unwrap().len()));
     let mut places: Vec<_> = files.filter(|(name, _)| name.contains(".json") || name.contains(".snap")).collect();
     let mut lines: Vec<Line> = Vec::new();
-    inspect(&RealDisk::view(folder), &mut |line| lines.push(line)).unwrap();
+    inspect(&RealDisk::view(folder), &mut |line, _| lines.push(line)).unwrap();
     let last_frame = lines.last().map(|line| line.frame);
     lines.retain(|line| Some(line.frame) < last_frame);
     let in_log = |line: &Line| (format!("wal-{:016}.log", line.segment), line.offset..line.offset + line.bytes);
@@ -77,7 +77,7 @@ pub(crate) async fn recover(cluster: &mut Cluster) {
     for id in cluster.ids() {
         let mut last = (None, None);
         let mut note = |line: Line| last = if line.kind == "command" { (line.term, line.index) } else { last };
-        inspect(&RealDisk::view(&cluster.data(id)), &mut note).unwrap();
+        inspect(&RealDisk::view(&cluster.data(id)), &mut |line, _| note(line)).unwrap();
         logs.push((last, id));
     }
     // The newest log has all that was acknowledged.

@@ -21,7 +21,7 @@ use traitwire_checker::{History, Input, Operation, Outcome};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::client::SingleKvClient;
 use traitwire_kv::lock::Lock;
-use traitwire_kv::services::rsm::StatusReply;
+use traitwire_raft::services::rsm::StatusReply;
 
 use super::illness;
 use super::scenario::Scenario;

@@ -55,10 +55,7 @@ pub trait Members: Send + Sync {
 
     /// Hands the leadership to another voter, and returns the node that leads then.
     #[rpc(timeout = "10s")]
-    async fn transfer(&self, args: TransferArgs) -> Result<TransferReply, MemberErr> {
-        let _ = args;
-        Err(RpcError::unimplemented("this node cannot hand over its leadership").into())
-    }
+    async fn transfer(&self, args: TransferArgs) -> Result<TransferReply, MemberErr>;
 }
 
 /// Which voter is to lead.

@@ -64,71 +64,42 @@ pub trait Rsm: Send + Sync {
 
     /// Returns the versions of the services of this node.
     #[rpc(read_only, timeout = "2s")]
-    async fn versions(&self) -> RpcResult<VersionsReply> {
-        Err(RpcError::unimplemented("this node has no versions"))
-    }
-
-    /// Returns the size of this node's state, and what limits it.
-    #[rpc(read_only, timeout = "2s")]
-    async fn space(&self) -> RpcResult<SpaceReply> {
-        Err(RpcError::unimplemented("this node does not measure its state"))
-    }
+    async fn versions(&self) -> RpcResult<VersionsReply>;
 
     /// Runs the timers that have panicked again. Only for admins.
     #[rpc(timeout = "2s")]
-    async fn retry_timers(&self) -> RpcResult<()> {
-        Err(RpcError::unimplemented("this node keeps no failed timers"))
-    }
+    async fn retry_timers(&self) -> RpcResult<()>;
 
     /// Sets the date that commands see to the leader's system time, even if that is earlier. Only for admins.
     #[rpc(timeout = "2s")]
-    async fn reset_date(&self) -> RpcResult<()> {
-        Err(RpcError::unimplemented("this node cannot reset the date"))
-    }
+    async fn reset_date(&self) -> RpcResult<()>;
 
     /// Runs the commands that a follower has received for replicated services. Only for nodes.
     #[rpc(timeout = "30s")]
-    async fn forward(&self, args: ForwardArgs) -> Result<BatchReply, ReplyErr> {
-        drop(args);
-        Err(ReplyErr::Failed(RpcError::unimplemented("this node has no replicated services").not_executed()))
-    }
+    async fn forward(&self, args: ForwardArgs) -> Result<BatchReply, ReplyErr>;
 
     /// Describes this node, or asks another member for a caller that cannot reach it.
     ///
     /// Fails with `failed_precondition` if that member does not answer.
     #[rpc(read_only, timeout = "10s")]
-    async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply> {
-        let _ = args;
-        Err(RpcError::unimplemented("this node gives no overview"))
-    }
+    async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply>;
 
     /// Returns the members that an empty node cannot reach. A leader asks before it adds the node. Only for nodes.
     #[rpc(timeout = "10s")]
-    async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
-        drop(members);
-        Err(RpcError::unimplemented("this node probes no members"))
-    }
+    async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>>;
 
     /// Returns the callers whose idempotency keys take the most. Only for admins.
     #[rpc(read_only, timeout = "2s")]
-    async fn key_holders(&self) -> RpcResult<KeyHoldersReply> {
-        Err(RpcError::unimplemented("this node does not know who holds idempotency keys"))
-    }
+    async fn key_holders(&self) -> RpcResult<KeyHoldersReply>;
 
     /// Drops the idempotency keys of one caller, so that retries of its commands run again. Returns what it held just
     /// before. Only for admins.
     #[rpc(timeout = "2s")]
-    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<KeyHolder> {
-        drop(args);
-        Err(RpcError::unimplemented("this node cannot drop idempotency keys"))
-    }
+    async fn drop_keys(&self, args: DropKeysArgs) -> RpcResult<KeyHolder>;
 
     /// Has the cluster refuse a command as not executed or hold a timer or a task, or run it again. Only for admins.
     #[rpc(timeout = "2s")]
-    async fn pause(&self, args: PauseArgs) -> RpcResult<()> {
-        drop(args);
-        Err(RpcError::unimplemented("this node cannot pause a command"))
-    }
+    async fn pause(&self, args: PauseArgs) -> RpcResult<()>;
 }
 
 /// Which method to pause or to resume.

@@ -107,7 +107,7 @@ impl Core {
         self.node.commit = self.node.commit.max(args.commit.min(committable));
         if takes_entries {
             let outcome = AppendOutcome::Matched(vouched_for);
-            let reply = AppendEntriesReply { term: self.node.term, round: args.round, outcome, digest: None };
+            let reply = AppendEntriesReply { term: self.node.term, round: args.round, outcome };
             self.node.reply_when_durable(token, Reply::Append(reply));
         } else {
             // This reply does not wait for entries to be written, so it acknowledges only what is durable already.
@@ -151,7 +151,7 @@ impl Core {
 
     fn reply_to_append(&mut self, token: Token, round: Round, outcome: AppendOutcome) {
         let term = self.node.term;
-        self.node.reply(token, Reply::Append(AppendEntriesReply { term, round, outcome, digest: None }));
+        self.node.reply(token, Reply::Append(AppendEntriesReply { term, round, outcome }));
     }
 
     /// Whether a message comes from the leader of this node's term or a later one. If so, this node follows it.

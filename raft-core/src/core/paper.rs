@@ -123,7 +123,7 @@ impl Node {
     fn matched(&mut self, from: NodeId, index: Index) -> Effects {
         let round = self.rounds[&from];
         let outcome = AppendOutcome::Matched(index);
-        self.answer(from, Reply::Append(AppendEntriesReply { term: self.core.term(), round, outcome, digest: None }))
+        self.answer(from, Reply::Append(AppendEntriesReply { term: self.core.term(), round, outcome }))
     }
 
     /// Time passes until the next deadline.

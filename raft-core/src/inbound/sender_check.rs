@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn what_a_crash_must_not_take_back_is_a_promise() {
         let vote = |granted| VoteReply { term: 1, granted };
-        let append = |outcome| Reply::Append(AppendEntriesReply { term: 1, round: 1, outcome, digest: None });
+        let append = |outcome| Reply::Append(AppendEntriesReply { term: 1, round: 1, outcome });
         let snapshot = |progress| Reply::Snapshot(InstallSnapshotReply { term: 1, round: 1, last_index: 3, progress });
         for (reply, expected) in [
             (Reply::Vote(vote(true)), true),

@@ -14,7 +14,7 @@ mod snapshot_bytes;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use traitwire::{RpcError, RpcResult};
+use traitwire::RpcResult;
 
 pub use command::Command;
 pub use identify::IdentifyReply;
@@ -57,10 +57,7 @@ pub trait Raft: Send + Sync {
 
     /// Asks a node about its state machine. A leader does so to compare the nodes, and before it raises a version.
     #[rpc(read_only, timeout = "5s")]
-    async fn report(&self, sender: Sender) -> RpcResult<NodeReport> {
-        let _ = sender;
-        Err(RpcError::unimplemented("this node makes no reports"))
-    }
+    async fn report(&self, sender: Sender) -> RpcResult<NodeReport>;
 }
 
 /// The sender and the receiver of a message.
@@ -150,19 +147,6 @@ pub struct AppendEntriesReply {
     pub round: Round,
     /// Whether the follower's log contained the entry before the sent ones.
     pub outcome: AppendOutcome,
-    /// Sent only by nodes of the first release, which lack `raft.report`. Consistency checks do not use it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub digest: Option<StateDigest>,
-}
-
-/// The digest of all replies of a node's state machine. Nodes with the same state have the same digest at the same
-/// index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct StateDigest {
-    /// The index up to which replies are included.
-    pub index: Index,
-    /// The CRC-32 of the replies.
-    pub digest: u32,
 }
 
 /// Whether the follower's log contained the entry before the sent ones.

@@ -121,11 +121,7 @@ use load::SegmentReader;
 use record::Kind;
 use segments::{ActiveSegment, NextSegment, SegmentAllocator, SegmentIndex, file_name};
 
-#[allow(deprecated)]
-pub use crate::deprecated::WalOptions;
-#[doc(hidden)]
-pub use inspect::inspect_with_commands;
-pub use inspect::{Inspection, Line, Verdict, inspect, inspect_to_last_entry, owner};
+pub use inspect::{Inspection, Line, Verdict, inspect, owner};
 pub use open::WalConfig;
 #[doc(hidden)]
 pub use salvage::{Remains, remains};

@@ -2,15 +2,14 @@
 //!
 //! Terms repeat once a cluster has gone back to an earlier copy of its disks. So a reader asks for its own last entries
 //! again, and compares them. A backup beyond those is compared with the entries that lead to it, and files that are
-//! gone by the nonce that was recorded of them. That needs nothing of the node, and so works with those of release
-//! 0.1.5.
+//! gone by the nonce that was recorded of them. That needs nothing of the node.
 //!
 //! Invariant: no entry is written where a restore would apply it to files that it was not compared with.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
-use traitwire::{Code, RpcClient, RpcError, RpcResult};
+use traitwire::{RpcClient, RpcError, RpcResult};
 
 use super::backup_end::{BackupEnd, Fit, LogEnd, SEARCH_ENTRIES_MAX};
 use super::backup_file::BackupFile;
@@ -25,8 +24,6 @@ use crate::rsm::inspect::facts::Facts;
 use crate::rules;
 use crate::services::backup::{Backup as _, BackupStub, LogPosition, ReadLogArgs};
 use crate::services::raft::{ClusterId, Entry, Index};
-use crate::services::rsm::{NodeRole, OverviewReply, RsmStub};
-use crate::services::state::{StateReader as _, StateReaderStub};
 
 /// How far back a tail reaches for its witness.
 const WITNESS_DISTANCE_MAX: u64 = 1_024;
@@ -285,31 +282,9 @@ async fn confirmed_index(client: &RpcClient, cluster_id: ClusterId) -> RpcResult
 
 /// Asks a node how far it has come, and how far its cluster has.
 pub(super) async fn position(client: &RpcClient) -> RpcResult<LogPosition> {
-    let ask = async {
-        match BackupStub::new(client.clone()).position().await {
-            // A node of release 0.1.5 lets no viewer call a method that it does not know.
-            Err(error) if matches!(error.code(), Code::Unimplemented | Code::PermissionDenied) => {
-                position_of_earlier_release(client).await
-            }
-            answer => answer,
-        }
-    };
+    let node = BackupStub::new(client.clone());
     let late = |_| Err(RpcError::deadline_exceeded(format!("the node has not answered in {POSITION_TIME:?}")));
-    timeout(POSITION_TIME, ask).await.unwrap_or_else(late)
-}
-
-/// Any such node answers a read of its state only once it has applied a read index.
-async fn position_of_earlier_release(client: &RpcClient) -> RpcResult<LogPosition> {
-    let read = StateReaderStub::new(client.clone()).tables().await;
-    let OverviewReply { status, is_ready, .. } = OverviewReply::fetch(&RsmStub::new(client.clone()), None).await?;
-    Ok(LogPosition {
-        cluster_id: status.cluster_id,
-        applied: status.applied_index,
-        read_index: read.ok().map(|tables| tables.revision),
-        is_leader: status.role == NodeRole::Leader,
-        is_ready: is_ready.unwrap_or(true),
-        time_ms: None,
-    })
+    timeout(POSITION_TIME, node.position()).await.unwrap_or_else(late)
 }
 
 #[cfg(test)]

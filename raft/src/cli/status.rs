@@ -15,7 +15,6 @@ use self::survey::{Answer, Survey};
 use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
 use super::output::{note, print_line, readable};
-use crate::rsm::machine::version::{MACHINERY, RsmVersion, TABLE};
 use crate::services::rsm::{
     Agreement, KeyHolder, KeySpace, LoadStep, OverviewReply, SnapshotLoad, SpaceReply, StateCheck, StatusReply,
     TimerCount, UnreachablePeer, VersionInfo, VersionsReply,
@@ -65,13 +64,13 @@ impl Status {
             if let Some(versions) = versions(&survey) {
                 note(readable(&versions));
             }
-            if let Some(space) = survey.leader().and_then(|leader| leader.space.as_ref()) {
-                note(sizes(space));
+            if let Some(leader) = survey.leader() {
+                note(sizes(&leader.space));
             }
-            for line in backups::lines(survey.nodes().filter_map(|node| node.backups.as_ref())) {
+            for line in backups::lines(survey.nodes().map(|node| &node.backups)) {
                 note(readable(&line));
             }
-            if let Some(space) = survey.leader().and_then(|leader| leader.idempotency_keys)
+            if let Some(space) = survey.leader().map(|leader| leader.idempotency_keys)
                 && space.keys > 0
             {
                 note(idempotency_keys(space, &survey.key_holders));
@@ -118,8 +117,7 @@ impl Status {
         if leader.is_none() && survey.is_partial() {
             return fail("leader_unreachable", "the leader cannot be reached");
         }
-        let space = leader.and_then(|leader| leader.space.as_ref());
-        if space.is_some_and(|space| space.refuses_growth) {
+        if leader.is_some_and(|leader| leader.space.refuses_growth) {
             return fail("no_space", "the cluster accepts only writes that free space");
         }
         if self.strict && (survey.is_partial() || survey.nodes().any(|node| needs_attention(node, survey))) {
@@ -134,7 +132,7 @@ fn needs_attention(node: &OverviewReply, survey: &Survey) -> bool {
     let is_cut_off = node.status.leader.is_none() || !node.unreachable.is_empty();
     let has_warning = !warning(node).is_empty();
     // An outsider is a node that the list of the members lacks.
-    is_cut_off || has_warning || node.is_ready == Some(false) || survey.is_outsider(&node.status)
+    is_cut_off || has_warning || !node.is_ready || survey.is_outsider(&node.status)
 }
 
 fn print_table(survey: &Survey) -> Result<(), Failure> {
@@ -153,7 +151,7 @@ fn print_table(survey: &Survey) -> Result<(), Failure> {
                 let peers: String = node.unreachable.iter().map(cannot_reach).collect();
                 let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
                 let has_no_other_reason = warning.is_empty() && snapshot.is_empty();
-                let unready = if node.is_ready == Some(false) && has_no_other_reason { "  (not ready)" } else { "" };
+                let unready = if !node.is_ready && has_no_other_reason { "  (not ready)" } else { "" };
                 print_line(format_args!("{row}{url}{warning}{snapshot}{unready}{}", readable(&peers)))?;
             }
             Ok(Answer::Memory) => {
@@ -184,40 +182,29 @@ fn node_json(url: &str, node: &OverviewReply, survey: &Survey) -> Result<serde_j
     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
     line["url"] = json!(url);
     line["lag"] = json!(lag(status, survey));
-    if let Some(is_ready) = node.is_ready {
-        line["ready"] = json!(is_ready);
-    }
-    if let Some(binary) = &node.binary {
-        line["binary"] = json!(binary);
-        line["binary"]["on_trial"] = json!(binary.is_on_trial());
-    }
-    if let Some(backups) = &node.backups {
-        line["backups"] = json!(backups);
-    }
+    line["ready"] = json!(node.is_ready);
+    line["binary"] = json!(node.binary);
+    line["binary"]["on_trial"] = json!(node.binary.is_on_trial());
+    line["backups"] = json!(node.backups);
     if survey.is_outsider(status) {
         line["member"] = json!(false);
     }
     if !unreachable.is_empty() {
         line["unreachable"] = json!(unreachable);
     }
-    if let Some(VersionsReply { versions, holds_version, release, timers, .. }) = versions {
-        line["timers"] = json!(timers);
-        line["release"] = json!(release);
-        line["versions"] = json!(versions);
-        line["holds_version"] = json!(holds_version);
-    }
-    if let Some(space) = space {
-        line["space"] = json!(space);
-    }
+    let VersionsReply { versions, holds_version, release, timers, .. } = versions;
+    line["timers"] = json!(timers);
+    line["release"] = json!(release);
+    line["versions"] = json!(versions);
+    line["holds_version"] = json!(holds_version);
+    line["space"] = json!(space);
     if let Some(snapshot) = snapshot {
         line["snapshot"] = json!(snapshot);
     }
-    if let Some(space) = idempotency_keys {
-        line["idempotency_keys"] = json!(space);
-        let is_leader = survey.leader().is_some_and(|leader| leader.status.id == status.id);
-        if is_leader && !survey.key_holders.is_empty() {
-            line["idempotency_keys"]["holders"] = json!(survey.key_holders);
-        }
+    line["idempotency_keys"] = json!(idempotency_keys);
+    let is_leader = survey.leader().is_some_and(|leader| leader.status.id == status.id);
+    if is_leader && !survey.key_holders.is_empty() {
+        line["idempotency_keys"]["holders"] = json!(survey.key_holders);
     }
     Ok(line)
 }
@@ -270,31 +257,16 @@ fn idempotency_keys(KeySpace { keys, bytes, limit_bytes, .. }: KeySpace, holders
 }
 
 /// The lines with the releases of the nodes, the versions of the cluster and its timers. The latter two come from the
-/// node that has applied most. `None` if no node reports versions.
+/// node that has applied most. `None` if no node has answered.
 fn versions(survey: &Survey) -> Option<String> {
-    let reporting = survey.nodes().filter(|node| node.versions.is_some());
-    let furthest = reporting.max_by_key(|node| node.status.applied_index)?.versions.as_ref()?;
-    let mut releases = BTreeSet::new();
-    for node in survey.nodes() {
-        let release = node.versions.as_ref().and_then(|reply| reply.release.as_deref());
-        releases.insert(release.unwrap_or("an earlier one"));
-    }
+    let furthest = &survey.nodes().max_by_key(|node| node.status.applied_index)?.versions;
+    let releases: BTreeSet<_> = survey.nodes().map(|node| node.versions.release.as_str()).collect();
     let releases = Vec::from_iter(releases).join(" and ");
     let versions: Vec<_> = furthest.versions.iter().map(|current| describe_version(current, survey)).collect();
     let timers: String = furthest.timers.iter().map(timers_line).collect();
-    let rows = if compares_rows_partly(&furthest.versions) { ROWS_COMPARED_PARTLY } else { "" };
     let members: Vec<_> = survey.nodes().filter(|node| !survey.is_outsider(&node.status)).collect();
     let in_force = in_force::lines(&members);
-    Some(format!("release: {releases}{in_force}\nversions: {}{rows}{timers}", versions.join(", ")))
-}
-
-const ROWS_COMPARED_PARTLY: &str =
-    "\nrows: until `rsm` is 5, checks overlook the order of lists, and all values once fields or map keys differ";
-
-/// Whether a cluster with these versions has tables, and compares them as release 0.1.3 does.
-fn compares_rows_partly(versions: &[VersionInfo]) -> bool {
-    let is_old_rsm = |info: &VersionInfo| info.name == MACHINERY && !RsmVersion(info.version).compares_changed_rows();
-    versions.iter().any(is_old_rsm) && versions.iter().any(|info| info.name.starts_with(TABLE))
+    Some(format!("release: {releases}{in_force}\nversions: {}{timers}", versions.join(", ")))
 }
 
 /// The version of one service. During an upgrade, also the nodes that know the next one, and those that hold it back.
@@ -303,7 +275,7 @@ fn describe_version(current: &VersionInfo, survey: &Survey) -> String {
     let mut ready = Vec::new();
     let mut holding = Vec::new();
     for node in survey.nodes() {
-        let Some(reply) = &node.versions else { continue };
+        let reply = &node.versions;
         // `version` is the one that the cluster runs, and `newest` the highest that this node's binary supports.
         if reply.versions.iter().any(|known| known.name == *name && known.newest > *version) {
             ready.push(node.status.id.to_string());
@@ -357,12 +329,10 @@ fn warning(node: &OverviewReply) -> String {
         Some(StateCheck { index, agreement: Agreement::Differs }) => {
             format!("  (its state at index {index} differs from that of the majority)")
         }
-        Some(StateCheck { agreement: Agreement::Agreed, .. }) | None => {
-            match node.space.as_ref().and_then(disk::shortage) {
-                Some(shortage) => format!("  ({shortage})"),
-                None => String::new(),
-            }
-        }
+        Some(StateCheck { agreement: Agreement::Agreed, .. }) | None => match disk::shortage(&node.space) {
+            Some(shortage) => format!("  ({shortage})"),
+            None => String::new(),
+        },
     }
 }
 

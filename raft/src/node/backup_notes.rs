@@ -51,11 +51,6 @@ impl BackupNotes {
         if self.last_backup > now + CLOCK_CORRECTION_MAX { Duration::ZERO } else { self.last_backup }
     }
 
-    /// An archiver of release 0.1.5 says only this.
-    pub(super) fn note_complete_archive(&mut self, now: Duration) {
-        self.last_complete_archive = now;
-    }
-
     pub(super) fn note_report(&mut self, report: &ArchiveReport, now: Duration) {
         // A node that was frozen gets a report long after it was sent.
         let sent = report.sent_ms.map_or(now, Duration::from_millis).min(now);

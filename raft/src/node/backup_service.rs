@@ -80,11 +80,6 @@ impl Backup for NodeService {
         Ok(WatchPermit::generate(|chunks| stream.run(chunks)))
     }
 
-    async fn confirm_log(&self) -> RpcResult<()> {
-        self.noted.backups.lock().note_complete_archive(since_1970());
-        Ok(())
-    }
-
     async fn position(&self) -> RpcResult<LogPosition> {
         let read_index = self.leader.read_index().await.ok();
         let (_, cluster_id) = self.rsm.raft().profile().ids();

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::DynNode;
 use crate::services::raft::{Membership, NodeId};
-use crate::services::rsm::{OverviewReply, SpaceReply};
+use crate::services::rsm::{OverviewArgs, OverviewReply, Rsm as _, SpaceReply};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -62,9 +62,8 @@ fn may_stop(own: NodeId, own_has_room: bool, membership: &Membership, answers: &
     is_spared || !has_quorum_now || is_whole_cluster_stopping
 }
 
-/// A node of an earlier release does not say what it misses, but how much room it has.
 fn has_room(space: &SpaceReply) -> bool {
-    space.disk_missing_bytes.is_none() && space.disk_room_bytes != Some(0)
+    space.disk_missing_bytes.is_none()
 }
 
 impl DynNode {
@@ -92,11 +91,9 @@ impl DynNode {
     async fn poll_voters(&self, membership: &Membership) -> BTreeMap<NodeId, Answer> {
         let ask = async |node: NodeId| {
             let stub = self.others.rsm(node)?;
-            let overview = timeout(ANSWER_TIME, OverviewReply::fetch(&stub, None)).await.ok()?.ok()?;
-            // A node of an earlier release does not say whether it is ready.
-            let is_ready = overview.is_ready.unwrap_or(overview.status.leader.is_some());
-            let has_room = overview.space.as_ref().is_none_or(has_room);
-            Some((node, Answer { is_ready, waits_to_stop: overview.waits_to_stop, has_room }))
+            let overview = timeout(ANSWER_TIME, stub.overview(OverviewArgs::default())).await.ok()?.ok()?;
+            let OverviewReply { is_ready, waits_to_stop, space, .. } = overview;
+            Some((node, Answer { is_ready, waits_to_stop, has_room: has_room(&space) }))
         };
         let mut polls = Vec::new();
         for node in membership.nodes() {

@@ -11,7 +11,7 @@ use super::others::check_id;
 use super::service::{NodeService, status};
 use crate::core::MEMBERS_MAX;
 use crate::services::raft::{Member, NodeId};
-use crate::services::rsm::{KeySpace, OverviewArgs, OverviewReply, UnreachablePeer};
+use crate::services::rsm::{KeySpace, OverviewArgs, OverviewReply, Rsm as _, UnreachablePeer};
 use crate::shared::contacts::reason;
 
 /// The longest wait for the answer to a probe.
@@ -33,18 +33,21 @@ impl NodeService {
             Some(probe_ms) => self.probe_peers(Duration::from_millis(probe_ms.into()).min(PROBE_TIME_MAX)).await,
             None => Vec::new(),
         };
-        let mut overview = OverviewReply::new(status(&self.rsm), Some(self.rsm.versions()), Some(self.rsm.space()));
-        overview.unreachable = unreachable;
-        // The progress of a snapshot that the node is loading, unless its state has passed that one.
-        overview.snapshot = self.rsm.raft().loading.beyond(self.rsm.applied_index());
         let usage = self.rsm.key_usage();
-        overview.idempotency_keys = Some(KeySpace::new(usage.count, usage.bytes, self.rsm.key_bytes_max()));
-        overview.is_ready = Some(self.freshness.is_ready(&self.rsm));
-        overview.waits_to_stop = self.freshness.waits_to_stop();
-        overview.binary = Some(self.rsm.binary_status());
-        overview.backups = Some(self.noted.backups.lock().status(since_1970()));
-        overview.copied_bytes = self.rsm.copied_bytes();
-        Ok(overview)
+        Ok(OverviewReply {
+            status: status(&self.rsm),
+            versions: self.rsm.versions(),
+            space: self.rsm.space(),
+            unreachable,
+            // The progress of a snapshot that the node is loading, unless its state has passed that one.
+            snapshot: self.rsm.raft().loading.beyond(self.rsm.applied_index()),
+            idempotency_keys: KeySpace::new(usage.count, usage.bytes, self.rsm.key_bytes_max()),
+            is_ready: self.freshness.is_ready(&self.rsm),
+            waits_to_stop: self.freshness.waits_to_stop(),
+            copied_bytes: self.rsm.copied_bytes(),
+            binary: self.rsm.binary_status(),
+            backups: self.noted.backups.lock().status(since_1970()),
+        })
     }
 
     /// Calls all peers at once, and returns those that have not answered within `time`.
@@ -66,7 +69,7 @@ impl NodeService {
         let cannot_reach = |error: RpcError| {
             RpcError::new(Code::FailedPrecondition, format!("node {own} cannot reach node {id}: {}", cause(&error)))
         };
-        let overview = OverviewReply::fetch(&stub, probe_ms).await.map_err(cannot_reach)?;
+        let overview = stub.overview(OverviewArgs::new(None, probe_ms)).await.map_err(cannot_reach)?;
         check_id(id, &overview.status).map_err(cannot_reach)?;
         Ok(overview)
     }

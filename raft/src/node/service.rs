@@ -15,9 +15,9 @@ use crate::core::RaftRole;
 use crate::rsm::DynRsm;
 use crate::services::raft::Member;
 use crate::services::rsm::{
-    BatchReply, DropKeysArgs, KeyHolder, KeyHoldersReply, NodeRole, OverviewArgs, OverviewReply, PauseArgs, QueryArgs,
-    QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply,
-    SubmitArgs, SubmitBatchArgs, SubmitReply, UnreachablePeer, VersionsReply,
+    BatchReply, DropKeysArgs, ForwardArgs, KeyHolder, KeyHoldersReply, NodeRole, OverviewArgs, OverviewReply,
+    PauseArgs, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply,
+    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, UnreachablePeer, VersionsReply,
 };
 
 /// Serves the state machine and its backups.
@@ -114,10 +114,6 @@ impl Rsm for NodeService {
         Ok(self.rsm.versions())
     }
 
-    async fn space(&self) -> RpcResult<SpaceReply> {
-        Ok(self.rsm.space())
-    }
-
     async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply> {
         self.overview_of(args).await
     }
@@ -159,6 +155,11 @@ impl Rsm for NodeService {
         };
         // The 0 is the size of the command, by which the time limit grows.
         Ok(self.leader.call(0, ask).await?)
+    }
+
+    /// On a node with replicated services, `Layered` answers this instead.
+    async fn forward(&self, _: ForwardArgs) -> Result<BatchReply, ReplyErr> {
+        Err(ReplyErr::Failed(RpcError::unimplemented("this node has no replicated services").not_executed()))
     }
 
     async fn retry_timers(&self) -> RpcResult<()> {

@@ -30,8 +30,8 @@ use crate::services::replicated::key_rules::{BoundKey, KeyRules, submit_with};
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand, KeyHolder,
     KeyHoldersReply, NumberedCommand, OverviewArgs, OverviewReply, PauseArgs, QueryArgs, QueryBatchArgs, QueryReply,
-    ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs,
-    SubmitReply, Ticket, UnreachablePeer, VersionsReply,
+    ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
+    Ticket, UnreachablePeer, VersionsReply,
 };
 
 /// How many queries of a batch are answered at the same time.
@@ -391,10 +391,6 @@ impl<S: Rsm> Rsm for Layered<S> {
 
     async fn versions(&self) -> RpcResult<VersionsReply> {
         self.inner.versions().await
-    }
-
-    async fn space(&self) -> RpcResult<SpaceReply> {
-        self.inner.space().await
     }
 
     async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply> {

@@ -178,15 +178,8 @@ impl NodeConfig {
         self
     }
 
-    /// The earlier name of [`NodeConfig::accept_changed_results`].
-    #[deprecated = "use `accept_changed_results`"]
-    #[must_use]
-    pub fn accept_changed_replies(self) -> Self {
-        self.accept_changed_results()
-    }
-
     /// The fingerprint of the binary's services, which the nodes compare. See
-    /// [`Profile::schema`](crate::Profile::schema).
+    /// [`Profile::schema`](traitwire_raft_core::Profile::schema).
     #[must_use]
     pub fn schema(mut self, fingerprint: HeaderValue) -> Self {
         self.schema = Some(fingerprint);

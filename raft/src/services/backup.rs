@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use traitwire::{RpcError, RpcResult, RpcStream};
+use traitwire::{RpcResult, RpcStream};
 
 use super::raft::{ClusterId, Index, Membership, NodeId, SnapshotBytes, Term};
 use super::rsm::StateCheck;
@@ -32,41 +32,23 @@ pub trait Backup: Send + Sync {
     /// Sends a whole backup file in one reply, and so works through a load balancer. A stream that is incomplete ends
     /// with an error.
     #[rpc(heartbeat = "5s")]
-    async fn download(&self) -> RpcResult<RpcStream<BackupChunk>> {
-        Err(RpcError::unimplemented("this node sends backups only in pieces").not_executed())
-    }
+    async fn download(&self) -> RpcResult<RpcStream<BackupChunk>>;
 
     /// Reports that a whole backup has been saved. The node notes the time for its metrics.
     #[rpc(idempotent, timeout = "2s")]
-    async fn confirm(&self) -> RpcResult<()> {
-        Err(RpcError::unimplemented("this node does not note backups").not_executed())
-    }
+    async fn confirm(&self) -> RpcResult<()>;
 
     /// Sends the entries that this node has applied, as far back as its log has them. The first chunk comes at once,
     /// and then at least one in each second. The stream fails with `unavailable` if the node falls behind its cluster.
-    async fn log(&self, args: ReadLogArgs) -> RpcResult<RpcStream<LogChunk>> {
-        let _ = args;
-        Err(RpcError::unimplemented("this node does not send its log").not_executed())
-    }
-
-    /// Reports that an archive has all commands up to now. The node notes the time for its metrics.
-    #[rpc(idempotent, timeout = "2s")]
-    async fn confirm_log(&self) -> RpcResult<()> {
-        Err(RpcError::unimplemented("this node does not note archives").not_executed())
-    }
+    async fn log(&self, args: ReadLogArgs) -> RpcResult<RpcStream<LogChunk>>;
 
     /// Says how far this node has come, and how far the cluster has. An archiver chooses its node by that.
     #[rpc(read_only, timeout = "5s")]
-    async fn position(&self) -> RpcResult<LogPosition> {
-        Err(RpcError::unimplemented("this node does not report its position").not_executed())
-    }
+    async fn position(&self) -> RpcResult<LogPosition>;
 
     /// Reports the state of an archive. The node keeps it in memory, for its metrics and its overview.
     #[rpc(idempotent, timeout = "2s")]
-    async fn report_archive(&self, report: ArchiveReport) -> RpcResult<()> {
-        drop(report);
-        Err(RpcError::unimplemented("this node takes no reports of archives").not_executed())
-    }
+    async fn report_archive(&self, report: ArchiveReport) -> RpcResult<()>;
 }
 
 /// How far a node and its cluster have come.

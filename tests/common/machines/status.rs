@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use traitwire::{CallOptions, RpcClient};
-use traitwire_kv::services::rsm::{NodeRole, Rsm, RsmStub, StatusReply};
+use traitwire_raft::services::rsm::{NodeRole, Rsm, RsmStub, StatusReply};
 
 use super::{Machines, PATIENCE, POLL_INTERVAL};
 use crate::common::http_client;

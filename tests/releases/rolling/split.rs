@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use regex::bytes::Regex;
 use serde_json::json;
 use traitwire::{CallOptions, Code, RpcClient, RpcResult};
-use traitwire_kv::services::rsm::{Agreement, Rsm, RsmStub};
+use traitwire_raft::services::rsm::{Agreement, Rsm, RsmStub};
 
 use super::{stop_node, versions};
 use crate::common::exit;

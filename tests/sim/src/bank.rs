@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use traitwire_kv::bugs::ServiceBug;
 use traitwire_raft::bugs::RsmBug;
-use traitwire_raft::core::Bug;
+use traitwire_raft_core::core::Bug;
 
 use crate::counters;
 use crate::host_bug::HostBug;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use traitwire_checker::{CallId, History, Input, Outcome};
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::machine::PutResult;
 use crate::plan::{Load, pick};

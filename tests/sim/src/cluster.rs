@@ -9,8 +9,8 @@ mod serve;
 mod shutdown;
 mod snapshot;
 
-use traitwire_raft::core::{Core, EntrySpan, Input, Reply, Request, Sent, Time};
-use traitwire_raft::services::raft::{NodeId, Sender};
+use traitwire_raft_core::core::{Core, EntrySpan, Input, Reply, Request, Sent, Time};
+use traitwire_raft_core::services::raft::{NodeId, Sender};
 
 use crate::client::{ClientEvent, Clients};
 use crate::clock::Clock;
@@ -391,7 +391,7 @@ impl Cluster {
 }
 
 /// Whether the error is only that the disk has no space.
-pub(crate) fn is_full(error: &traitwire_raft::storage::StorageError) -> bool {
-    use traitwire_raft::storage::StorageError;
+pub(crate) fn is_full(error: &traitwire_raft_core::storage::StorageError) -> bool {
+    use traitwire_raft_core::storage::StorageError;
     matches!(error, StorageError::Io { error, .. } if error.kind() == std::io::ErrorKind::StorageFull)
 }

@@ -7,8 +7,8 @@ pub(crate) mod members;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use traitwire_raft::core::{Core, Effects, Event, Op, RaftRole, ReadResult, Reply, Request, Token};
-use traitwire_raft::services::raft::{
+use traitwire_raft_core::core::{Core, Effects, Event, Op, RaftRole, ReadResult, Reply, Request, Token};
+use traitwire_raft_core::services::raft::{
     AppendEntriesReply, AppendOutcome, Entry, Index, InstallSnapshotReply, Membership, NodeId, Payload, SnapshotMeta,
     SnapshotProgress, Term,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use traitwire_raft::services::raft::Command;
+use traitwire_raft_core::services::raft::Command;
 
 /// A unique id of a command.
 pub(crate) type CommandId = u64;

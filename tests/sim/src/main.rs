@@ -173,8 +173,6 @@ fn run_stack(
     show: bool,
     json: bool,
 ) -> bool {
-    // Scripts may have the name that release 0.1.5 knows.
-    let scenario = if scenario == Some("unwell") { Some(DEGRADED) } else { scenario };
     let is_degraded = scenario == Some(DEGRADED);
     let scenarios: Vec<Option<&Scenario>> = match scenario {
         None | Some(DEGRADED) => vec![None],

@@ -1,7 +1,7 @@
 //! Faults, and how they end.
 
-use traitwire_raft::core::{Input, RaftRole};
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::core::{Input, RaftRole};
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::cluster::{Cluster, Event, NodeEvent};
 use crate::network::{Profile, at};

@@ -1,6 +1,6 @@
 //! The fate of a message: when it arrives, whether twice or not at all, and when its sender notices a loss.
 
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 /// A range of microseconds.
 #[derive(Clone, Copy, Debug)]

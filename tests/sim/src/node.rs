@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use traitwire_raft::core::{Core, DiskSpace, Persist, Restored, Sent, Time, Token};
-use traitwire_raft::services::raft::{ClusterId, Incarnation, Index, Member, Membership, NodeId, SnapshotMeta, Term};
-use traitwire_raft::storage::wal::WalConfig;
-use traitwire_raft::storage::{Identity, Opened, Snapshots, Storage, StorageError, Wal};
+use traitwire_raft_core::core::{Core, DiskSpace, Persist, Restored, Sent, Time, Token};
+use traitwire_raft_core::services::raft::{
+    ClusterId, Incarnation, Index, Member, Membership, NodeId, SnapshotMeta, Term,
+};
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{Identity, Opened, Snapshots, Storage, StorageError, Wal};
 
 use crate::client::OperationId;
 use crate::clock::Clock;

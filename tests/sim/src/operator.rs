@@ -3,8 +3,8 @@
 //! They have a separate random stream. They never leave a cluster without a live majority of folders in any
 //! configuration that may apply, since no cluster survives that.
 
-use traitwire_raft::core::{Core, Input, MembershipChange};
-use traitwire_raft::services::raft::{Goal, Member, Membership, NodeId};
+use traitwire_raft_core::core::{Core, Input, MembershipChange};
+use traitwire_raft_core::services::raft::{Goal, Member, Membership, NodeId};
 
 use crate::cluster::{Cluster, Event};
 use crate::invariants::FolderId;

@@ -2,8 +2,8 @@
 
 use traitwire_kv::bugs::ServiceBug;
 use traitwire_raft::bugs::RsmBug;
-use traitwire_raft::core::{Bug, LOG_CACHE_BYTES, RaftConfig};
-use traitwire_raft::services::raft::{Membership, NodeId};
+use traitwire_raft_core::core::{Bug, LOG_CACHE_BYTES, RaftConfig};
+use traitwire_raft_core::services::raft::{Membership, NodeId};
 
 pub use crate::change_plan::{ChangePlan, Changes};
 use crate::host_bug::HostBug;

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use traitwire_raft::core::{Core, Effects, Input, Op, Reply, Request};
-use traitwire_raft::services::raft::{Membership, NodeId, Payload};
+use traitwire_raft_core::core::{Core, Effects, Input, Op, Reply, Request};
+use traitwire_raft_core::services::raft::{Membership, NodeId, Payload};
 
 pub(crate) fn input(input: &Input) -> String {
     match input {

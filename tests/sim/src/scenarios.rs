@@ -19,7 +19,7 @@ pub use partitions::{
     removed_and_committed, repeated_partitions,
 };
 
-use traitwire_raft::services::raft::{Index, NodeId, Term};
+use traitwire_raft_core::services::raft::{Index, NodeId, Term};
 
 use crate::cluster::Cluster;
 use crate::plan::{Plan, SeededBug};

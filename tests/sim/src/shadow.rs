@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use traitwire_raft::core::{Op, Restored};
-use traitwire_raft::services::raft::{Index, NodeId, SnapshotMeta, Term};
+use traitwire_raft_core::core::{Op, Restored};
+use traitwire_raft_core::services::raft::{Index, NodeId, SnapshotMeta, Term};
 
 /// The term, the vote and the terms of the entries on a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

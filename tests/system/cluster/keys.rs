@@ -129,7 +129,7 @@ async fn keys_beyond_their_share_are_refused_and_known_ones_are_answered() {
     };
     let rsm = RsmStub::new(RpcClient::new(machines.url(1), 0));
     let has_size = async |sizes: std::ops::Range<u64>| {
-        let key_bytes = async || Some(rsm.overview(Default::default()).await.ok()?.idempotency_keys?.bytes);
+        let key_bytes = async || Some(rsm.overview(Default::default()).await.ok()?.idempotency_keys.bytes);
         until(PATIENCE, "the size", async || sizes.contains(&key_bytes().await?).then_some(())).await;
     };
     call("put", &[], &json!({ "key": "large", "value": "v".repeat(140_000), "version": 0 })).await;
@@ -142,7 +142,8 @@ async fn keys_beyond_their_share_are_refused_and_known_ones_are_answered() {
     })
     .await;
     has_size(280_000..290_000).await;
-    assert!(rsm.space().await.unwrap().state_bytes < 150_000, "keys do not count toward the quota");
+    let space = rsm.overview(Default::default()).await.unwrap().space;
+    assert!(space.state_bytes < 150_000, "keys do not count toward the quota");
     let refused = call("txn", &[("idempotency-key", "d")], &read).await.0;
     assert!(refused["code"] == "resource_exhausted" && refused.to_string().contains("`keep_keys`"), "{refused}");
     assert_eq!(call("txn", &[("idempotency-key", "a")], &read).await, (first, true));

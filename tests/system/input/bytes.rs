@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 use proptest::prelude::*;
 use traitwire::{Bytes, Code, Executed, Server};
 use traitwire_kv::index::SERVICES;
-use traitwire_kv::kv_raft::rsm::NodeConfig;
 use traitwire_kv::kv_raft::server::{self, KvNode};
 use traitwire_kv::kv_single::server::SingleKvServer;
+use traitwire_raft::rsm::NodeConfig;
 
 static RUNTIME: LazyLock<tokio::runtime::Runtime> =
     LazyLock::new(|| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());

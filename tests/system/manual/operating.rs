@@ -212,7 +212,7 @@ fn the_limits_on_their_page_are_those_of_the_program() {
         ("connections", limits.connections),
         ("calls at a time", limits.concurrent_calls),
         ("request bodies", limits.body_bytes >> 20),
-        ("the log in memory", traitwire_raft::core::LOG_CACHE_BYTES >> 20),
+        ("the log in memory", traitwire_raft_core::core::LOG_CACHE_BYTES >> 20),
         ("a command such as a key with its value", traitwire_raft::COMMAND_BYTES_MAX >> 20),
         ("a key", traitwire_kv::store::KEY_BYTES_MAX),
         ("a transaction", traitwire_kv::services::kv::TXN_PARTS_MAX),

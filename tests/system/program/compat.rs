@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use traitwire_kv::index::SERVICES;
-use traitwire_kv::kv_raft::raft::core::Request;
-use traitwire_kv::kv_raft::raft::{PeerTransport, Profile, RpcTransport};
-use traitwire_kv::services::raft::TimeoutNowArgs;
+use traitwire_raft::PeerTransport;
+use traitwire_raft_core::core::Request;
+use traitwire_raft_core::services::raft::TimeoutNowArgs;
+use traitwire_raft_core::{Profile, RpcTransport};
 use traitwire_schema::testing::assert_contract_is_kept;
 use traitwire_schema::{Catalogue, Contract, ContractLock};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use traitwire_kv::kv_raft::raft::core::Op;
-use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
-use traitwire_kv::kv_raft::raft::storage::{Disk, Identity, RealDisk, Storage, Wal};
-use traitwire_kv::services::raft::{self, Entry, Membership, Payload, SnapshotMeta};
+use traitwire_raft_core::core::Op;
+use traitwire_raft_core::services::raft::{self, Entry, Membership, Payload, SnapshotMeta};
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{Disk, Identity, RealDisk, Storage, Wal};
 
 use crate::common::exit;
 

@@ -5,14 +5,29 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde_json::{json, value::to_raw_value};
 use traitwire::{KVError, RpcResult, Version};
 use traitwire_kv::services::kv::{GetReply, PutReply};
-use traitwire_kv::services::rsm::{QueryArgs, QueryReply, SubmitArgs, SubmitReply};
 use traitwire_kv::store::Store;
+use traitwire_raft::services::rsm::{
+    BatchReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, SessionReply, StatusReply, SubmitArgs,
+    SubmitBatchArgs, SubmitReply,
+};
 
 #[traitwire::service]
 pub(crate) trait AsyncKv: Send + Sync {
     #[rpc(read_only)]
     async fn get(&self, key: String) -> RpcResult<GetReply>;
     async fn put(&self, key: String, value: String, version: Version) -> RpcResult<PutReply>;
+}
+
+/// The methods of `Rsm` that a client needs.
+#[traitwire::service(prefix = "rsm")]
+pub(crate) trait ClientRsm: Send + Sync {
+    async fn open_session(&self) -> Result<SessionReply, ReplyErr>;
+    async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr>;
+    async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr>;
+    async fn submit_batch(&self, args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr>;
+    async fn query_batch(&self, args: QueryBatchArgs) -> Result<BatchReply, ReplyErr>;
+    async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr>;
+    async fn status(&self) -> RpcResult<StatusReply>;
 }
 
 /// The store that all nodes of a test have in common.

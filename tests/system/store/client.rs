@@ -10,12 +10,12 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::server::SingleKvServer;
 use traitwire_kv::lock::{Lock, Released};
 use traitwire_kv::services::kv::{GetReply, PutReply};
-use traitwire_kv::services::rsm::{
-    BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer,
-    SessionReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
+use traitwire_raft::services::rsm::{
+    BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, SessionReply, StatusReply,
+    SubmitArgs, SubmitBatchArgs, SubmitReply,
 };
 
-use crate::store::async_kv::{AsyncKv, AsyncKvServer, SharedStore};
+use crate::store::async_kv::{AsyncKv, AsyncKvServer, ClientRsm, ClientRsmServer, SharedStore};
 
 /// What a node does with calls for the leader.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -58,7 +58,7 @@ impl Node {
 }
 
 #[traitwire::async_trait]
-impl Rsm for Node {
+impl ClientRsm for Node {
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
         self.leads().await?;
         if self.does == Does::HangAtSessions {
@@ -132,7 +132,7 @@ fn nodes(does: &[Does], is_mute: bool) -> Vec<RpcClient> {
     let node = |(id, does)| Node { id, does, is_mute, store: store.clone() };
     let nodes = (1..).zip(does.iter().copied()).map(node);
     let services =
-        nodes.map(|node| Services::new().mount(RsmServer::new(node.clone())).mount(AsyncKvServer::new(node)));
+        nodes.map(|node| Services::new().mount(ClientRsmServer::new(node.clone())).mount(AsyncKvServer::new(node)));
     services.map(RpcClient::in_process).collect()
 }
 

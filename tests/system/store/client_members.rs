@@ -7,17 +7,17 @@ use futures_util::future::join_all;
 use traitwire::{RpcClient, RpcError, RpcResult, RpcStream, Services, Version};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{GetReply, PutReply};
-use traitwire_kv::services::member::{
+use traitwire_raft::services::member::{
     AddMemberArgs, MemberErr, MemberIdArgs, MemberInfo, MemberList, MemberReply, MemberRole, Members, MembersServer,
-    ReplaceMemberArgs,
+    ReplaceMemberArgs, TransferArgs, TransferReply,
 };
-use traitwire_kv::services::raft::{ClusterId, Member, NodeId};
-use traitwire_kv::services::rsm::{
-    BatchReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply,
-    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
+use traitwire_raft::services::rsm::{
+    BatchReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, SessionReply, StatusReply, SubmitArgs,
+    SubmitBatchArgs, SubmitReply,
 };
+use traitwire_raft_core::services::raft::{ClusterId, Member, NodeId};
 
-use crate::store::async_kv::{AsyncKv, AsyncKvServer, SharedStore};
+use crate::store::async_kv::{AsyncKv, AsyncKvServer, ClientRsm, ClientRsmServer, SharedStore};
 
 const TIME: Duration = Duration::from_secs(30);
 const CLUSTER: ClusterId = ClusterId(1);
@@ -75,7 +75,7 @@ impl World {
 
     fn connect(&self, url: &str) -> RpcClient {
         let at = At { url: url.to_owned(), world: self.clone() };
-        let services = Services::new().mount(RsmServer::new(at.clone())).mount(AsyncKvServer::new(at.clone()));
+        let services = Services::new().mount(ClientRsmServer::new(at.clone())).mount(AsyncKvServer::new(at.clone()));
         RpcClient::in_process(services.mount(MembersServer::new(at)))
     }
 
@@ -138,7 +138,7 @@ impl AsyncKv for At {
 }
 
 #[traitwire::async_trait]
-impl Rsm for At {
+impl ClientRsm for At {
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
         self.leads().await?;
         Ok(SessionReply { session: 1 })
@@ -223,6 +223,10 @@ impl Members for At {
     }
 
     async fn replace(&self, _: ReplaceMemberArgs) -> Result<MemberReply, MemberErr> {
+        Err(MemberErr::NotReady)
+    }
+
+    async fn transfer(&self, _: TransferArgs) -> Result<TransferReply, MemberErr> {
         Err(MemberErr::NotReady)
     }
 

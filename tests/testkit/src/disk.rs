@@ -348,7 +348,7 @@ impl NameChange {
 
 #[cfg(test)]
 mod tests {
-    use traitwire_raft::storage::Disk;
+    use traitwire_raft_core::storage::Disk;
 
     use super::operations::usize_of;
     use super::*;

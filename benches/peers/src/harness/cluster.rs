@@ -9,8 +9,8 @@ use tokio::process::Command;
 use tokio::time::Instant;
 use traitwire::{Retry, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::services::raft::{Index, NodeId};
-use traitwire_kv::services::rsm::{NodeRole, Rsm as _, RsmStub, StatusReply};
+use traitwire_raft::services::raft::{Index, NodeId};
+use traitwire_raft::services::rsm::{NodeRole, Rsm as _, RsmStub, StatusReply};
 use traitwire_testkit::process::{Process, free_ports};
 
 use super::link::Links;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::services::raft::NodeId;
+use traitwire_raft::services::raft::NodeId;
 use traitwire_testkit::load::Call;
 use traitwire_testkit::usage::resident_bytes;
 

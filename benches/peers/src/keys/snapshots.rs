@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
-use traitwire_kv::services::raft::Index;
-use traitwire_kv::services::rsm::{Rsm as _, RsmStub};
+use traitwire_raft::services::raft::Index;
+use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
 use traitwire_testkit::histogram::Histogram;
 use traitwire_testkit::load::Call;
 

@@ -11,9 +11,8 @@ pub struct VersionsReply {
     pub versions: Vec<VersionInfo>,
     /// Whether this node keeps the cluster from raising its versions.
     pub holds_version: bool,
-    /// The release of the node's binary, for people. Absent if it does not say.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub release: Option<String>,
+    /// The release of the node's binary, for people.
+    pub release: String,
     /// The methods that have timers. The next release must be able to run them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timers: Vec<TimerCount>,
@@ -21,12 +20,7 @@ pub struct VersionsReply {
 
 impl VersionsReply {
     #[doc(hidden)]
-    pub fn new(
-        versions: Vec<VersionInfo>,
-        holds_version: bool,
-        release: Option<String>,
-        timers: Vec<TimerCount>,
-    ) -> Self {
+    pub fn new(versions: Vec<VersionInfo>, holds_version: bool, release: String, timers: Vec<TimerCount>) -> Self {
         Self { versions, holds_version, release, timers }
     }
 }

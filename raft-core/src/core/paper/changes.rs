@@ -188,7 +188,7 @@ fn what_the_old_incarnation_has_does_not_count_for_the_new_one() {
         node.matched(2, 3);
         assert_eq!(node.core.membership().learners, [3]);
         let outcome = AppendOutcome::Matched(2);
-        let reply = AppendEntriesReply { term: node.core.term(), round: old_round, outcome, digest: None };
+        let reply = AppendEntriesReply { term: node.core.term(), round: old_round, outcome };
         node.answer(3, Reply::Append(reply));
         assert_eq!(node.core.progress(3).map(|(matched, _)| matched), Some(0));
     }
@@ -202,7 +202,7 @@ fn a_voter_that_has_lost_data_becomes_a_learner() {
     node.step(Input::Timeout);
     let round = node.rounds[&3];
     let outcome = AppendOutcome::Conflict(Conflict { prev_index: 2, term: 0, first_index: 1 });
-    let lost = AppendEntriesReply { term: node.core.term(), round, outcome, digest: None };
+    let lost = AppendEntriesReply { term: node.core.term(), round, outcome };
     let effects = node.answer(3, Reply::Append(lost));
     assert!(effects.events.contains(&Event::LostData(3)));
     assert_eq!(node.core.lost_data(), [3]);

@@ -16,7 +16,7 @@ fn loading_leader() -> (Node, EntrySpan) {
     let mut node = restarted(&entries(&[1, 1, 1, 3, 3]));
     node.lead();
     let outcome = AppendOutcome::Conflict(Conflict { prev_index: 5, term: 0, first_index: 1 });
-    let reply = AppendEntriesReply { term: 5, round: node.rounds[&2], outcome, digest: None };
+    let reply = AppendEntriesReply { term: 5, round: node.rounds[&2], outcome };
     let effects = node.answer(2, Reply::Append(reply));
     let span = EntrySpan { first: 1, last: 3, term: 1 };
     assert_eq!((sent(&effects), effects.loads), (vec![], vec![(2, span)]));

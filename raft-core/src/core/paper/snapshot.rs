@@ -161,7 +161,7 @@ pub(super) fn a_leader_sends_a_snapshot_for_compacted_entries() {
     let effects = node.lead();
     assert_eq!(appends_to(&effects, 2)[0].prev_index, 4);
     let outcome = AppendOutcome::Conflict(Conflict { prev_index: 4, term: 0, first_index: 1 });
-    let reply = AppendEntriesReply { term: 5, round: node.rounds[&2], outcome, digest: None };
+    let reply = AppendEntriesReply { term: 5, round: node.rounds[&2], outcome };
     assert_eq!(wanted(&node.answer(2, Reply::Append(reply))), [0]);
     assert_eq!(wanted(&answer(&mut node, SnapshotProgress::Next(40))), [40]);
     // A node that asks for the same piece again cannot take it now.

@@ -37,9 +37,6 @@ pub struct NodeReport {
     /// A checksum of its binary. An upgrade that has failed is not tried again with the same binaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary: Option<u64>,
-    /// Only a leader of release 0.1.5 reads this, and takes the binary with the lowest number for the previous release.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub binary_since: Option<u64>,
     /// Whether a consistency check has found that its replies or its data may be wrong.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_in_doubt: bool,
@@ -55,7 +52,7 @@ pub struct NodeReport {
     /// The size of its state, for a node that receives its snapshot. Absent until that is measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
-    /// What the consistency checks have found about it. Only release 0.1.5 and earlier ones leave this out.
+    /// What the consistency checks have found about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<NodeStanding>,
     /// How many milliseconds its last reads of rows have taken on average. Absent if it does not report that.

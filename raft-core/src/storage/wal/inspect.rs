@@ -52,37 +52,20 @@ pub struct Inspection {
     pub verdict: Verdict,
     /// Whether the last frame has no sentinel yet, so that damage to it would look like a torn write.
     pub needs_sentinel: bool,
-}
-
-/// Calls `show` for each item of a log, in order, as far as the checksums are correct. Reads only the header of a
-/// snapshot. A log to which a node is writing may look torn or damaged at its end.
-///
-/// # Errors
-/// If the disk cannot be read.
-pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection, StorageError> {
-    inspect_to_last_entry(disk, show).map(|(inspection, _)| inspection)
-}
-
-/// Calls `show` for each item of a log, as [`inspect`] does, and finds out whether the log would open. If it would,
-/// this also returns the index and the term of its last entry.
-///
-/// # Errors
-/// If the disk cannot be read.
-pub fn inspect_to_last_entry(
-    disk: &dyn Disk,
-    show: &mut dyn FnMut(Line),
-) -> Result<(Inspection, Option<(u64, u64)>), StorageError> {
-    inspect_with_commands(disk, &mut |line, _| show(line))
+    /// The index and the term of the last entry, if the log would open.
+    pub last_entry: Option<(u64, u64)>,
 }
 
 /// Gets an item of a log, and the JSON of its command if it has one.
 type ShowItem<'a> = dyn FnMut(Line, Option<&[u8]>) + 'a;
 
-/// Like [`inspect_to_last_entry`], and shows the commands too.
-pub fn inspect_with_commands(
-    disk: &dyn Disk,
-    show: &mut ShowItem<'_>,
-) -> Result<(Inspection, Option<(u64, u64)>), StorageError> {
+/// Calls `show` for each item of a log, in order, as far as the checksums are correct, and finds out whether the log
+/// would open. An entry with a command comes with its JSON. Reads only the header of a snapshot. A log to which a node
+/// is writing may look torn or damaged at its end.
+///
+/// # Errors
+/// If the disk cannot be read.
+pub fn inspect(disk: &dyn Disk, show: &mut ShowItem<'_>) -> Result<Inspection, StorageError> {
     let mut shown = Shown(show);
     // The first pass shows the items up to any damage. The second, `recover`, finds out what a start would do.
     // `None` accepts any owner. The 0 makes `walk` begin at the oldest segment, and `recover` keep no entries in
@@ -91,14 +74,16 @@ pub fn inspect_with_commands(
     let Recovered { first, end, state, .. } = match Unfinished::refuse(disk).and_then(|()| recover(disk, None, 0)) {
         Ok(log) => log,
         Err(error @ StorageError::Io { .. }) => return Err(error),
-        Err(error) => return Ok((Inspection { verdict: Verdict::Refused(error), needs_sentinel: false }, None)),
+        Err(error) => {
+            return Ok(Inspection { verdict: Verdict::Refused(error), needs_sentinel: false, last_entry: None });
+        }
     };
     if !is_whole {
         // The damage is in segments that the snapshot replaces, so show the log after them. An error here only means
         // that a node is writing to it.
         let _ = walk(disk, None, first, &mut shown);
     }
-    let last = state.term_at(state.head.last_index).map(|term| (state.head.last_index, term));
+    let last_entry = state.term_at(state.head.last_index).map(|term| (state.head.last_index, term));
     // A torn write at the beginning of a segment shows only if the header of the segment is there.
     let torn = end.tail.as_ref().and_then(|tail| {
         // `tail` is the last segment, and its `offset` and `position` are those that the next frame would have.
@@ -107,7 +92,7 @@ pub fn inspect_with_commands(
     });
     let verdict = torn.unwrap_or(Verdict::Sound);
     let needs_sentinel = end.tail.is_some_and(|tail| tail.needs_sentinel);
-    Ok((Inspection { verdict, needs_sentinel }, last))
+    Ok(Inspection { verdict, needs_sentinel, last_entry })
 }
 
 /// The owner of the log in a directory. `None` if there is no log.

@@ -23,7 +23,6 @@ use crate::archive::store::Unfinished;
 use crate::backup::Reader;
 use crate::backup::receive::Incoming;
 use crate::publish::IfExists;
-use crate::services::backup::{Backup as _, BackupStub};
 use crate::services::raft::Index;
 use crate::services::rsm::Agreement::{self, Agreed, Disputed};
 
@@ -130,7 +129,7 @@ impl Archiver<'_> {
         let at_node = Trouble::at(url);
         let client = self.nodes.client(url);
         let received = self.with_followed(|followed| followed.unsaved.last()).unwrap_or(0);
-        let (head, mut incoming) = Incoming::begin(client.clone()).await.map_err(&at_node)?;
+        let (head, mut incoming) = Incoming::begin(client).await.map_err(&at_node)?;
         let began = Instant::now();
         let header = &head.header;
         if header.membership.cluster_id != run.history.cluster_id || header.revision < received {
@@ -168,8 +167,6 @@ impl Archiver<'_> {
         let node = header.node;
         let bytes = stamp.bytes;
         tracing::info!("saved revision {revision} from node {node} at {url} to {}: {bytes} bytes", path.display());
-        // A node of release 0.1.5 learns of it only so.
-        let _ = BackupStub::new(client).confirm().await;
         Ok(())
     }
 

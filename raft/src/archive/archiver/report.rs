@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
-use traitwire::Code;
 
 use super::shared::Archiver;
 use super::stock::Stock;
@@ -14,7 +13,7 @@ use crate::services::backup::{ArchiveReach, ArchiveReport, Backup as _, BackupSt
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A node of release 0.1.5 takes a report for the present, so it gets only those that are about that.
+/// An archive that lacks older calls than this is behind.
 const CURRENT_AGE_MS_MAX: u64 = 10_000;
 
 pub(super) fn age_ms(time: Instant) -> u64 {
@@ -61,16 +60,10 @@ impl Archiver<'_> {
 
     /// Each node gets it, so that it outlasts the restart of one. A failure is left to the next report.
     pub(super) async fn send(&self, report: &ArchiveReport) {
-        let is_current = report.reach.is_some_and(|reach| reach.age_ms <= CURRENT_AGE_MS_MAX);
         let send_to = async |url: String| {
             let node = BackupStub::new(self.nodes.client(&url));
             let sent_ms = self.nodes.sources.borrow().clock_of(&url, Instant::now());
-            let sent = node.report_archive(ArchiveReport { sent_ms, ..report.clone() }).await;
-            if is_current
-                && sent.is_err_and(|error| matches!(error.code(), Code::Unimplemented | Code::PermissionDenied))
-            {
-                let _ = node.confirm_log().await;
-            }
+            let _ = node.report_archive(ArchiveReport { sent_ms, ..report.clone() }).await;
         };
         let urls = self.nodes.answering(self.with_followed(|followed| followed.cluster_id));
         join_all(urls.into_iter().map(send_to)).await;

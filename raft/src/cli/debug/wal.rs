@@ -9,7 +9,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{escaped, write_failure};
 use crate::rsm::inspect::entries::{EntryDates, EntryDescription, Repeats};
 use crate::storage::directory::{SnapshotScan, newest_state};
-use crate::storage::wal::{Inspection, Line, Verdict, inspect_with_commands, remains};
+use crate::storage::wal::{Inspection, Line, Verdict, inspect, remains};
 use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 
 #[derive(Clone, Copy)]
@@ -35,8 +35,8 @@ pub(super) fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failur
     }
     let mut dates = entry_dates(&disk);
     let mut repeats = Repeats::default();
-    // The closure gets each record of the log. `last` below has the index and the term of the last entry.
-    let inspected = inspect_with_commands(&disk, &mut |line, command| {
+    // The closure gets each record of the log.
+    let inspected = inspect(&disk, &mut |line, command| {
         has_records = true;
         if written.is_ok() {
             let mut entry = describe(&line, command);
@@ -50,7 +50,7 @@ pub(super) fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failur
             };
         }
     });
-    let (mut inspection, last) = inspected.map_err(Failure::new)?;
+    let mut inspection = inspected.map_err(Failure::new)?;
 
     // So far only the log is inspected. Damage to the other files replaces its result, and `refusal` says what the
     // damage means for the node.
@@ -70,8 +70,8 @@ pub(super) fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failur
 
     if written.is_ok() {
         written = match format {
-            Format::Text => print_result(&mut out, &inspection, last, refusal),
-            Format::Json => writeln!(out, "{}", result_json(&inspection, last)),
+            Format::Text => print_result(&mut out, &inspection, refusal),
+            Format::Json => writeln!(out, "{}", result_json(&inspection)),
         };
     }
     written.and_then(|()| out.flush()).map_err(|error| write_failure(&error))?;
@@ -89,7 +89,7 @@ fn describe(line: &Line, command: Option<&[u8]>) -> Option<EntryDescription> {
 fn entry_dates(disk: &RealDisk) -> EntryDates {
     let Ok(Some(snapshot)) = SnapshotScan::begin(disk) else { return EntryDates::default() };
     let mut is_corrected = false;
-    let _ = inspect_with_commands(disk, &mut |line, command| {
+    let _ = inspect(disk, &mut |line, command| {
         if !is_corrected && line.index.is_some_and(|index| index <= snapshot.index()) {
             is_corrected = describe(&line, command).is_some_and(|entry| entry.corrects_calendar());
         }
@@ -183,13 +183,8 @@ fn line_json(line: &Line, entry: Option<&EntryDescription>) -> String {
 }
 
 /// Prints the last lines. `last` has the index and the term of the last entry, and `refusal` says what damage means.
-fn print_result(
-    out: &mut dyn Write,
-    inspection: &Inspection,
-    last: Option<(u64, u64)>,
-    refusal: &str,
-) -> io::Result<()> {
-    if let Some((index, term)) = last {
+fn print_result(out: &mut dyn Write, inspection: &Inspection, refusal: &str) -> io::Result<()> {
+    if let Some((index, term)) = inspection.last_entry {
         writeln!(out, "last entry: term {term}, index {index}")?;
     }
     match &inspection.verdict {
@@ -207,8 +202,8 @@ fn print_result(
     Ok(())
 }
 
-/// The last line of `--json`. `last` has the index and the term of the last entry.
-fn result_json(inspection: &Inspection, last: Option<(u64, u64)>) -> serde_json::Value {
+/// The last line of `--json`.
+fn result_json(inspection: &Inspection) -> serde_json::Value {
     let mut result = match &inspection.verdict {
         Verdict::Sound => serde_json::json!({"verdict": "sound"}),
         Verdict::Cut { segment, offset, bytes } => {
@@ -220,7 +215,7 @@ fn result_json(inspection: &Inspection, last: Option<(u64, u64)>) -> serde_json:
         result["file"] = path.display().to_string().into();
         result["offset"] = (*offset).into();
     }
-    if let Some((index, term)) = last {
+    if let Some((index, term)) = inspection.last_entry {
         result["last_index"] = index.into();
         result["last_term"] = term.into();
     }

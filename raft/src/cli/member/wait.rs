@@ -105,7 +105,7 @@ async fn transfer(calls: &Calls, list: &MemberList, member: &MemberInfo) -> Opti
     }
     let load = calls.overview(member.id).await?.snapshot?;
     let leader = calls.overview(list.leader?).await;
-    Some((load, leader.and_then(|leader| leader.space).map(|space| space.state_bytes)))
+    Some((load, leader.map(|leader| leader.space.state_bytes)))
 }
 
 /// What a change is doing.

@@ -10,16 +10,8 @@ use crate::cli::token::MethodPermissions;
 use crate::services::rsm::{QueryArgs, QueryBatchArgs, SubmitArgs, SubmitBatchArgs};
 
 /// What a client needs to find the leader, and a console to show the cluster.
-const FOR_ALL: [&str; 8] = [
-    "rsm.open_session",
-    "rsm.read_index",
-    "rsm.status",
-    "rsm.versions",
-    "rsm.space",
-    "rsm.overview",
-    "member.list",
-    "member.watch",
-];
+const FOR_ALL: [&str; 7] =
+    ["rsm.open_session", "rsm.read_index", "rsm.status", "rsm.versions", "rsm.overview", "member.list", "member.watch"];
 
 /// The methods that carry other calls, whose permissions decide.
 const WRAPPERS: [&str; 4] = ["rsm.submit", "rsm.query", "rsm.submit_batch", "rsm.query_batch"];

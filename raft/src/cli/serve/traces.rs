@@ -95,9 +95,8 @@ pub(super) struct TraceCalls(SdkTracer);
 #[traitwire::async_trait]
 impl Layer for TraceCalls {
     async fn call(&self, mut call: Call, next: Next<'_>) -> RpcResult<Bytes> {
-        let is_routine = |name: &str| {
-            name.starts_with("raft.") || matches!(name, "rsm.status" | "rsm.versions" | "rsm.space" | "rsm.overview")
-        };
+        let is_routine =
+            |name: &str| name.starts_with("raft.") || matches!(name, "rsm.status" | "rsm.versions" | "rsm.overview");
         // Unknown methods, which have no descriptor, and routine calls get no span.
         let Some(method) = call.descriptor.filter(|method| !is_routine(method.name)) else {
             return next.run(call).await;

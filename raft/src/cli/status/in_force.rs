@@ -3,29 +3,25 @@
 use crate::rsm::machine::version::{MACHINERY, RsmVersion};
 use crate::services::rsm::{BinaryStatus, NodeStanding, OverviewReply};
 
-/// Each line begins with a line break. There is none if no node reports its binary.
+/// Each line begins with a line break. There is none if no node has answered.
 pub(super) fn lines(nodes: &[&OverviewReply]) -> String {
-    let reporting = nodes.iter().filter_map(|node| Some((*node, node.binary.as_ref()?)));
+    let reporting = nodes.iter().map(|node| (*node, &node.binary));
     let Some((furthest, BinaryStatus { in_force, .. })) =
         reporting.clone().max_by_key(|(node, _)| node.status.applied_index)
     else {
         return String::new();
     };
-    let earlier: Vec<_> =
-        nodes.iter().filter(|node| node.binary.is_none()).map(|node| node.status.id.to_string()).collect();
     let mut lines = if !in_force.is_empty() {
         format!("\nin force: binary {}", in_force.join(", "))
     } else if can_name_binaries(furthest) {
         "\nin force: none until all voters have answered, so the quorum decides each check".to_owned()
-    } else if earlier.is_empty() {
-        "\nin force: 0.1.5 until `rsm` is 7. No node that answers runs it, so the quorum decides each check".to_owned()
     } else {
-        format!("\nin force: the earlier release, on node {}", earlier.join(", "))
+        "\nin force: none until `rsm` is 7, so the quorum decides each check".to_owned()
     };
     for (node, binary) in reporting {
-        let is_ready_unchecked = binary.standing == NodeStanding::Unchecked && node.is_ready == Some(true);
+        let is_ready_unchecked = binary.standing == NodeStanding::Unchecked && node.is_ready;
         // Without a release in force, a trial says nothing, unless the node has skipped its check.
-        let has_release = !in_force.is_empty() || !earlier.is_empty();
+        let has_release = !in_force.is_empty();
         if in_force.contains(&binary.checksum) || !has_release && !is_ready_unchecked {
             continue;
         }
@@ -43,7 +39,7 @@ pub(super) fn lines(nodes: &[&OverviewReply]) -> String {
 }
 
 fn can_name_binaries(node: &OverviewReply) -> bool {
-    let mut versions = node.versions.iter().flat_map(|reply| &reply.versions);
+    let mut versions = node.versions.versions.iter();
     versions.any(|info| info.name == MACHINERY && RsmVersion(info.version).names_binaries_in_force())
 }
 
@@ -52,17 +48,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::services::rsm::{BackupStatus, KeySpace, SpaceReply};
 
-    /// A node without a binary runs an earlier release.
-    fn node(id: u64, rsm: u32, binary: Option<BinaryStatus>, is_ready: bool) -> OverviewReply {
+    fn node(id: u64, rsm: u32, binary: BinaryStatus, is_ready: bool) -> OverviewReply {
         let version = json!({ "name": "rsm", "version": rsm, "oldest": 1, "newest": 7 });
         let overview = json!({
             "status": {
                 "id": id, "role": "follower", "term": 1, "leader": 1, "commit_index": 9, "applied_index": 9,
                 "last_log_index": 9, "snapshot_index": 0,
             },
-            "versions": { "versions": [version], "holds_version": false },
-            "space": null, "unreachable": [], "is_ready": is_ready, "binary": binary,
+            "versions": { "versions": [version], "holds_version": false, "release": "1" },
+            "space": SpaceReply::default(), "unreachable": [], "is_ready": is_ready, "binary": binary,
+            "idempotency_keys": KeySpace::new(0, 0, 0), "backups": BackupStatus::default(),
         });
         serde_json::from_value(overview).unwrap()
     }
@@ -70,8 +67,8 @@ mod tests {
     #[test]
     fn the_lines_name_the_release_in_force_and_each_node_on_trial() {
         use NodeStanding::{Agrees, Outvoted, Unchecked};
-        let named = |checksum, standing| Some(BinaryStatus::new(checksum, &[10], standing));
-        let unnamed = || Some(BinaryStatus::new(11, &[], Agrees));
+        let named = |checksum, standing| BinaryStatus::new(checksum, &[10], standing);
+        let unnamed = || BinaryStatus::new(11, &[], Agrees);
         let on_trial = "in force: binary a; on trial: node 2 with binary b";
         for (rsm, first, second, is_ready, expected) in [
             (7, named(10, Agrees), named(10, Unchecked), true, "in force: binary a".to_owned()),
@@ -80,8 +77,7 @@ mod tests {
             (7, named(10, Agrees), named(11, Unchecked), false, format!("{on_trial}, waits for a check")),
             (7, named(10, Agrees), named(11, Unchecked), true, format!("{on_trial}, ready without a check, because")),
             (7, unnamed(), unnamed(), true, "in force: none until all voters have answered, so the quorum".to_owned()),
-            (6, None, unnamed(), true, "in force: the earlier release, on node 1; on trial: node 2".to_owned()),
-            (6, unnamed(), unnamed(), true, "in force: 0.1.5 until `rsm` is 7. No node that answers".to_owned()),
+            (6, unnamed(), unnamed(), true, "in force: none until `rsm` is 7".to_owned()),
         ] {
             let text = lines(&[&node(1, rsm, first, true), &node(2, rsm, second, is_ready)]);
             let text = text.trim_start().replace('\n', "; ").replace(&"0".repeat(15), "");

@@ -143,7 +143,7 @@ impl Status {
         }
         answers.extend(join_all(asked).await);
         let mut survey = Survey { answers, list: Some(list), key_holders: Vec::new() };
-        let has_keys = survey.leader().and_then(|leader| leader.idempotency_keys).is_some_and(|space| space.keys > 0);
+        let has_keys = survey.leader().is_some_and(|leader| leader.idempotency_keys.keys > 0);
         // Every node has all keys. The call fails for a caller that is not an admin, who still sees the rest.
         if has_keys && let Ok(reply) = self.in_time(relay.key_holders()).await {
             survey.key_holders = reply.holders;
@@ -171,7 +171,7 @@ impl Status {
 
     /// Asks a server for its status. One that lacks the method keeps its state in memory.
     async fn ask(&self, client: &RpcClient) -> RpcResult<Answer> {
-        match OverviewReply::fetch(&RsmStub::new(client.clone()), self.probe_ms()).await {
+        match RsmStub::new(client.clone()).overview(OverviewArgs::new(None, self.probe_ms())).await {
             Ok(node) => Ok(Answer::Node(Box::new(node))),
             Err(error) if error.code() == Code::Unimplemented => {
                 // An unrelated server lacks the method too. To rule that out, the application may name one of its own

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use traitwire::Code;
 
 use super::super::others::Others;
 use crate::rsm::DynRsm;
@@ -61,13 +60,8 @@ async fn add_known(rsm: &DynRsm, others: &Others) {
     for member in members.into_iter().filter(|member| *member != rsm.raft().id()) {
         let Some(stub) = others.rsm(member) else { return };
         let asked = timeout(ANSWER_TIME, async { tokio::join!(stub.status(), stub.versions()) });
-        let Ok((Ok(status), versions)) = asked.await else { return };
-        let may_hold_version = match versions {
-            Ok(versions) => versions.holds_version,
-            // A release without `rsm.versions` has no version to hold.
-            Err(error) => error.code() != Code::Unimplemented,
-        };
-        if may_hold_version {
+        let Ok((Ok(status), Ok(versions))) = asked.await else { return };
+        if versions.holds_version {
             return;
         }
         names.retain(|name| status.commands.iter().any(|known| known == name));

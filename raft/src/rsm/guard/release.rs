@@ -10,10 +10,6 @@ use crate::rsm::machine::version::RsmVersion;
 use crate::services::raft::{Index, Membership, NodeId, NodeReport};
 use crate::services::rsm::NodeStanding;
 
-/// What a node reports as `binary_since`. A leader of 0.1.5 takes the binary with the earliest date for the previous
-/// release, and this is later than any date.
-pub(in crate::rsm) const AFTER_EVERY_DATE: u64 = (1 << 53) - 1;
-
 /// See [`binary_id`](super::binary::binary_id). Builds of one release differ, so there may be several.
 pub(in crate::rsm) type Binaries = BTreeSet<u64>;
 

@@ -38,7 +38,7 @@ pub trait Snapshot: Send + 'static {
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
 
     /// Tells a state that was just restored the revision of its snapshot. In a cluster that begins with a backup, that
-    /// is [far above](crate::backup::REVISION_JUMP_MIN) the revision of the last command.
+    /// is far above the revision of the last command.
     fn note_restored(&mut self, revision: u64) {
         let _ = revision;
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::ApplyStatus;
 use crate::rows::RowStore;
-use crate::rsm::guard::release::AFTER_EVERY_DATE;
 use crate::rsm::log::variants::Variants;
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::space::budget::Budget;
@@ -46,7 +45,6 @@ impl Reporter {
         report.state_bytes = if state_bytes > 0 { Some(state_bytes) } else { None };
         report.has_disk_fault = self.problems.has_disk_fault();
         report.binary = Some(self.status.binary);
-        report.binary_since = Some(AFTER_EVERY_DATE);
         report.is_in_doubt = summary.checks.standing.is_in_doubt();
         report.standing = Some(summary.checks.standing.reported());
         report.variants = self.variants.checksum();

@@ -1,8 +1,8 @@
 //! How a host reads the entries that its core has evicted.
 
-use traitwire_raft::core::{EntrySpan, Evicted, Input, Restored};
-use traitwire_raft::services::raft::{Entry, NodeId};
-use traitwire_raft::storage::Opened;
+use traitwire_raft_core::core::{EntrySpan, Evicted, Input, Restored};
+use traitwire_raft_core::services::raft::{Entry, NodeId};
+use traitwire_raft_core::storage::Opened;
 
 use super::host::cannot;
 use super::{Cluster, NodeEvent};

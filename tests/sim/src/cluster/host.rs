@@ -1,10 +1,10 @@
 //! What a host does for its core: it carries out effects, keeps time, waits for replies, and syncs in batches.
 
-use traitwire_raft::core::{
+use traitwire_raft_core::core::{
     Effects, Event as CoreEvent, Input, Op, Persist, ProposalResult, RaftRole, Reply, Request, Time,
 };
-use traitwire_raft::services::raft::{AppendOutcome, Entry, NodeId, Payload, Sender};
-use traitwire_raft::storage::StorageError;
+use traitwire_raft_core::services::raft::{AppendOutcome, Entry, NodeId, Payload, Sender};
+use traitwire_raft_core::storage::StorageError;
 
 use super::members::folder_of_sender;
 use super::{Cluster, Event, NodeEvent};
@@ -362,7 +362,10 @@ pub(super) fn bytes_of_entry(entry: &Entry) -> usize {
 }
 
 /// Writes and syncs a batch.
-pub(super) fn write(storage: &mut dyn traitwire_raft::storage::Storage, batch: &[Persist]) -> Result<(), StorageError> {
+pub(super) fn write(
+    storage: &mut dyn traitwire_raft_core::storage::Storage,
+    batch: &[Persist],
+) -> Result<(), StorageError> {
     for persist in batch {
         storage.append(&persist.ops)?;
     }

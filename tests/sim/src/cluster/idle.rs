@@ -1,7 +1,7 @@
 //! What a host does for its disk besides writing: it checks the free space, and reports that the log is idle.
 
-use traitwire_raft::core::{DiskSpace, Input};
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::core::{DiskSpace, Input};
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::host::cannot;
 use super::{Cluster, NodeEvent};

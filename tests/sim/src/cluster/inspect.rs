@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use traitwire_raft::core::{Core, Input, ProposalResult, RaftRole};
-use traitwire_raft::services::raft::{Command, Goal, Index, Member, NodeId, Term};
+use traitwire_raft_core::core::{Core, Input, ProposalResult, RaftRole};
+use traitwire_raft_core::services::raft::{Command, Goal, Index, Member, NodeId, Term};
 
 use super::{Cluster, Counts, Event};
 use crate::client::NOBODY;

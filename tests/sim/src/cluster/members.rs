@@ -4,8 +4,10 @@
 //! Founding is simpler than in a real host: the first node founds the cluster before any fault, and the others wait for
 //! it.
 
-use traitwire_raft::core::{Admission, ChangeResult, Input, RaftConfig, RaftRole, Receiver, Reply, Request, Restored};
-use traitwire_raft::services::raft::{Goal, Member, Membership, NodeId, Payload, Sender, VoteReply};
+use traitwire_raft_core::core::{
+    Admission, ChangeResult, Input, RaftConfig, RaftRole, Receiver, Reply, Request, Restored,
+};
+use traitwire_raft_core::services::raft::{Goal, Member, Membership, NodeId, Payload, Sender, VoteReply};
 
 use super::{Cluster, Event, NodeEvent};
 use crate::host_bug::HostBug;

@@ -1,7 +1,7 @@
 //! Clients and the nodes that serve them.
 
-use traitwire_raft::core::{ClientRefusal, Input, ProposalResult, ReadResult, Token};
-use traitwire_raft::services::raft::{Index, NodeId, Term};
+use traitwire_raft_core::core::{ClientRefusal, Input, ProposalResult, ReadResult, Token};
+use traitwire_raft_core::services::raft::{Index, NodeId, Term};
 
 use super::{Cluster, Event, NodeEvent};
 use crate::client::{Answer, ClientEvent, OperationId};

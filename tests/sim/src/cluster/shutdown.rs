@@ -1,6 +1,6 @@
 //! How a node stops: by a loss of power, because it is killed, or by a shutdown.
 
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::host::{cannot, ops_of, write};
 use super::{Cluster, Event};

@@ -1,7 +1,7 @@
 //! How a host applies what is committed, and how it saves and restores the state.
 
-use traitwire_raft::core::{Committed, EntrySpan, Input};
-use traitwire_raft::services::raft::{Entry, Index, Membership, NodeId, Payload, SnapshotMeta};
+use traitwire_raft_core::core::{Committed, EntrySpan, Input};
+use traitwire_raft_core::services::raft::{Entry, Index, Membership, NodeId, Payload, SnapshotMeta};
 
 use super::host::cannot;
 use super::{Cluster, NodeEvent, is_full};

@@ -1,7 +1,7 @@
 //! What state machines compute, and what clients are informed of.
 
-use traitwire_raft::core::Token;
-use traitwire_raft::services::raft::{Index, NodeId, Term};
+use traitwire_raft_core::core::Token;
+use traitwire_raft_core::services::raft::{Index, NodeId, Term};
 
 use super::{Invariants, place};
 use crate::machine::CommandId;

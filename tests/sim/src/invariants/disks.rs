@@ -1,7 +1,7 @@
 //! What a disk has after a sync, and what a node finds on it when it starts.
 
-use traitwire_raft::core::{Op, Restored};
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::core::{Op, Restored};
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::{FolderState, Invariants, hash_entry, place};
 use crate::network::at;

@@ -3,8 +3,8 @@
 //! A voter is an id together with its data folder. A wiped folder no longer votes or acknowledges anything. Its content
 //! counts as it was when it was wiped.
 
-use traitwire_raft::core::{Core, Effects, Op, RaftRole, Restored};
-use traitwire_raft::services::raft::{
+use traitwire_raft_core::core::{Core, Effects, Op, RaftRole, Restored};
+use traitwire_raft_core::services::raft::{
     ClusterId, Entry, Incarnation, Index, Member, Membership, NodeId, Payload, SnapshotMeta, Term,
 };
 

@@ -1,7 +1,7 @@
 //! Slow and long links, and late messages.
 
-use traitwire_raft::core::{Core, Input, RaftConfig, Reply, Request, Restored, Time};
-use traitwire_raft::services::raft::{
+use traitwire_raft_core::core::{Core, Input, RaftConfig, Reply, Request, Restored, Time};
+use traitwire_raft_core::services::raft::{
     AppendEntriesArgs, Entry, InstallSnapshotArgs, Membership, Payload, SnapshotBytes, SnapshotMeta, SnapshotProgress,
 };
 

@@ -1,6 +1,6 @@
 //! Logs: how they become equal, and how many messages that takes.
 
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::{Result, agree, bar, calm, led, takes};
 use crate::cluster::Cluster;

@@ -16,7 +16,7 @@ use traitwire_raft::archive::moment::Point;
 use traitwire_raft::archive::store::Store as _;
 use traitwire_raft::rsm::RawStateMachine;
 use traitwire_raft::services::backup::{Backup as _, BackupStub, ReadLogArgs};
-use traitwire_raft::services::raft::{ClusterId, Index};
+use traitwire_raft_core::services::raft::{ClusterId, Index};
 
 use super::program::Program;
 

@@ -104,7 +104,7 @@ fn run_and_then(
         let (calls, restores) = model::with(|model| (model.ack_count, model.restore_count));
         Outcome { violation: log.check().and(result).err(), calls, restores, trace, lines }
     });
-    traitwire_raft::platform::simulate(None);
+    traitwire_raft_core::platform::simulate(None);
     traitwire_raft::bugs::archive::seed(None);
     outcome
 }

@@ -94,7 +94,7 @@ pub fn run(seed: u64, bug: Option<Bug>, with_lines: bool) -> Outcome {
             lines,
         }
     });
-    traitwire_raft::platform::simulate(None);
+    traitwire_raft_core::platform::simulate(None);
     traitwire_raft::bugs::health::seed(None);
     traitwire_kv::bugs::health::seed(None);
     outcome

@@ -11,7 +11,7 @@ use traitwire::sync::Mutex;
 use traitwire::{Code, RpcClient, RpcResult};
 use traitwire_raft::replicated::TaskType;
 use traitwire_raft::rsm::{ApplyContext, Effect};
-use traitwire_raft::services::raft::{Index, NodeId};
+use traitwire_raft_core::services::raft::{Index, NodeId};
 
 use super::alike;
 use super::log::RunLog;

@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
 use traitwire::{HttpServer, InProcessTransport};
-use traitwire_raft::core::RaftConfig;
+use traitwire_raft::RaftHandle;
 use traitwire_raft::rsm::{OpenError, RsmConfig};
-use traitwire_raft::services::raft::{Membership, NodeId};
-use traitwire_raft::storage::Identity;
-use traitwire_raft::storage::disk::{Disk, DiskFile, DiskLock};
-use traitwire_raft::storage::wal::{Wal, WalConfig};
-use traitwire_raft::{RaftHandle, RpcTransport};
+use traitwire_raft_core::RpcTransport;
+use traitwire_raft_core::core::RaftConfig;
+use traitwire_raft_core::services::raft::{Membership, NodeId};
+use traitwire_raft_core::storage::Identity;
+use traitwire_raft_core::storage::disk::{Disk, DiskFile, DiskLock};
+use traitwire_raft_core::storage::wal::{Wal, WalConfig};
 
 use super::plan::StackPlan;
 use super::program::{Node, Program, Start};

@@ -42,8 +42,6 @@ mod simulate;
 mod site;
 mod tasks;
 pub mod timing;
-#[doc(hidden)]
-pub use self::degraded as unwell;
 mod watched;
 mod watchers;
 mod wire;

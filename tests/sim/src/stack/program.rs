@@ -7,9 +7,9 @@ use serde_json::value::RawValue;
 use traitwire::{RpcClient, Services};
 use traitwire_raft::replicated::{Machine, Replica, Replicated, Worker};
 use traitwire_raft::rsm::{RsmConfig, RsmHandle};
-use traitwire_raft::services::raft::{Index, NodeId};
 use traitwire_raft::services::rsm::{ReplyErr, TimerCount, VersionInfo};
 use traitwire_raft::{ApplyStream, RaftHandle};
+use traitwire_raft_core::services::raft::{Index, NodeId};
 
 use super::saved::SavedState;
 use crate::violation::Violation;

@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use traitwire::KvClient;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::kv_raft::rsm::WAIT_MAX;
 use traitwire_kv::kv_raft::server::with_watch;
 use traitwire_kv::kv_single::client::SingleKvClient;
 use traitwire_kv::services::kv::KvCalls;
 use traitwire_kv::state::KvState;
+use traitwire_raft::rsm::WAIT_MAX;
 
 use super::history::RunHistory;
 use super::load::{Client, Contest, StoreClient, Work, key};
@@ -160,7 +160,7 @@ pub fn run_with_bug(plan: &StackPlan, bug: SeededBug, with_lines: bool) -> Outco
 pub(super) fn in_virtual_time<T>(seed: u64, run: impl Future<Output = T>) -> T {
     fastrand::seed(seed);
     // The calendar stays at the time of the log, unless a run has a use for dates.
-    traitwire_raft::platform::simulate_date(|| std::time::UNIX_EPOCH);
+    traitwire_raft_core::platform::simulate_date(|| std::time::UNIX_EPOCH);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime without I/O asks nothing of the system").block_on(run)
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use traitwire_raft::services::raft::{Index, NodeId};
 use traitwire_raft::services::rsm::ReplyErr;
+use traitwire_raft_core::services::raft::{Index, NodeId};
 
 use super::log::RunLog;
 use super::plan::StackPlan;

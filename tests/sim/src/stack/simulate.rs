@@ -294,7 +294,7 @@ impl<R: Replicated> Simulation<R> {
     fn run(&self, seed: u64, trace: Trace) -> (Result<Summary, Violation>, Vec<String>) {
         in_virtual_time(seed, async {
             let began = Instant::now();
-            traitwire_raft::platform::simulate_date(move || std::time::UNIX_EPOCH + FIRST_DATE + began.elapsed());
+            traitwire_raft_core::platform::simulate_date(move || std::time::UNIX_EPOCH + FIRST_DATE + began.elapsed());
             let log = RunLog::new(trace);
             let witness = Witness::new(log.clone(), self.expects);
             let result = LocalSet::new().run_until(self.run_cluster(seed, &witness)).await;

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use tokio::task::JoinHandle;
 use traitwire::{Bytes, Call, RpcError, RpcResult, Transport};
-use traitwire_raft::platform::{self, Simulator};
 use traitwire_raft::rsm::{NodeConfig, OpenError, RsmConfig, rejoin_from_peers};
-use traitwire_raft::services::raft::{ClusterId, NodeId};
-use traitwire_raft::storage::{Disk, StorageError};
+use traitwire_raft_core::platform::{self, Simulator};
+use traitwire_raft_core::services::raft::{ClusterId, NodeId};
+use traitwire_raft_core::storage::{Disk, StorageError};
 
 use super::host::{Boot, CLUSTER, Fenced, Host};
 use super::log::RunLog;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde_json::Value;
 use traitwire::sync::Mutex;
 use traitwire_raft::replicated::{TaskFunction, TaskType, Worker};
-use traitwire_raft::services::raft::Index;
 use traitwire_raft::services::rsm::TimerCount;
+use traitwire_raft_core::services::raft::Index;
 
 use super::alike;
 use super::log::RunLog;

@@ -11,7 +11,7 @@ use traitwire::{CallOptions, KVError, KvClient, RpcClient};
 use traitwire_kv::lock::Lock;
 use traitwire_kv::services::kv::KvStub;
 use traitwire_kv::services::watch::KvWatch as _;
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::log::RunLog;
 use super::plan::StackPlan;

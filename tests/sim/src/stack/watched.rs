@@ -9,7 +9,7 @@ use traitwire::codegen::Unwritten;
 use traitwire::{Invariants, MethodDescriptor, RpcResult, ServiceDescriptor};
 use traitwire_raft::replicated::{Replicated, TaskType};
 use traitwire_raft::rsm::{ApplyContext, Digest, Effect, PartType, Snapshot, Tree};
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::witness::{Step, Witness};
 use crate::violation::{Rule, Violation};

@@ -12,7 +12,7 @@ use traitwire::{
     Transport,
 };
 use traitwire_raft::client::command_id::CommandId;
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::log::RunLog;
 use super::plan::StackPlan;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use traitwire::{Bytes, Call, Executed, Layer, Next, RpcResult};
 use traitwire_raft::replicated::{Replicated, TaskType};
 use traitwire_raft::rsm::{ApplyContext, Digest, Effect, Snapshot};
-use traitwire_raft::services::raft::{Index, NodeId};
+use traitwire_raft_core::services::raft::{Index, NodeId};
 
 use super::alike;
 use super::effects::{Expected, Tokens};

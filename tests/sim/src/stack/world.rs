@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use traitwire_raft::core::RaftRole;
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::core::RaftRole;
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::host::{Boot, Host};
 use super::log::RunLog;
@@ -379,7 +379,7 @@ impl World {
     /// Now and then, a node with tables loses its power between a snapshot's first byte and the rows' arrival in the
     /// base. Faults at random times hardly ever fall there.
     fn aim_at_checkpoint(&mut self, id: NodeId) {
-        let names = traitwire_raft::storage::Disk::list(&self.host(id).disk).unwrap_or_default();
+        let names = traitwire_raft_core::storage::Disk::list(&self.host(id).disk).unwrap_or_default();
         if names.iter().any(|name| name.starts_with("tables-")) && self.random.u8(..4) == 0 {
             let changes = self.random.u32(..16);
             self.let_fail(id, |disk| disk.cut_power_in_snapshot(changes));

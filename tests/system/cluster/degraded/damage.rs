@@ -4,8 +4,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use traitwire::KvClient;
-use traitwire_raft::storage::wal::{Line, inspect};
-use traitwire_raft::storage::{Disk, RealDisk};
+use traitwire_raft_core::storage::wal::{Line, inspect};
+use traitwire_raft_core::storage::{Disk, RealDisk};
 
 use super::run;
 use crate::common::exit;
@@ -37,7 +37,7 @@ fn find(folder: &Path, place: Place) -> Option<(PathBuf, u64)> {
         }
         whole_frames = if line.kind == "proof" { u64::MAX } else { line.frame };
     };
-    inspect(&RealDisk::view(folder), &mut note).ok()?;
+    inspect(&RealDisk::view(folder), &mut |line, _| note(line)).ok()?;
     let mut files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     match place {
         Place::Snapshot => files.find(|path| path.extension().is_some_and(|it| it == "snap")).map(|it| (it, 70_000)),
@@ -317,7 +317,7 @@ async fn damage_in_a_segment_that_nobody_needs_costs_nothing() {
             }
         };
         // This may fail, because the node is still writing its log.
-        let _ = inspect(&RealDisk::view(&machines.data(1)), &mut note);
+        let _ = inspect(&RealDisk::view(&machines.data(1)), &mut |line, _| note(line));
         let saved = machines.status_of(1).await.snapshot_index;
         if beginnings.get(1).is_some_and(|second| *second < saved) {
             break;

@@ -87,7 +87,7 @@ async fn the_lowest_quota_of_all_members_refuses_growth_and_allows_deletes() {
     machines.settled().await;
     until(PATIENCE, "the leader has heard of the quota", async || {
         let rsm = RsmStub::new(RpcClient::new(machines.url(machines.leader().await), 0));
-        rsm.space().await.ok()?.quota_bytes
+        rsm.overview(Default::default()).await.ok()?.space.quota_bytes
     })
     .await;
     let (count, refusal) = fills_and_recovers(&mut machines, 90_000, 40).await;
@@ -291,7 +291,7 @@ async fn transactions_with_tiny_keys_exceed_the_quota_by_at_most_one_of_them() {
         let _refused =
             KvStub::new(client.clone()).txn(Txn { then: (0..100).map(put).collect(), ..Txn::default() }).await;
     }
-    let bytes = RsmStub::new(client).space().await.unwrap().state_bytes;
+    let bytes = RsmStub::new(client).overview(Default::default()).await.unwrap().space.state_bytes;
     assert!((480_000..512_000).contains(&bytes), "{bytes}");
 }
 

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use traitwire::{Bytes, Call, HttpServer, Layer, Next, RpcClient, RpcError, RpcResult};
-use traitwire_kv::kv_raft::rsm::NodeConfig;
 use traitwire_kv::kv_raft::server;
+use traitwire_raft::rsm::NodeConfig;
 
 use super::status;
 use crate::common::exit;

@@ -3,8 +3,8 @@
 use traitwire::stream::StreamExt;
 use traitwire::{Code, KvClient, RpcStream};
 use traitwire_kv::services::kv::{KeyRange, Operation, Txn};
-use traitwire_kv::services::member::{MemberIdArgs, Members as _, MembersStub};
 use traitwire_kv::services::watch::{Changes, KvWatch as _, KvWatchStub};
+use traitwire_raft::services::member::{MemberIdArgs, Members as _, MembersStub};
 
 use crate::common::machines::{Machines, PATIENCE};
 use crate::common::wait::{soon, until};

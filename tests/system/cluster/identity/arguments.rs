@@ -1,6 +1,6 @@
 //! Nodes that are started again with other arguments: the folder decides what a node is.
 
-use traitwire_kv::services::rsm::NodeRole;
+use traitwire_raft::services::rsm::NodeRole;
 
 use crate::common::exit;
 use crate::common::machines::Machines;

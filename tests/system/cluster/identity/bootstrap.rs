@@ -1,6 +1,6 @@
 //! How nodes found a cluster, and what a node does until then.
 
-use traitwire_kv::services::rsm::NodeRole;
+use traitwire_raft::services::rsm::NodeRole;
 
 use crate::common::machines::Machines;
 

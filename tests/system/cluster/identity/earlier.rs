@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use traitwire_kv::kv_raft::raft::core::Op;
-use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
-use traitwire_kv::kv_raft::raft::storage::{Identity, RealDisk, Wal};
-use traitwire_kv::services::raft::{Entry, NodeId, Payload};
+use traitwire_raft_core::core::Op;
+use traitwire_raft_core::services::raft::{Entry, NodeId, Payload};
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{Identity, RealDisk, Wal};
 
 use crate::common::exit;
 use crate::common::machines::Machines;

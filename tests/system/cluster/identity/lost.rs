@@ -1,6 +1,6 @@
 //! Voters that return with less than they have acknowledged, since an older copy has replaced their folder.
 
-use traitwire_kv::services::rsm::NodeRole;
+use traitwire_raft::services::rsm::NodeRole;
 
 use crate::common::machines::{Machines, PATIENCE, copy_directory};
 use crate::common::wait::until;
@@ -35,7 +35,7 @@ async fn a_node_with_an_older_copy_of_its_log_does_not_vote_until_it_has_caught_
     })
     .await;
     let after = machines.settled().await;
-    let incarnation = |statuses: &[traitwire_kv::services::rsm::StatusReply]| {
+    let incarnation = |statuses: &[traitwire_raft::services::rsm::StatusReply]| {
         statuses.iter().find(|status| status.id == node).unwrap().incarnation
     };
     assert_eq!(incarnation(&after), incarnation(&before), "it is the same node");

@@ -5,8 +5,8 @@ use std::process::Output;
 use traitwire::{Code, KVError, Retry, RpcClient};
 use traitwire_kv::call::CallError;
 use traitwire_kv::services::kv::KvStub;
-use traitwire_kv::services::member::{MemberErr, MemberIdArgs, Members as _, MembersStub};
-use traitwire_kv::services::rsm::StatusReply;
+use traitwire_raft::services::member::{MemberErr, MemberIdArgs, Members as _, MembersStub};
+use traitwire_raft::services::rsm::StatusReply;
 
 use crate::alerts::{assert_firing, gauge};
 use crate::common::exit;

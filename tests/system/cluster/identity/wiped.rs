@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use traitwire_kv::call::CallError;
-use traitwire_kv::services::rsm::NodeRole;
+use traitwire_raft::services::rsm::NodeRole;
 
 use crate::cluster::member::operator::{done, join, member, voters};
 use crate::common::exit;

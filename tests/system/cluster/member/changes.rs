@@ -1,6 +1,6 @@
 //! Nodes are added, removed and replaced.
 
-use traitwire_kv::services::rsm::NodeRole;
+use traitwire_raft::services::rsm::NodeRole;
 
 use crate::cluster::member::operator::{done, join, list, member, voters};
 use crate::common::exit;

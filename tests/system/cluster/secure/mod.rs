@@ -18,10 +18,10 @@ use serde_json::json;
 use traitwire::{Code, HttpClientSource, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KeyRange, KvStub};
-use traitwire_kv::services::raft::{Raft as _, RaftStub, Sender, TimeoutNowArgs};
 use traitwire_kv::services::watch::{Changes, KvWatch, KvWatchStub};
 use traitwire_raft::client::ClusterTransport;
 use traitwire_raft::replicated::Consistency;
+use traitwire_raft_core::services::raft::{Raft as _, RaftStub, Sender, TimeoutNowArgs};
 
 use crate::common::credentials::Credentials;
 use crate::common::exit;

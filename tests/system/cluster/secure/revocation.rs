@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use traitwire::{RpcClient, Tls};
-use traitwire_kv::services::rsm::{Rsm as _, RsmStub};
+use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
 
 use super::{Secured, in_use};
 use crate::common::credentials::Credentials;

@@ -22,12 +22,13 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use traitwire::{Code, Executed, HttpServer, RpcClient, RpcError, RpcResult, Services};
 use traitwire_kv::index::SERVICES;
-use traitwire_kv::kv_raft::raft::core::{RaftConfig, RaftRole, Reply, Request};
-use traitwire_kv::kv_raft::raft::storage::Memory;
-use traitwire_kv::kv_raft::raft::{ApplyStream, PROTOCOL, PeerTransport, RaftHandle};
-use traitwire_kv::kv_raft::rsm::{RsmConfig, RsmHandle};
 use traitwire_kv::kv_raft::server::{KvMachine, KvNode, with_watch};
-use traitwire_kv::services::raft::{Membership, NodeId};
+use traitwire_raft::rsm::{RsmConfig, RsmHandle};
+use traitwire_raft::{ApplyStream, PeerTransport, RaftHandle};
+use traitwire_raft_core::PROTOCOL;
+use traitwire_raft_core::core::{RaftConfig, RaftRole, Reply, Request};
+use traitwire_raft_core::services::raft::{Membership, NodeId, NodeReport};
+use traitwire_raft_core::storage::Memory;
 use traitwire_schema::generator::{Document, Generator, Origin};
 use traitwire_schema::{Catalogue, Message, MethodDescriptor, Parameters, SchemaViolation, ViolationKind, check};
 
@@ -56,6 +57,10 @@ struct Nobody;
 #[traitwire::async_trait]
 impl PeerTransport for Nobody {
     async fn send(&self, _: NodeId, _: Request) -> RpcResult<Reply> {
+        Err(RpcError::unavailable("nobody is there"))
+    }
+
+    async fn report(&self, _: NodeId) -> RpcResult<NodeReport> {
         Err(RpcError::unavailable("nobody is there"))
     }
 }

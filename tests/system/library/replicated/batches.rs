@@ -14,14 +14,15 @@ use traitwire::http::HeaderValue;
 use traitwire::http::header::AUTHORIZATION;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, CallOptions, Code, Executed, RpcClient, RpcError, RpcResult, Transport};
+use traitwire_raft::RaftHandle;
 use traitwire_raft::client::ClusterTransport;
-use traitwire_raft::core::RaftConfig;
 use traitwire_raft::replicated::Machine;
 use traitwire_raft::rsm::{RsmConfig, RsmHandle};
-use traitwire_raft::services::raft::Membership;
 use traitwire_raft::services::rsm::{BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, Rsm as _, RsmStub};
-use traitwire_raft::storage::Memory;
-use traitwire_raft::{RaftHandle, RpcTransport};
+use traitwire_raft_core::RpcTransport;
+use traitwire_raft_core::core::RaftConfig;
+use traitwire_raft_core::services::raft::Membership;
+use traitwire_raft_core::storage::Memory;
 
 const CALLERS: usize = 100;
 

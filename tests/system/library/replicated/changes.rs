@@ -285,7 +285,7 @@ async fn a_date_that_has_passed_during_an_outage_comes_before_the_first_command(
     soon(lots(&node).open(0, DAY_MS)).await.unwrap();
     stop_saved(node).await;
     for (outage, closed) in [(day / 2, 0), (2 * day, 1)] {
-        traitwire_raft::platform::simulate_date(move || SystemTime::now() + outage);
+        traitwire_raft_core::platform::simulate_date(move || SystemTime::now() + outage);
         let (node, _) = open::<First>(&config(folder.path()));
         assert_eq!(soon(lots(&node).bid()).await, Ok(closed));
         node.stop().await;

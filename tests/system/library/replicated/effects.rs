@@ -12,13 +12,14 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 use traitwire::stream::StreamExt;
 use traitwire::{CallOptions, Code, RpcClient, RpcError, RpcResult, RpcStream};
-use traitwire_raft::core::RaftConfig;
 use traitwire_raft::replicated::{Both, Emitted, LIVE_QUERIES_MAX, LocalServer, Machine};
 use traitwire_raft::rsm::{ApplyContext, EVENT_BYTES_MAX, RsmConfig, RsmHandle};
-use traitwire_raft::services::raft::Membership;
 use traitwire_raft::services::rsm::{ReplyErr, Rsm as _, RsmStub, Ticket};
-use traitwire_raft::storage::Memory;
-use traitwire_raft::{Caller, RaftHandle, RpcTransport};
+use traitwire_raft::{Caller, RaftHandle};
+use traitwire_raft_core::RpcTransport;
+use traitwire_raft_core::core::RaftConfig;
+use traitwire_raft_core::services::raft::Membership;
+use traitwire_raft_core::storage::Memory;
 
 #[traitwire::service(prefix = "alarms", replicated, events = String)]
 trait Alarms {
@@ -223,9 +224,9 @@ async fn a_date_from_a_wrong_clock_is_reported_until_it_is_reset() {
         sleep(Duration::from_secs(1)).await;
         (date > SystemTime::now() + Duration::from_secs(86_400), node.node().status().problem.is_some())
     };
-    traitwire_raft::platform::simulate_date(move || wrong);
+    traitwire_raft_core::platform::simulate_date(move || wrong);
     date().await;
-    traitwire_raft::platform::simulate_date(SystemTime::now);
+    traitwire_raft_core::platform::simulate_date(SystemTime::now);
     assert_eq!(date().await, (true, true));
     RsmStub::new(stub(&node).client().clone()).reset_date().await.unwrap();
     assert_eq!(date().await, (false, false));

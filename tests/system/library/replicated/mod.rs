@@ -334,7 +334,7 @@ async fn an_entry_that_no_program_can_run_ends_the_node_until_it_is_passed_over(
         };
         let (node, notes) = open();
         assert_eq!(soon(notes.write("a")).await, Ok(1));
-        let command = traitwire_raft::services::raft::Command::from_json(entry.to_owned()).unwrap();
+        let command = traitwire_raft_core::services::raft::Command::from_json(entry.to_owned()).unwrap();
         let (index, _) = node.node().rsm().raft().submit(command).await.unwrap();
         let failed = soon(node.node().failed()).await;
         assert!(

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use traitwire::RpcClient;
-use traitwire_raft::core::RaftConfig;
+use traitwire_raft::RaftHandle;
 use traitwire_raft::replicated::Machine;
 use traitwire_raft::rsm::{RsmConfig, RsmHandle};
-use traitwire_raft::services::raft::Membership;
-use traitwire_raft::storage::Memory;
-use traitwire_raft::{RaftHandle, RpcTransport};
+use traitwire_raft_core::RpcTransport;
+use traitwire_raft_core::core::RaftConfig;
+use traitwire_raft_core::services::raft::Membership;
+use traitwire_raft_core::storage::Memory;
 use traitwire_testkit::wait::PATIENCE;
 
 #[traitwire::service(prefix = "fees", replicated)]

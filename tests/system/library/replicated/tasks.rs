@@ -11,18 +11,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use traitwire::{Executed, RpcClient, RpcError, RpcResult, ServiceError};
+use traitwire_raft::RaftHandle;
 use traitwire_raft::backup::{NewNode, Reader, restore};
-use traitwire_raft::core::RaftConfig;
 use traitwire_raft::replicated::{
     Both, LocalServer, Machine, OUTCOME_BYTES_MAX, Replica, Replicated, Task, assert_history_holds,
     assert_history_holds_with_tasks, check,
 };
 use traitwire_raft::rsm::{NodeConfig, RsmConfig, RsmHandle};
-use traitwire_raft::services::raft::Membership;
 use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
-use traitwire_raft::storage::Memory;
 use traitwire_raft::table::Table;
-use traitwire_raft::{RaftHandle, RpcTransport};
+use traitwire_raft_core::RpcTransport;
+use traitwire_raft_core::core::RaftConfig;
+use traitwire_raft_core::services::raft::Membership;
+use traitwire_raft_core::storage::Memory;
 use traitwire_testkit::wait::{PATIENCE, soon, until};
 
 #[traitwire::service(prefix = "post", replicated, rename_all = "camelCase")]

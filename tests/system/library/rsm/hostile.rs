@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use traitwire::{CallContext, Code};
-use traitwire_kv::kv_raft::raft::core::RaftRole;
-use traitwire_kv::kv_raft::raft::{PROTOCOL, RaftService};
-use traitwire_kv::kv_raft::rsm::RsmConfig;
-use traitwire_kv::services::raft::{
+use traitwire_raft::rsm::RsmConfig;
+use traitwire_raft::services::rsm::{ReplyErr, Ticket};
+use traitwire_raft_core::core::RaftRole;
+use traitwire_raft_core::services::raft::{
     AppendEntriesArgs, Command, Entry, InstallSnapshotArgs, LinkDelay, Membership, NodeId, Payload, Raft as _, Sender,
     SnapshotBytes, SnapshotMeta, TimeoutNowArgs, VoteArgs,
 };
-use traitwire_kv::services::rsm::{ReplyErr, Ticket};
+use traitwire_raft_core::{PROTOCOL, RaftService};
 
 use super::cluster::{CLUSTER, Cluster, NODES, PATIENCE, number};
 

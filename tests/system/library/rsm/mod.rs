@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use cluster::{Cluster, Count, NODES, PATIENCE, number};
 use tokio::task::JoinSet;
-use traitwire_kv::kv_raft::raft::FatalError;
-use traitwire_kv::kv_raft::rsm::{RsmConfig, RsmHandle};
-use traitwire_kv::services::rsm::{ReplyErr, Ticket};
+use traitwire_raft::FatalError;
+use traitwire_raft::rsm::{RsmConfig, RsmHandle};
+use traitwire_raft::services::rsm::{ReplyErr, Ticket};
 use traitwire_testkit::wait::soon;
 
 /// A thousand equal commands are submitted at once. Each takes effect once, and each gets a count of its own.

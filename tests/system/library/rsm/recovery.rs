@@ -6,10 +6,10 @@ use std::sync::mpsc::sync_channel;
 
 use serde_json::value::RawValue;
 use traitwire::{Code, Executed};
-use traitwire_kv::kv_raft::raft::FatalError;
-use traitwire_kv::kv_raft::rsm::RsmConfig;
-use traitwire_kv::services::raft::NodeId;
-use traitwire_kv::services::rsm::{ReplyErr, Ticket};
+use traitwire_raft::FatalError;
+use traitwire_raft::rsm::RsmConfig;
+use traitwire_raft::services::rsm::{ReplyErr, Ticket};
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::cluster::{Cluster, Count, Fault};
 

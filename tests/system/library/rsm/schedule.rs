@@ -10,11 +10,12 @@ use serde_json::value::to_raw_value;
 use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
 use traitwire::sync::Mutex;
-use traitwire_raft::core::{RaftConfig, RaftRole};
+use traitwire_raft::RaftHandle;
 use traitwire_raft::rsm::{ApplyContext, InvalidInput, RawStateMachine, RsmConfig, RsmHandle, Snapshot};
-use traitwire_raft::services::raft::Membership;
-use traitwire_raft::storage::Memory;
-use traitwire_raft::{RaftHandle, RpcTransport};
+use traitwire_raft_core::RpcTransport;
+use traitwire_raft_core::core::{RaftConfig, RaftRole};
+use traitwire_raft_core::services::raft::Membership;
+use traitwire_raft_core::storage::Memory;
 
 /// The size of a command, and the least log between two snapshots.
 const COMMAND_BYTES: usize = 10_000;

@@ -3,10 +3,10 @@
 
 use std::sync::atomic::Ordering;
 
-use traitwire_kv::kv_raft::raft::FatalError;
-use traitwire_kv::kv_raft::rsm::RsmConfig;
-use traitwire_kv::services::raft::{Command, NodeId};
-use traitwire_kv::services::rsm::Agreement;
+use traitwire_raft::FatalError;
+use traitwire_raft::rsm::RsmConfig;
+use traitwire_raft::services::rsm::Agreement;
+use traitwire_raft_core::services::raft::{Command, NodeId};
 
 use super::cluster::Cluster;
 

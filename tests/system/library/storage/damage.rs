@@ -1,10 +1,10 @@
 //! Files that differ from what was written: a torn end is cut off, all other damage is refused, and no entry is ever
 //! invented.
 
-use traitwire_kv::kv_raft::raft::core::{Op, Restored};
-use traitwire_kv::kv_raft::raft::storage::StorageError;
-use traitwire_kv::kv_raft::raft::storage::wal::{Verdict, inspect, owner};
-use traitwire_kv::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::core::{Op, Restored};
+use traitwire_raft_core::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::storage::StorageError;
+use traitwire_raft_core::storage::wal::{Verdict, inspect, owner};
 
 use super::model::meta;
 use super::{Place, Run, identity, opened};
@@ -45,7 +45,7 @@ fn with_a_vote() -> FaultyDisk {
 
 /// The state that opening finds; `None` if the log is refused as damaged. `inspect` must come to the same verdict.
 pub(crate) fn open(disk: &FaultyDisk) -> Option<Restored> {
-    let inspection = inspect(disk, &mut |_| ()).unwrap();
+    let inspection = inspect(disk, &mut |_, _| ()).unwrap();
     match Place::Wal(disk.clone()).open() {
         Ok(opened) => {
             assert!(!matches!(inspection.verdict, Verdict::Refused(_)), "{inspection:?}");
@@ -155,7 +155,7 @@ fn a_torn_tail_is_cut() {
             disk.lose_power(&mut rng);
             let known = run.kill();
             known.check(&opened(&Place::Wal(disk.clone())));
-            let verdict = inspect(&disk, &mut |_| ()).unwrap().verdict;
+            let verdict = inspect(&disk, &mut |_, _| ()).unwrap().verdict;
             assert!(matches!(verdict, Verdict::Sound), "{verdict:?}");
         }
     }
@@ -173,7 +173,7 @@ fn a_torn_begin_of_a_segment_is_cut() {
     disk.put(&name, noise);
     drop(run);
     assert_eq!(open(&disk), Some(whole));
-    let verdict = inspect(&disk, &mut |_| ()).unwrap().verdict;
+    let verdict = inspect(&disk, &mut |_, _| ()).unwrap().verdict;
     assert!(matches!(verdict, Verdict::Sound), "{verdict:?}");
 }
 
@@ -270,7 +270,7 @@ fn the_log_is_the_intact_segments_that_continue_the_snapshot() {
         drop(run);
         let names = logs(&disk);
         let mut begins_after = Vec::new();
-        inspect(&disk, &mut |line| {
+        inspect(&disk, &mut |line, _| {
             if line.kind == "segment" {
                 begins_after.extend(line.index);
             }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use traitwire_raft::core::{Committed, EntrySpan, Op, RaftConfig};
-use traitwire_raft::services::raft::{Command, Entry, Index, Membership, Payload};
-use traitwire_raft::storage::wal::WalConfig;
-use traitwire_raft::storage::{Opened, StorageError, Wal};
-use traitwire_raft::{ApplyStream, FatalError, RaftHandle, RpcTransport};
+use traitwire_raft::{ApplyStream, FatalError, RaftHandle};
+use traitwire_raft_core::RpcTransport;
+use traitwire_raft_core::core::{Committed, EntrySpan, Op, RaftConfig};
+use traitwire_raft_core::services::raft::{Command, Entry, Index, Membership, Payload};
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{Opened, StorageError, Wal};
 use traitwire_testkit::disk::FaultyDisk;
 
 use super::model::{Model, entry, meta};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use traitwire_kv::kv_raft::raft::core::{DiskSpace, Op};
-use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
-use traitwire_kv::kv_raft::raft::storage::{Memory, Opened, StorageError, Wal};
-use traitwire_kv::services::raft::{Entry, Payload, SnapshotBytes};
+use traitwire_raft_core::core::{DiskSpace, Op};
+use traitwire_raft_core::services::raft::{Entry, Payload, SnapshotBytes};
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{Memory, Opened, StorageError, Wal};
 
 use super::model::{Work, entry, meta, work};
 use super::{Place, Run, identity, opened, work_and_restart};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use traitwire_kv::kv_raft::raft::core::Op;
-use traitwire_kv::kv_raft::raft::storage::{Identity, Opened, PersisterStorage, StorageError, Wal};
-use traitwire_kv::services::raft::{Entry, Payload};
+use traitwire_raft_core::core::Op;
+use traitwire_raft_core::services::raft::{Entry, Payload};
+use traitwire_raft_core::storage::{Identity, Opened, PersisterStorage, StorageError, Wal};
 
 use super::model::meta;
 use super::{OPTIONS, Place, Run, opened};

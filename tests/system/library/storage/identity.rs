@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use traitwire_kv::kv_raft::raft::storage::{IdentityFile, NodeIdentity, Standing, StorageError};
-use traitwire_kv::services::raft::ClusterId;
+use traitwire_raft_core::services::raft::ClusterId;
+use traitwire_raft_core::storage::{IdentityFile, NodeIdentity, Standing, StorageError};
 
 use traitwire_testkit::disk::{FaultyDisk, Plan};
 

@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use model::{Model, Work, state_of, work};
 use tempfile::TempDir;
-use traitwire_kv::kv_raft::raft::core::Op;
-use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
-use traitwire_kv::kv_raft::raft::storage::{
+use traitwire_raft_core::core::Op;
+use traitwire_raft_core::services::raft::SnapshotMeta;
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{
     Disk, Identity, Memory, Opened, PersisterStorage, RealDisk, Snapshots, Storage, StorageError, Wal,
 };
-use traitwire_kv::services::raft::SnapshotMeta;
 use traitwire_testkit::disk::FaultyDisk;
 
 /// Small segments, so that a short test fills many of them.

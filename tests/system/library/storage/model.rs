@@ -2,8 +2,10 @@
 
 use std::fmt;
 
-use traitwire_kv::kv_raft::raft::core::{Evicted, Op, Restored};
-use traitwire_kv::services::raft::{Command, Entry, Index, Membership, Payload, SnapshotBytes, SnapshotMeta, Term};
+use traitwire_raft_core::core::{Evicted, Op, Restored};
+use traitwire_raft_core::services::raft::{
+    Command, Entry, Index, Membership, Payload, SnapshotBytes, SnapshotMeta, Term,
+};
 
 /// The state after some operations, without snapshots.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use traitwire::{RpcError, RpcResult};
-use traitwire_kv::kv_raft::raft::core::{DiskSpace, Op, RaftConfig, Reply, Request};
-use traitwire_kv::kv_raft::raft::storage::{Completed, Memory, Opened, Snapshots, Storage, StorageError};
-use traitwire_kv::kv_raft::raft::{FatalError, PeerTransport, RaftError, RaftHandle};
-use traitwire_kv::services::raft::{Command, Membership, NodeId, SnapshotBytes, SnapshotMeta};
+use traitwire_raft::{FatalError, PeerTransport, RaftHandle};
+use traitwire_raft_core::RaftError;
+use traitwire_raft_core::core::{DiskSpace, Op, RaftConfig, Reply, Request};
+use traitwire_raft_core::services::raft::{Command, Membership, NodeId, NodeReport, SnapshotBytes, SnapshotMeta};
+use traitwire_raft_core::storage::{Completed, Memory, Opened, Snapshots, Storage, StorageError};
 
 use super::model::meta;
 use super::{Place, Run, opened, read_all};
@@ -161,6 +162,10 @@ struct Nobody;
 #[traitwire::async_trait]
 impl PeerTransport for Nobody {
     async fn send(&self, _: NodeId, _: Request) -> RpcResult<Reply> {
+        Err(RpcError::unavailable("there is no other node"))
+    }
+
+    async fn report(&self, _: NodeId) -> RpcResult<NodeReport> {
         Err(RpcError::unavailable("there is no other node"))
     }
 }

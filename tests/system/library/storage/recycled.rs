@@ -1,9 +1,9 @@
 //! Recycled segments: their old bytes are never taken for new entries and do not hide damage, and the number of spare
 //! segments is bounded.
 
-use traitwire_kv::kv_raft::raft::core::{DiskSpace, Op};
-use traitwire_kv::kv_raft::raft::storage::wal::{Verdict, inspect};
-use traitwire_kv::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::core::{DiskSpace, Op};
+use traitwire_raft_core::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::storage::wal::{Verdict, inspect};
 
 use super::damage::{flip, logs, open};
 use super::model::meta;
@@ -74,7 +74,7 @@ fn segments_are_used_again() {
         assert_eq!((bytes.len(), &bytes[..5]), (4_096, &b"TWLOG"[..]), "{name}");
         assert!(bytes[3_000..].iter().any(|byte| *byte != 0), "{name} was full once");
     }
-    let verdict = inspect(&written.after, &mut |_| ()).unwrap().verdict;
+    let verdict = inspect(&written.after, &mut |_, _| ()).unwrap().verdict;
     assert!(matches!(verdict, Verdict::Sound), "{verdict:?}");
 }
 
@@ -154,7 +154,7 @@ fn a_torn_write_over_old_bytes_is_seen_by_its_header() {
         let torn = [&new[..cut], &old[cut..]].concat();
         let disk = written.before.copy();
         disk.put(&written.name, torn);
-        let verdict = inspect(&disk, &mut |_| ()).unwrap().verdict;
+        let verdict = inspect(&disk, &mut |_, _| ()).unwrap().verdict;
         let is_seen = matches!(verdict, Verdict::Cut { offset, .. } if offset == begin as u64);
         assert_eq!(is_seen, cut >= begin + HEADER_BYTES, "{verdict:?}");
     }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use traitwire_kv::kv_raft::raft::core::{DiskSpace, Op};
-use traitwire_kv::kv_raft::raft::storage::wal::WalConfig;
-use traitwire_kv::kv_raft::raft::storage::{Disk, Opened, RealDisk, StorageError, Wal};
-use traitwire_kv::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::core::{DiskSpace, Op};
+use traitwire_raft_core::services::raft::{Command, Entry, Payload};
+use traitwire_raft_core::storage::wal::WalConfig;
+use traitwire_raft_core::storage::{Disk, Opened, RealDisk, StorageError, Wal};
 use traitwire_testkit::disk::{FaultyDisk, Plan};
 
 use super::{Run, identity};

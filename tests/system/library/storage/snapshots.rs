@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use traitwire_kv::kv_raft::raft::core::Op;
-use traitwire_kv::kv_raft::raft::storage::{Snapshots, StorageError};
-use traitwire_kv::services::raft::SnapshotBytes;
+use traitwire_raft_core::core::Op;
+use traitwire_raft_core::services::raft::SnapshotBytes;
+use traitwire_raft_core::storage::{Snapshots, StorageError};
 
 use super::model::{meta, state_of};
 use super::{Place, Run, opened, read_all};

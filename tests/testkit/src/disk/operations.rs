@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use traitwire_raft::storage::{Disk, DiskFile, DiskLock};
+use traitwire_raft_core::storage::{Disk, DiskFile, DiskLock};
 
 use super::file::File;
 use super::{FaultyDisk, FileId, NameChange};

@@ -9,7 +9,7 @@ use traitwire_raft::archive::choice::Wanted;
 use traitwire_raft::archive::error::{ArchiveError, Obstacle, Warning};
 use traitwire_raft::archive::history::{Archive, History};
 use traitwire_raft::archive::moment::{Point, Revisions};
-use traitwire_raft::services::raft::Index;
+use traitwire_raft_core::services::raft::Index;
 
 use super::link::Claim;
 use super::model::{self, Ack};

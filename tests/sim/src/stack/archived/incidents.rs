@@ -11,7 +11,7 @@ use traitwire_raft::archive::choice::Wanted;
 use traitwire_raft::archive::record::Keep;
 use traitwire_raft::archive::store::Store as _;
 use traitwire_raft::backup::NewNode;
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 use traitwire_testkit::disk::FaultyDisk;
 
 use super::model::{self, Timeline};

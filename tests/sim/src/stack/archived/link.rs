@@ -14,7 +14,7 @@ use traitwire_raft::services::backup::{
     ArchiveReach, ArchiveReport, Backup, BackupChunk, BackupPiece, BackupReply, BackupServer, BackupStub,
     EndBackupArgs, LogChunk, LogPosition, ReadBackupArgs, ReadLogArgs,
 };
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::stack::site::url;
 use crate::stack::wire::{Net, Served};
@@ -125,6 +125,10 @@ impl Backup for Link {
     }
 
     async fn end(&self, _: EndBackupArgs) -> RpcResult<()> {
+        not_needed()
+    }
+
+    async fn confirm(&self) -> RpcResult<()> {
         not_needed()
     }
 

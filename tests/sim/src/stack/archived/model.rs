@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use traitwire_raft::services::raft::Index;
+use traitwire_raft_core::services::raft::Index;
 
 use crate::machine::mix;
 

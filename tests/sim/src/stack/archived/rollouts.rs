@@ -1,6 +1,6 @@
 //! Incidents in which nodes change their binaries.
 
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::incidents::{Incident, LAG_AFTER_FAILURE_MAX};
 use super::scene::{Scene, seconds};

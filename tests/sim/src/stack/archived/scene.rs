@@ -15,8 +15,8 @@ use traitwire_raft::archive::archiver::{Settings, Trouble, follow};
 use traitwire_raft::archive::history::Archive;
 use traitwire_raft::archive::memory::MemoryStore;
 use traitwire_raft::client::ClusterTransport;
-use traitwire_raft::platform::{self, Simulator as _};
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::platform::{self, Simulator as _};
+use traitwire_raft_core::services::raft::NodeId;
 
 use super::link::Links;
 use super::model::{self, Ack};

@@ -10,7 +10,7 @@ use traitwire_raft::archive::moment::Moment;
 use traitwire_raft::backup::{self, NewNode, Reader};
 use traitwire_raft::replicated::{Machine, Replica};
 use traitwire_raft::rsm::{ApplyContext, NodeConfig, OpenError};
-use traitwire_raft::services::raft::ClusterId;
+use traitwire_raft_core::services::raft::ClusterId;
 
 use super::model::{self, Sum};
 use crate::stack::program::{Node, running};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use traitwire_raft::services::raft::NodeId;
-use traitwire_raft::storage::wal::{Verdict, inspect};
+use traitwire_raft_core::services::raft::NodeId;
+use traitwire_raft_core::storage::wal::{Verdict, inspect};
 use traitwire_testkit::disk::FaultyDisk;
 
 use super::operator;
@@ -167,6 +167,6 @@ fn leave_free(world: &mut World, bytes: Option<u64>) {
 }
 
 fn check_log(id: NodeId, disk: &FaultyDisk) -> Result<(), Violation> {
-    let verdict = inspect(disk, &mut drop).map(|inspection| inspection.verdict);
+    let verdict = inspect(disk, &mut |_, _| ()).map(|inspection| inspection.verdict);
     ensure(matches!(verdict, Ok(Verdict::Sound)), Rule::Storage, || format!("the log of node {id}: {verdict:?}"))
 }

@@ -11,7 +11,7 @@ use traitwire_kv::services::kv::{KeyRange, Operation, Range, Txn};
 use traitwire_raft::backup::{NewNode, Reader, Writer, recover, restore};
 use traitwire_raft::services::backup::{Backup as _, BackupStub, ReadBackupArgs};
 use traitwire_raft::services::member::{AddMemberArgs, MemberErr, MemberIdArgs, Members as _, MembersStub};
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::stack::host::CLUSTER;
 use crate::stack::run::{cluster_client, last_client};

@@ -11,7 +11,7 @@ use traitwire_kv::kv_raft::server::NodeState;
 use traitwire_kv::services::kv::{KeyRange, Operation, Txn};
 use traitwire_kv::services::watch::KvWatch as _;
 use traitwire_kv::watch::Watching;
-use traitwire_raft::services::raft::NodeId;
+use traitwire_raft_core::services::raft::NodeId;
 
 use crate::stack::host::Fenced;
 use crate::stack::log::RunLog;
