@@ -116,7 +116,7 @@ impl RaftService {
         self.senders.claim()
     }
 
-    /// Notes whether a peer has the same services as this binary. Earlier releases do not send the header.
+    /// Notes whether a peer has the same services as this binary.
     fn compare_schemas(&self, from: NodeId) {
         let context = CallContext::current();
         let theirs = context.as_ref().and_then(|context| context.headers.get(&SCHEMA));

@@ -15,9 +15,8 @@ use crate::services::watch::KvWatchStub;
 /// A client of a cluster, or of a single server. It needs the URL of one node, and learns the others from that.
 ///
 /// Each put to a cluster carries a request id, so that it takes effect once, however often it is sent. It fails with
-/// `Maybe` only if the session of the request id has ended before the answer, or if the client cannot reach the leader,
-/// and the nodes run a release before 0.1.3. With a single server, a put behaves like one of
-/// [`SingleKvClient`](crate::kv_single::client::SingleKvClient).
+/// `Maybe` only if the session of the request id has ended before the answer. With a single server, a put behaves like
+/// one of [`SingleKvClient`](crate::kv_single::client::SingleKvClient).
 ///
 /// The methods of [`KvClient`](traitwire::KvClient) wait for an answer without a bound; `try_get` and `try_put` have a
 /// deadline:

@@ -9,8 +9,8 @@ use crate::call::{Calls, kv_methods};
 /// A client of one server.
 ///
 /// Each put carries an id, so that the server applies it at most once, even if its key is deleted between two copies.
-/// A put whose reply is lost fails with `Maybe`. The nodes of a cluster, servers up to release 0.1.5 and calls over
-/// gRPC ignore the id. For a cluster, use [`ClusterKvClient`](crate::kv_raft::client::ClusterKvClient).
+/// A put whose reply is lost fails with `Maybe`. The nodes of a cluster and calls over gRPC ignore the id. For a
+/// cluster, use [`ClusterKvClient`](crate::kv_raft::client::ClusterKvClient).
 ///
 /// The methods of [`KvClient`](traitwire::KvClient) wait for an answer without a bound, because that trait has no error
 /// for a missing one. Drop the call to stop waiting, or use [`SingleKvClient::try_get`] and

@@ -179,7 +179,7 @@ impl Waiter<'_> {
     }
 
     /// Polls a key until it is gone or was written after `revision`, which may be never. This backs up a watch, because
-    /// a node of an earlier release that is cut off from its cluster keeps the watch open and reports nothing.
+    /// a proxy that buffers streams keeps the watch open and passes nothing on.
     async fn read_change_of(&self, key: &str, revision: u64) {
         loop {
             tokio::time::sleep(READ_AGAIN_AFTER).await;

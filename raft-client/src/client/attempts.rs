@@ -19,8 +19,7 @@ pub const REFUSAL_TIME: Duration = Duration::from_millis(100);
 /// A call ends once every attempt for this long was refused in its TLS handshake. By then it has tried several nodes.
 const REFUSED_HANDSHAKES_TIME: Duration = Duration::from_millis(400);
 
-/// How often a command with an idempotency key is repeated. It needs a limit, because the method itself may have
-/// returned `unavailable`, and nodes of earlier releases do not say that each copy gets that stored reply.
+/// How often a command with an idempotency key is repeated. The limit ends a call that has no deadline.
 const KEYED_REPEATS_MAX: usize = 16;
 
 /// How long a call is repeated while it gets no answer.

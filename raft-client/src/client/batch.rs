@@ -1,7 +1,7 @@
 //! Gathers the concurrent commands, or queries, for one node into batches.
 //!
 //! A batch is only a shortcut. A caller whose batch the node refuses, or whose outcome it omits, makes a call of its
-//! own. So an invalid or forbidden command does not fail its neighbours, and the client also works with older nodes.
+//! own. So an invalid or forbidden command does not fail its neighbours.
 //!
 //! Each command of a batch has its own request id, entry and revision, and keeps the request id when it is sent again
 //! alone. As with a lost reply, its outcome is unknown if the session has expired by then.

@@ -1,8 +1,8 @@
 //! The id by which a server without a cluster recognizes the copies of a command, and how it refuses them.
 //!
 //! The id is the first member of the arguments, as in `{"_traitwire_id":"7f3a.1204","key":"a"}`. In a header, it would
-//! keep each call out of batches. Servers of earlier releases skip it as an unknown field, so it only suits a method
-//! that takes an object and allows such fields.
+//! keep each call out of batches. The nodes of a cluster skip it as an unknown field, so it only suits a method that
+//! takes an object and allows such fields.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;

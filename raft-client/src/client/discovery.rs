@@ -31,15 +31,6 @@ const FIRST_ANSWER_TIME: Duration = Duration::from_millis(300);
 /// Makes the client for a URL.
 pub type Connect = Box<dyn Fn(&str) -> RpcClient + Send + Sync>;
 
-/// Which URLs a call waits for while it looks for the leader.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Search {
-    /// Those that the caller has named.
-    Given,
-    /// Also those of the members.
-    Members,
-}
-
 /// The endpoints, and how to learn of more.
 pub struct Discovery {
     endpoints: RwLock<Endpoints>,
@@ -261,33 +252,19 @@ impl Discovery {
     }
 
     /// The endpoint of the node with this id, which the node at `from` has named as the leader. If none is known, asks
-    /// the other endpoints for their ids until `until`.
+    /// the caller's other URLs for their ids until `until`.
     /// Returns `None` if no reachable endpoint has that id by then.
-    pub(super) async fn find(
-        &self,
-        id: NodeId,
-        from: &Endpoint,
-        search: Search,
-        until: Instant,
-    ) -> Option<Arc<Endpoint>> {
+    pub(super) async fn find(&self, id: NodeId, from: &Endpoint, until: Instant) -> Option<Arc<Endpoint>> {
         let with_id = || self.read().with_id(id, self.now_ms()).cloned();
         if let Some(found) = with_id() {
             return Some(found);
         }
-        // Each step gets half of the time that is left, so that a node that hangs leaves time for the next step.
+        // Half of the time is enough for an answer, and a node that hangs must not take all of it.
         let time = || until.saturating_duration_since(Instant::now()) / 2;
         let look = async {
             let _finding = self.finding.lock().await;
             if with_id().is_none() {
-                // First the caller's other URLs are asked for their ids.
                 self.identify(Some(id), time(), |other| other.is_given && !std::ptr::eq(other, from)).await?;
-            }
-            if with_id().is_none() && search == Search::Members {
-                // Then the members' own URLs, which `follow` adds to the endpoints.
-                if let Some(list) = self.list(from).await {
-                    self.follow(&list);
-                }
-                self.identify(Some(id), time(), |other| !other.is_given).await?;
             }
             Ok::<_, RpcError>(())
         };

@@ -88,7 +88,7 @@ impl Clients {
 pub(super) enum Forwarding {
     /// In `rsm.submit`, with their request ids, so that they can be repeated.
     WithRequestIds,
-    /// As calls of the service itself, for nodes of earlier releases and for servers without a cluster.
+    /// As calls of the service itself, for servers without a cluster.
     ByName,
 }
 

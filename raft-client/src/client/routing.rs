@@ -10,7 +10,7 @@ use traitwire::sync::Found;
 use traitwire::{Call, CallOptions, Executed, Refusal, RpcClient, RpcError, RpcResult};
 
 use super::attempts::{Deadline, GivenUp, Pause, within};
-use super::discovery::{Discovery, Search};
+use super::discovery::Discovery;
 use super::endpoint::{Endpoint, Forwarding};
 use super::refusals::{Budget, Refusals};
 use super::session::{Session, Sessions};
@@ -393,14 +393,7 @@ impl Router {
         // The call itself needs the rest of the time.
         let now = Instant::now();
         let left = end.map_or(TRY_TIME, |end| end.saturating_duration_since(now) / 2);
-        // A node that was asked to forward and names the leader instead is of an earlier release. It forwards only by
-        // name, without the request id, so the wait for the leader's own URL is worthwhile.
-        let (search, how) = if tries.is_forwarded {
-            (Search::Members, Forwarding::ByName)
-        } else {
-            (Search::Given, Forwarding::WithRequestIds)
-        };
-        match self.discovery.find(leader, endpoint, search, now + left.min(TRY_TIME)).await {
+        match self.discovery.find(leader, endpoint, now + left.min(TRY_TIME)).await {
             // The leader is within reach, so calls go there directly, and no node needs to forward them.
             Some(found) if !Arc::ptr_eq(&found, endpoint) => {
                 endpoint.stop_forwarding();
@@ -410,7 +403,7 @@ impl Router {
             }
             // The hint leads back to the endpoint that has just refused.
             Some(_) => self.move_on(tries, endpoint),
-            None => self.let_forward(tries, endpoint, how),
+            None => self.let_forward(tries, endpoint, Forwarding::WithRequestIds),
         }
     }
 

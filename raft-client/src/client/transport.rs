@@ -97,7 +97,7 @@ enum WithoutCluster {
 impl WithoutCluster {
     /// Whether a command that would go to `endpoint` by name stays unsent.
     fn refuses(self, endpoint: &Endpoint, sent: &Option<SentCommand>) -> bool {
-        // Commands also go by name through the nodes of earlier releases.
+        // A proxy that answers 404 for a while makes a node look like a server without a cluster.
         let has_cluster = sent.is_some() || endpoint.is_in_cluster();
         self == Self::Refuse && !has_cluster
     }

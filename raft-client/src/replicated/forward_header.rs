@@ -1,7 +1,6 @@
 //! How a cluster client that cannot reach the leader asks another node to forward `rsm.open_session` and `rsm.submit`.
 //!
-//! A node of an earlier release ignores the header, and names the leader. So no command ever loses its request id on
-//! the way, whichever node a load balancer picks.
+//! The command keeps its request id on the way, so it may be repeated whichever node a load balancer picks.
 
 use traitwire::CallOptions;
 use traitwire::http::{HeaderName, HeaderValue};

@@ -11,9 +11,6 @@ use crate::services::rsm::{NO_SESSION, ReplyErr, Ticket};
 /// Holds `session.number.answered_below`.
 pub static TICKET: HeaderName = HeaderName::from_static("x-traitwire-ticket");
 
-/// Nodes up to release 0.1.4 send no reason with [`ReplyErr::NoSession`], and always this message.
-const NO_SESSION_UNTIL_0_1_4: &str = "the session has ended: open a new one";
-
 pub fn write(Ticket { session, number, answered_below }: Ticket) -> CallOptions {
     let value = HeaderValue::try_from(format!("{session}.{number}.{answered_below}")).expect("digits and dots fit");
     CallOptions::new().header(TICKET.clone(), value)
@@ -38,9 +35,7 @@ pub fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
 pub fn is_refused(error: &ReplyErr) -> bool {
     match error {
         ReplyErr::NoSession => true,
-        ReplyErr::NoAnswer { submitted: false, message, cause } => {
-            cause.as_ref().is_some_and(|cause| cause.has_reason(NO_SESSION)) || message == NO_SESSION_UNTIL_0_1_4
-        }
+        ReplyErr::NoAnswer { submitted: false, cause: Some(cause), .. } => cause.has_reason(NO_SESSION),
         _ => false,
     }
 }

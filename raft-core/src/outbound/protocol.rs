@@ -42,18 +42,14 @@ impl Protocols {
         refusal.with_detail(json!({ DETAIL: self }))
     }
 
-    /// The versions of a node that has refused a message for its version. One that does not name them has only the
-    /// first. `None` for any other error.
+    /// The versions of a node that has refused a message for its version. `None` for any other error.
     fn named_in(error: &RpcError) -> Option<Self> {
         let detail = |key| error.details().iter().find_map(|detail| detail.get(key));
         let refusal = detail(REFUSED_SENDER)?;
         if refusal != "protocol" {
             return None;
         }
-        match detail(DETAIL) {
-            Some(named) => Self::deserialize(named).ok(),
-            None => Some(Self { oldest: 1, newest: 1 }),
-        }
+        Self::deserialize(detail(DETAIL)?).ok()
     }
 }
 
@@ -91,12 +87,12 @@ mod tests {
     use super::*;
 
     /// Sends messages to a peer until it accepts one, and returns their versions.
-    fn sent(spoken: &Spoken, peer: Protocols, names_its_versions: bool) -> Vec<u32> {
+    fn sent(spoken: &Spoken, peer: Protocols) -> Vec<u32> {
         let mut versions = Vec::new();
         while versions.len() < 3 {
             versions.push(spoken.version());
             let refusal = RpcError::internal("refused").with_detail(json!({ REFUSED_SENDER: "protocol" }));
-            let refusal = if names_its_versions { peer.name_in(refusal) } else { refusal };
+            let refusal = peer.name_in(refusal);
             if spoken.note(peer.contains(spoken.version()).then_some(()).ok_or(refusal)).is_ok() {
                 break;
             }
@@ -108,11 +104,11 @@ mod tests {
     fn two_nodes_speak_their_newest_common_version_through_an_upgrade() {
         let speaks = |oldest, newest| Protocols { oldest, newest };
         let spoken = Spoken::new(speaks(1, 3));
-        assert_eq!(sent(&spoken, speaks(1, 1), false), [3, 1]);
-        assert_eq!(sent(&spoken, speaks(1, 1), false), [1]);
+        assert_eq!(sent(&spoken, speaks(1, 1)), [3, 1]);
+        assert_eq!(sent(&spoken, speaks(1, 1)), [1]);
         assert!(spoken.note::<()>(Err(RpcError::unavailable("it restarts"))).is_err());
-        assert_eq!(sent(&spoken, speaks(1, 2), true), [3, 2]);
-        assert_eq!(sent(&spoken, speaks(3, 5), true), [2, 3]);
-        assert_eq!(sent(&spoken, speaks(4, 5), true), [3, 3, 3], "they have none in common");
+        assert_eq!(sent(&spoken, speaks(1, 2)), [3, 2]);
+        assert_eq!(sent(&spoken, speaks(3, 5)), [2, 3]);
+        assert_eq!(sent(&spoken, speaks(4, 5)), [3, 3, 3], "they have none in common");
     }
 }

@@ -71,7 +71,7 @@ pub struct Sender {
     pub from: NodeId,
     /// The receiver.
     pub to: NodeId,
-    /// The id of the sender's cluster; absent in clusters that were founded by an earlier version.
+    /// The id of the sender's cluster; absent until the cluster has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<ClusterId>,
     /// The sender's incarnation.

@@ -1,6 +1,6 @@
 //! The files of an archive, sorted into histories by their names and headers.
 //!
-//! A fork has the subdirectory `fork-N`, with the same layout. Release 0.1.5 does not look there.
+//! A fork has the subdirectory `fork-N`, with the same layout.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -23,7 +23,7 @@ const BYTES_MAX: u64 = 4 << 10;
 /// How many earlier histories are recorded. Each takes at most 200 bytes.
 const EARLIER_MAX: usize = 16;
 
-/// The default retention of an archiver. Release 0.1.5 has the same.
+/// The default retention of an archiver. Archives of release 0.1.5, which have no record, were kept by it too.
 pub(crate) const DEFAULT_KEEP: Keep = Keep::Time(Duration::from_secs(7 * 24 * 60 * 60));
 
 /// The retention of a series or an archive.

@@ -1,7 +1,7 @@
 //! The entries with which one log file ends, and the next one begins.
 //!
 //! Files that merely followed each other could be of two histories, and nothing in them would say so. With a seam,
-//! they overlap, and every reader compares them. The format stays that of release 0.1.5, which reads such files too.
+//! they overlap, and every reader compares them.
 
 use std::collections::VecDeque;
 

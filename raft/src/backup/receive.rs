@@ -27,8 +27,8 @@ impl Incoming {
     pub(crate) async fn begin(client: RpcClient) -> RpcResult<(BackupReply, Self)> {
         let stub = BackupStub::new(client);
         let (chunks, in_pieces) = match stub.with(CallOptions::new().timeout(BEGIN_TIME)).download().await {
-            // The node is of an earlier release, or watchers have taken all of its streams.
-            Err(error) if matches!(error.code(), Code::Unimplemented | Code::ResourceExhausted) => {
+            // Watchers have taken all streams of the node.
+            Err(error) if error.code() == Code::ResourceExhausted => {
                 // Behind a TCP load balancer, all pieces must use one connection.
                 let stub =
                     stub.with(CallOptions::new().header(header::CONNECTION, HeaderValue::from_static("keep-alive")));

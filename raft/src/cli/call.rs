@@ -275,8 +275,7 @@ impl Call {
         let sends_key = self.idempotency_key.is_some() && !kind.is_read_only;
         if sends_key && kind.key_lifetime.is_none() {
             return Err(not_sent(format!(
-                "{url} does not say that it keeps idempotency keys for `{}`: that takes a replicated service, and \
-                 release 0.1.3 or later",
+                "{url} does not say that it keeps idempotency keys for `{}`: that takes a replicated service",
                 self.method
             )));
         }

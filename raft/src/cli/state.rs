@@ -240,9 +240,6 @@ impl List {
             let limit = if is_filtered { PAGE_ITEMS_MAX } else { limit };
             let args = StateRowsArgs { cursor, limit: Some(limit), ..args.clone() };
             let page = reader.call(async |node| node.rows(args.clone()).await).await?;
-            if is_filtered && page.scanned.is_none() {
-                return Err(Failure::new("the node runs an earlier release, which would ignore --where"));
-            }
             Ok((page.rows, page.next))
         };
         let mut printed_rows = 0;

@@ -89,7 +89,7 @@ impl Backup for NodeService {
             read_index,
             is_leader: self.rsm.raft().is_leader(),
             is_ready: self.freshness.is_ready(&self.rsm),
-            time_ms: u64::try_from(since_1970().as_millis()).ok(),
+            time_ms: u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX),
         })
     }
 

@@ -132,7 +132,7 @@ impl<S: Rsm> Layered<S> {
     /// Awaits a call that this node forwards to the leader. Fails at once if no leader is known, because the client is
     /// better off at another node than waiting here.
     ///
-    /// The error never names a leader, because a client would take that for a refusal to forward.
+    /// The error never names a leader, because a client of release 0.1.6 would take that for a refusal to forward.
     async fn await_forwarded<T>(&self, call: impl Future<Output = Result<T, ReplyErr>>) -> Result<T, ReplyErr> {
         if self.rsm.raft().status().leader.is_none() {
             return Err(ReplyErr::WrongLeader { leader: None, submitted: false });

@@ -66,8 +66,7 @@ pub struct LogPosition {
     /// Whether it keeps up with its leader, and has a sound disk and the right data.
     pub is_ready: bool,
     /// Its clock, in milliseconds since 1970-01-01 00:00 UTC.
-    #[serde(default)]
-    pub time_ms: Option<u64>,
+    pub time_ms: u64,
 }
 
 /// What an archiver says about its archive.

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::{json, value::to_raw_value};
-use traitwire::{KVError, RpcResult, Version};
+use traitwire::{CallContext, KVError, RpcResult, Version};
 use traitwire_kv::services::kv::{GetReply, PutReply};
 use traitwire_kv::store::Store;
 use traitwire_raft::services::rsm::{
@@ -28,6 +28,11 @@ pub(crate) trait ClientRsm: Send + Sync {
     async fn query_batch(&self, args: QueryBatchArgs) -> Result<BatchReply, ReplyErr>;
     async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr>;
     async fn status(&self) -> RpcResult<StatusReply>;
+}
+
+/// Whether the current call asks a follower to pass it on to the leader.
+pub(crate) fn is_asked_to_forward() -> bool {
+    CallContext::current().is_some_and(|context| context.headers.contains_key("x-traitwire-forward"))
 }
 
 /// The store that all nodes of a test have in common.

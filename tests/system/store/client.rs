@@ -15,7 +15,7 @@ use traitwire_raft::services::rsm::{
     SubmitArgs, SubmitBatchArgs, SubmitReply,
 };
 
-use crate::store::async_kv::{AsyncKv, AsyncKvServer, ClientRsm, ClientRsmServer, SharedStore};
+use crate::store::async_kv::{AsyncKv, AsyncKvServer, ClientRsm, ClientRsmServer, SharedStore, is_asked_to_forward};
 
 /// What a node does with calls for the leader.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -45,6 +45,10 @@ impl Node {
         match self.does {
             Does::Lead | Does::HangAtSessions | Does::ForgetSessions => Ok(()),
             Does::Hang => std::future::pending().await,
+            Does::PointAt(_) if is_asked_to_forward() => {
+                self.speak().await;
+                Ok(())
+            }
             Does::PointAt(leader) => Err(ReplyErr::WrongLeader { leader: Some(leader), submitted: false }),
             Does::KnowNoLeader => Err(ReplyErr::WrongLeader { leader: None, submitted: false }),
         }

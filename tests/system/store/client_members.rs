@@ -17,7 +17,7 @@ use traitwire_raft::services::rsm::{
 };
 use traitwire_raft_core::services::raft::{ClusterId, Member, NodeId};
 
-use crate::store::async_kv::{AsyncKv, AsyncKvServer, ClientRsm, ClientRsmServer, SharedStore};
+use crate::store::async_kv::{AsyncKv, AsyncKvServer, ClientRsm, ClientRsmServer, SharedStore, is_asked_to_forward};
 
 const TIME: Duration = Duration::from_secs(30);
 const CLUSTER: ClusterId = ClusterId(1);
@@ -102,6 +102,17 @@ impl At {
         Err(ReplyErr::WrongLeader { leader: Some(leader), submitted: false })
     }
 
+    /// Accepts a call for the leader if this node leads, or is asked to forward it.
+    async fn leads_or_forwards(&self) -> Result<(), ReplyErr> {
+        match self.leads().await {
+            Err(ReplyErr::WrongLeader { .. }) if is_asked_to_forward() => {
+                self.forward();
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
     async fn lives(&self) -> RpcResult<()> {
         if self.world.change(|facts| facts.down.contains(&self.url)) {
             return Err(RpcError::unavailable("refused").not_executed());
@@ -140,12 +151,12 @@ impl AsyncKv for At {
 #[traitwire::async_trait]
 impl ClientRsm for At {
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
-        self.leads().await?;
+        self.leads_or_forwards().await?;
         Ok(SessionReply { session: 1 })
     }
 
     async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
-        self.leads().await?;
+        self.leads_or_forwards().await?;
         Ok(self.world.0.1.submit(&args))
     }
 
@@ -240,12 +251,14 @@ async fn put(client: &ClusterKvClient, version: u64) {
     assert_eq!(client.try_get("k", TIME).await.unwrap(), ("v".to_owned(), version + 1));
 }
 
-/// One URL is enough. The client then calls the leader directly, so that its puts have tickets.
+/// One URL is enough. Once the list of the members has arrived, the client calls the leader directly.
 #[tokio::test(start_paused = true)]
 async fn a_client_of_one_node_learns_of_the_others() {
     let world = World::new([1, 2, 3], 3);
     let client = world.client([1]);
     put(&client, 0).await;
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    world.change(|facts| facts.forwarded.clear());
     world.change(|facts| facts.leader = 2);
     put(&client, 1).await;
     assert_eq!(world.change(|facts| facts.forwarded.clone()), BTreeMap::new());
@@ -261,13 +274,17 @@ async fn a_client_outlives_all_the_nodes_that_it_was_given() {
         let members = round + 1..=round + 3;
         world.become_cluster_of(members.clone(), if round % 2 == 0 { round + 3 } else { round + 1 });
         for call in 0..10 {
+            // Calls may be forwarded until the next list of the members arrives.
+            if call == 5 {
+                world.change(|facts| facts.forwarded.clear());
+            }
             put(&client, round * 10 + call - 9).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+        assert_eq!(world.change(|facts| facts.forwarded.clone()), BTreeMap::new(), "round {round}");
         // Members that have left do not return.
         world.change(|facts| facts.down.insert(url(round)));
     }
-    assert_eq!(world.change(|facts| facts.forwarded.clone()), BTreeMap::new());
 }
 
 /// All nodes that the client knows end, and other members take over the URLs that it was given.
@@ -353,8 +370,7 @@ async fn a_leader_out_of_reach_is_reached_through_others() {
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
 }
 
-/// Leaders crash one after the other, and come back. The client always calls the leader itself, so that its puts keep
-/// their tickets.
+/// Leaders crash one after the other, and come back. The client always calls the leader itself.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_was_down_a_moment_ago_is_called_again() {
     let world = World::new([1, 2, 3], 1);

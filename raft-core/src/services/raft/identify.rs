@@ -28,8 +28,8 @@ pub struct IdentifyReply {
     pub bootstrap: bool,
     /// Whether it was started to join a cluster that exists, and waits to be added.
     pub joins: bool,
-    /// Names this run of the node; absent from a node of an earlier version. Two runs with the same incarnation use
-    /// copies of one data directory.
+    /// Names this run of the node, if its profile has a run id. Two runs with the same incarnation use copies of one
+    /// data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
 }
@@ -37,8 +37,6 @@ pub struct IdentifyReply {
 impl IdentifyReply {
     /// Whether the answer comes from another process than `run`, which uses a copy of the data directory of
     /// `incarnation`.
-    ///
-    /// An earlier release reports no run. Such a process still counts as another one if `run` is `Some`.
     pub fn is_copy_of(&self, incarnation: Incarnation, run: Option<RunId>) -> bool {
         self.incarnation == Some(incarnation) && self.run != run
     }

@@ -55,7 +55,7 @@ pub struct NodeReport {
     /// What the consistency checks have found about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<NodeStanding>,
-    /// How many milliseconds its last reads of rows have taken on average. Absent if it does not report that.
+    /// How many milliseconds its last reads of rows have taken on average. Absent if it does not measure them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub row_read_ms: Option<u32>,
 }

@@ -123,7 +123,7 @@ impl Sources {
     /// What the clock of a node that has just answered shows at least.
     pub(super) fn clock_of(&self, url: &str, now: Instant) -> Option<u64> {
         let (at, position) = self.answer(url, now)?;
-        Some(position.time_ms?.saturating_add((now - *at).as_millis() as u64))
+        Some(position.time_ms.saturating_add((now - *at).as_millis() as u64))
     }
 
     /// Whether a node with this applied index was lagging at that time.
@@ -202,7 +202,7 @@ mod tests {
         read_index: Some(50),
         is_leader: false,
         is_ready: true,
-        time_ms: None,
+        time_ms: 0,
     };
 
     /// Two seconds ago, the cluster had come to revision 40.

@@ -137,7 +137,7 @@ impl Written {
         Ok(Self { file: Some(path.to_owned()), ..self })
     }
 
-    /// Tells the node that the backup is safe, for the alert about missing backups. An earlier release refuses that.
+    /// Tells the node that the backup is safe, for the alert about missing backups.
     async fn confirm(&self) {
         // A stale backup may be older than the last good one.
         if self.is_stale {

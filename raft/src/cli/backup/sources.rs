@@ -82,13 +82,9 @@ impl Sources {
     }
 }
 
-/// The failure of a backup from the node at `url`, with a hint for the codes that have a known cause.
+/// The failure of a backup from the node at `url`, with a hint if its cause is known.
 pub(in crate::cli) fn failed(url: &str, error: &RpcError) -> Failure {
-    let hint = match error.code() {
-        Code::Unimplemented => ": the server keeps its state in memory, or runs an earlier version",
-        Code::NotFound => ". With nodes of an earlier release, use the URL of one node, not of an HTTP load balancer",
-        _ => "",
-    };
+    let hint = if error.code() == Code::Unimplemented { ": the server keeps its state in memory" } else { "" };
     Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())
 }
 

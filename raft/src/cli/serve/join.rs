@@ -51,7 +51,7 @@ pub(super) async fn ask(
                 let error = error.to_string();
                 let error = Excerpt(&error);
                 if is_final || Instant::now() + PAUSE >= end {
-                    let advice = "name a node that belongs to the cluster and runs this version of the binary";
+                    let advice = "name a node that belongs to the cluster";
                     let url = Excerpt(url.as_str());
                     return Err(Failure::new(format!("--join {url}: cannot list the members: {error}; {advice}")));
                 }

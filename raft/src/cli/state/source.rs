@@ -111,7 +111,7 @@ fn explain(NodeError { url, error }: NodeError) -> Failure {
         Code::InvalidArgument => return Failure::usage(error.message()),
         Code::NotFound => return not_found(error.message()),
         Code::Unimplemented => {
-            let message = format!("{url} has no data directory, or runs an earlier release, where only `export` works");
+            let message = format!("{url} has no data directory");
             return Failure::new(message).with("code", error.code().as_str());
         }
         Code::Unavailable if error.has_reason(NOT_CURRENT) => "; --stale reads what the node has",

@@ -24,7 +24,6 @@ use crate::client::session::{OpenRequestId, Session, Sessions};
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{Submission, WAIT_MAX, commit_deadline, deadline, deadline_within, time_for};
 use crate::rules;
-use crate::services::replicated::key_header;
 use crate::services::rsm::{CommandKey, CommandOrigin, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
 /// How long a node without a leader tries to learn an unknown outcome for a caller without a deadline.
@@ -253,11 +252,9 @@ impl DynLeaderClient {
             // `is_uncertain` if it repeats a copy that may have run.
             match attempt.forward(request_id, has_origin.then_some(origin), command, is_uncertain).await {
                 Ok(outcome) => return outcome,
-                // `rsm.submit` has no field for a key.
-                Err(ReplyErr::Unimplemented(_)) if origin.key.is_some() => return Err(key_header::not_available()),
-                // An earlier release lacks `rsm.forward`, and a layer may refuse a method that it does not know. Then
-                // `rsm.submit` is tried, unless the command could run twice.
-                Err(error @ (ReplyErr::Unimplemented(_) | ReplyErr::Failed(_))) if origin.key.is_none() => {
+                // A layer may refuse a method that it does not know. Then `rsm.submit` is tried, unless the command
+                // could run twice, or has a key, for which `rsm.submit` has no field.
+                Err(error @ ReplyErr::Failed(_)) if origin.key.is_none() => {
                     if request_id.is_none() && error.may_be_submitted() {
                         return Err(error);
                     }

@@ -63,7 +63,7 @@ impl MemberService {
         // The new node need not reach a member that is down, or the one that it replaces.
         members.retain(|member| is_alive(member.id) && new.goal != Goal::Replace(member.id));
         let node = RsmStub::new(node_client(raft.profile().http.as_ref(), raft.id(), &new.url).build());
-        // If the call itself fails, the node is admitted without this check: an earlier release lacks `rsm.probe`.
+        // If the call itself fails, as when a layer refuses it, the node is admitted without this check.
         for UnreachablePeer { id, url, reason, .. } in node.probe(members).await.unwrap_or_default() {
             // A member that has just died is still listed as reachable. If this leader cannot reach it either, the new
             // node is not at fault.
@@ -322,8 +322,8 @@ async fn identify(raft: &crate::RaftHandle, url: &ServerUrl) -> Result<IdentifyR
         match error.code() {
             Code::Unimplemented | Code::NotFound => MemberErr::Unsuitable {
                 url,
-                reason: "it does not answer `raft.identify`, so it is another kind of server, a server with --memory, \
-                         or a release that is too old: check the URL, and start the node with `serve --join URL`"
+                reason: "it does not answer `raft.identify`, so it is another kind of server, or a server with \
+                         --memory: check the URL, and start the node with `serve --join URL`"
                     .to_owned(),
             },
             _ => MemberErr::Unreachable { url, reason: error.message().to_owned() },

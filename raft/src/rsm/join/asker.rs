@@ -82,7 +82,7 @@ impl Asker {
                         *answer = IdentifyAnswer::Identified(last.reply.clone());
                     }
                 }
-                IdentifyAnswer::EarlierVersion => {}
+                IdentifyAnswer::NoNode => {}
             }
         }
         answers
@@ -147,8 +147,7 @@ impl Asker {
 async fn identify(stub: &RaftStub, time_limit: Duration) -> IdentifyAnswer {
     match timeout(time_limit, stub.identify()).await {
         Ok(Ok(reply)) => IdentifyAnswer::Identified(reply),
-        // The node answers, but its release does not have this method yet.
-        Ok(Err(error)) if error.code() == Code::Unimplemented => IdentifyAnswer::EarlierVersion,
+        Ok(Err(error)) if error.code() == Code::Unimplemented => IdentifyAnswer::NoNode,
         // `reason` strips the URL that the HTTP client puts before its message.
         Ok(Err(error)) => IdentifyAnswer::Unreachable(reason(error.message()).to_owned()),
         Err(_) => IdentifyAnswer::Unreachable("no answer in time".to_owned()),

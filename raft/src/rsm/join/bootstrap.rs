@@ -37,8 +37,8 @@ pub(super) struct EmptyNode {
 #[derive(Clone, Debug)]
 pub(in crate::rsm) enum IdentifyAnswer {
     Identified(IdentifyReply),
-    /// The node runs an earlier version, which cannot identify itself.
-    EarlierVersion,
+    /// A server answers that lacks `raft.identify`, such as a proxy whose node is not ready.
+    NoNode,
     /// The node cannot be reached, for this reason.
     Unreachable(String),
 }
@@ -67,8 +67,8 @@ pub(super) enum Wait {
     Settling(Vec<String>),
     /// Several things keep the node waiting.
     Several(Vec<Wait>),
-    /// Nodes run an earlier version.
-    EarlierVersion(Vec<String>),
+    /// Other servers answer at the URLs of these nodes.
+    NoNode(Vec<String>),
     /// Another node answers at the URL of a node.
     WrongNode { url: String, asked: NodeId, answers: NodeId },
     /// Another node has a copy of this node's directory, or its URL is that of this node.
@@ -107,9 +107,9 @@ impl fmt::Display for Wait {
                 let texts: Vec<_> = waits.iter().map(ToString::to_string).collect();
                 formatter.write_str(&texts.join("; "))
             }
-            Self::EarlierVersion(nodes) => write!(
+            Self::NoNode(nodes) => write!(
                 formatter,
-                "{} does not have the method `raft.identify`: it runs an earlier version, or is not a cluster node",
+                "{} does not have the method `raft.identify`: it is not a cluster node; check the URLs in --peers",
                 nodes.join(", ")
             ),
             Self::WrongNode { url, asked, answers } => write!(
@@ -203,10 +203,13 @@ pub(super) fn decide(own: &EmptyNode, answers: &BTreeMap<NodeId, IdentifyAnswer>
         return NextStep::Wait(wait);
     }
     let with_data: Vec<_> = survey.identified().filter(|(_, reply)| has_data(reply)).collect();
-    // A node of an earlier version cannot say whether it has data, so it may have some.
-    let has_earlier_version = survey.of_earlier_version().next().is_some();
-    if !with_data.is_empty() || has_earlier_version {
+    if !with_data.is_empty() {
         return survey.decide_rejoin(&with_data);
+    }
+    // A node with data may be behind such a server, so not even `--bootstrap` goes on without it.
+    let no_nodes = survey.no_nodes();
+    if !no_nodes.is_empty() {
+        return NextStep::Wait(Wait::NoNode(no_nodes));
     }
     if let Some(cluster_id) = own.cluster_id {
         // This node belongs to a cluster, so it never bootstraps another. An unreachable node may still have the log.
@@ -234,13 +237,14 @@ impl Survey<'_> {
     fn identified(&self) -> impl Iterator<Item = (NodeId, &IdentifyReply)> {
         self.answers.iter().filter_map(|(id, answer)| match answer {
             IdentifyAnswer::Identified(reply) => Some((*id, reply)),
-            IdentifyAnswer::EarlierVersion | IdentifyAnswer::Unreachable(_) => None,
+            IdentifyAnswer::NoNode | IdentifyAnswer::Unreachable(_) => None,
         })
     }
 
-    /// The nodes that run an earlier version.
-    fn of_earlier_version(&self) -> impl Iterator<Item = NodeId> {
-        self.answers.iter().filter(|(_, answer)| matches!(answer, IdentifyAnswer::EarlierVersion)).map(|(id, _)| *id)
+    /// The nodes at whose URLs another kind of server answers.
+    fn no_nodes(&self) -> Vec<String> {
+        let answers = self.answers.iter().filter(|(_, answer)| matches!(answer, IdentifyAnswer::NoNode));
+        answers.map(|(id, _)| self.name(*id)).collect()
     }
 
     fn url(&self, id: NodeId) -> &str {
@@ -271,9 +275,9 @@ impl Survey<'_> {
         if waits.is_empty() {
             return None;
         }
-        let earlier: Vec<_> = self.of_earlier_version().map(|id| self.name(id)).collect();
-        if !earlier.is_empty() {
-            waits.push(Wait::EarlierVersion(earlier));
+        let no_nodes = self.no_nodes();
+        if !no_nodes.is_empty() {
+            waits.push(Wait::NoNode(no_nodes));
         }
         let unreachable = self.unreachable();
         if !unreachable.is_empty() {
@@ -302,7 +306,7 @@ impl Survey<'_> {
         None
     }
 
-    /// The next step when some nodes have data, or may have. This node was wiped, or is new to their cluster. It asks
+    /// The next step when some nodes have data. This node was wiped, or is new to their cluster. It asks
     /// them to take it back, unless it is unclear which cluster it belongs to.
     fn decide_rejoin(&self, with_data: &[(NodeId, &IdentifyReply)]) -> NextStep {
         let describe = |(id, reply): &(NodeId, &IdentifyReply)| match reply.cluster_id {
@@ -321,8 +325,7 @@ impl Survey<'_> {
             let others = with_data.iter().map(describe).collect();
             return NextStep::Wait(Wait::OtherCluster { own, others });
         }
-        // The nodes to ask: those with data, and those of an earlier version, which may have some.
-        let at = with_data.iter().map(|(id, _)| *id).chain(self.of_earlier_version()).collect();
+        let at = with_data.iter().map(|(id, _)| *id).collect();
         NextStep::Rejoin { cluster_id, at }
     }
 

@@ -67,7 +67,7 @@ impl Tally for Count {
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     None,
-    /// They are refused, as by a layer or by a node of an earlier version.
+    /// They are refused, as by a layer.
     Before(Code),
     /// They run, and their replies are lost.
     After(Code),

@@ -28,7 +28,7 @@ function describeArchive({ name, revision, lag_s: lag, is_stopped: isStopped, pr
   return `The archive ${name} ${reach}${stopped}${problem ? `: ${escapeHidden(problem)}` : ""}.`;
 }
 
-/** @param {BackupStatus | undefined} status What the chosen node was told. A node of an earlier release has none. */
+/** @param {BackupStatus | undefined} status What the chosen node was told. Missing if the node does not answer. */
 function showBackups(status) {
   if (!status) return announce($("#backups"), "quiet", "");
   const { backup_age_s: age, archives } = status;

@@ -127,8 +127,6 @@ function curve(points) {
 function showMethods(now, before, seconds) {
   const calls = "traitwire_service_calls_total";
   const errors = "traitwire_service_errors_total";
-  // Behind a balancer, the chosen node may run an earlier release. It counts no errors, which is not the same as 0.
-  const countsErrors = now.some(({ name }) => name === errors);
   /** @param {Sample} sample */
   const row = ({ labels: { method } }) => {
     /** @param {Sample} sample */
@@ -143,8 +141,8 @@ function showMethods(now, before, seconds) {
       {},
       element("td", { textContent: method }),
       element("td", { textContent: rate(perSecond(calls)) }),
-      element("td", { className: errorRate > 0 ? "bad" : "", textContent: countsErrors ? rate(errorRate) : "–" }),
-      element("td", { textContent: countsErrors ? number(errorTotal) : "–" }),
+      element("td", { className: errorRate > 0 ? "bad" : "", textContent: rate(errorRate) }),
+      element("td", { textContent: number(errorTotal) }),
     );
   };
   const used = now.filter(({ name, value }) => name === calls && value > 0);
@@ -185,7 +183,7 @@ const looks = new Map();
 /** @param {Sample[]} now */
 function noteLook(now) {
   const id = sum(now, "traitwire_server_id");
-  // A server without replication has no id. Neither has a node of an earlier release, behind the same balancer.
+  // A server without replication has no id.
   if (id === 0 && !isAlone) return;
   if (id > 0 && !seen.has(id)) seen.set(id, {});
   if (!looks.has(id)) $("#node").add(new Option(`Node ${id}`, String(id)),

@@ -64,8 +64,6 @@ class Scan {
   /** @param {string} json The reply to one step. */
   #take(json) {
     const { rows, scanned, next } = parseExactly(json);
-    // An earlier release ignores the conditions, and returns all rows.
-    if (scanned === undefined) throw new Error("This node runs an earlier release, which cannot filter.");
     this.found.push(...rows);
     this.examined += scanned;
     this.#cursor = next;

@@ -76,8 +76,7 @@ async function followPermission() {
  * @param {Failure} error
  */
 function stateFailure(error) {
-  if (error.code === "unimplemented")
-    return "This server keeps its state in memory, or runs an earlier release, and so shows no data.";
+  if (error.code === "unimplemented") return "This server keeps its state in memory, and so shows no data.";
   if (isRefusal(error)) return "Only admins and viewers see the data.";
   const cause = error.name === "TimeoutError" ? "The node does not answer." : error.message;
   if (outline === null || outlineReadAt === null) return cause;

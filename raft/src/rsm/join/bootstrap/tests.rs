@@ -123,18 +123,22 @@ fn where_any_node_has_data_an_empty_one_rejoins() {
         let own = EmptyNode { bootstrap, ..own(1, 1..=3) };
         let admitted = IdentifyReply { has_data: false, ..with_data(3) };
         let old = IdentifyReply { cluster_id: None, ..with_data(3) };
-        let lost = [
-            (said(with_data(3)), Some(CLUSTER)),
-            (said(admitted), Some(CLUSTER)),
-            (said(old), None),
-            (IdentifyAnswer::EarlierVersion, None),
-        ];
+        let lost = [(said(with_data(3)), Some(CLUSTER)), (said(admitted), Some(CLUSTER)), (said(old), None)];
         for (answer, cluster_id) in lost {
-            for second in [said(empty(2)), unreachable()] {
+            for second in [said(empty(2)), unreachable(), IdentifyAnswer::NoNode] {
                 let decision = decide_with(&own, [(2, second), (3, answer.clone())]);
                 assert_eq!(decision, NextStep::Rejoin { cluster_id, at: vec![3] });
             }
         }
+    }
+}
+
+#[test]
+fn a_server_that_is_no_node_blocks_a_bootstrap() {
+    for bootstrap in [false, true] {
+        let own = EmptyNode { bootstrap, is_settled: true, ..own(1, 1..=3) };
+        let decision = decide_with(&own, [(2, said(empty(2))), (3, IdentifyAnswer::NoNode)]);
+        waits(decision, &["node 3 (http://n3:1) does not have", "--peers"]);
     }
 }
 
@@ -222,7 +226,7 @@ fn mistakes_of_operators_are_named() {
     let joins = IdentifyReply { joins: true, ..empty(2) };
     waits(decide_with(&own(1, 1..=3), [(2, said(joins)), (3, said(empty(3)))]), &["node 2", "--join"]);
     // All of them are, with whatever else is missing.
-    let answers = [(2, said(empty(3))), (3, IdentifyAnswer::EarlierVersion), (4, unreachable())];
+    let answers = [(2, said(empty(3))), (3, IdentifyAnswer::NoNode), (4, unreachable())];
     waits(
         decide_with(&own(1, 1..=4), answers),
         &[
