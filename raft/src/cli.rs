@@ -19,6 +19,7 @@ mod cert;
 #[doc(hidden)]
 pub mod child;
 mod cluster;
+mod columns;
 mod credentials;
 mod debug;
 #[doc(hidden)]

@@ -12,6 +12,7 @@ use traitwire::log::Excerpt;
 use self::calls::{Calls, REFUSED, failure};
 use self::wait::{Awaited, Wait};
 use super::arguments::{Endpoints, seconds, server_url};
+use super::columns::{self, Left, Right};
 use super::failure::Failure;
 use super::node_order::Wanted;
 use super::output::print_line;
@@ -267,36 +268,45 @@ fn print_list(list: &MemberList) -> Result<(), Failure> {
     // A node that waits to become a member does not know the cluster's id.
     let cluster_id = list.cluster_id.map_or_else(String::new, |id| format!(" {id}"));
     print_line(format_args!("cluster {}{cluster_id}", Excerpt(&list.cluster)))?;
-    print_line(format_args!(
-        "{:<6}{:<10}{:<12}{:>10}  {:<11}{:<34}url",
-        "id", "role", "goal", "behind", "reachable", "incarnation"
-    ))?;
-    for member in &list.members {
-        let goal = match member.goal {
-            None => "-".to_owned(),
-            Some(Goal::Learn) => "learn".to_owned(),
-            Some(Goal::Vote) => "vote".to_owned(),
-            Some(Goal::Replace(id)) => format!("replace {id}"),
-        };
-        let behind = member.behind.map_or_else(|| "-".to_owned(), |behind| behind.to_string());
-        let reachable = match member.reachable {
-            Some(true) => "yes",
-            Some(false) => "no",
-            None => "-",
-        };
-        let incarnation = member.incarnation.map_or_else(|| "-".to_owned(), |id| id.to_string());
-        let url = member.url.as_deref().unwrap_or("-");
-        print_line(format_args!(
-            "{:<6}{:<10}{goal:<12}{behind:>10}  {reachable:<11}{incarnation:<34}{}",
-            member.id,
-            role(member.role),
-            Excerpt(url)
-        ))?;
+    let header = [
+        ("id", Left),
+        ("role", Left),
+        ("goal", Left),
+        ("behind", Right),
+        ("reachable", Left),
+        ("incarnation", Left),
+        ("url", Left),
+    ];
+    for line in columns::lines(&header, list.members.iter().map(cells)) {
+        print_line(line)?;
     }
     if let Some(change) = list.in_progress {
         print_line(describe(change))?;
     }
     Ok(())
+}
+
+fn cells(member: &MemberInfo) -> [String; 7] {
+    let goal = match member.goal {
+        None => "-".to_owned(),
+        Some(Goal::Learn) => "learn".to_owned(),
+        Some(Goal::Vote) => "vote".to_owned(),
+        Some(Goal::Replace(id)) => format!("replace {id}"),
+    };
+    let reachable = match member.reachable {
+        Some(true) => "yes",
+        Some(false) => "no",
+        None => "-",
+    };
+    [
+        member.id.to_string(),
+        role(member.role).to_owned(),
+        goal,
+        member.behind.map_or_else(|| "-".to_owned(), |behind| behind.to_string()),
+        reachable.to_owned(),
+        member.incarnation.map_or_else(|| "-".to_owned(), |id| id.to_string()),
+        Excerpt(member.url.as_deref().unwrap_or("-")).to_string(),
+    ]
 }
 
 fn role(role: MemberRole) -> &'static str {

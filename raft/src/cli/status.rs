@@ -13,6 +13,7 @@ use serde_json::json;
 
 use self::survey::{Answer, Survey};
 use super::arguments::{Endpoints, seconds};
+use super::columns::{self, Left, Right};
 use super::failure::Failure;
 use super::output::{note, print_line, readable};
 use crate::services::rsm::{
@@ -136,32 +137,51 @@ fn needs_attention(node: &OverviewReply, survey: &Survey) -> bool {
 }
 
 fn print_table(survey: &Survey) -> Result<(), Failure> {
-    let widths = Widths::new(survey);
-    let Widths { index: width, lag: lag_width } = widths;
-    let row_width = widths.row();
-    print_line(format_args!(
-        "{:<4}{:<12}{:>6}{:>8}{:>width$}{:>width$}{:>lag_width$}  url",
-        "id", "role", "term", "leader", "commit", "applied", "lag"
-    ))?;
-    for (url, answer) in &survey.answers {
-        match answer {
-            Ok(Answer::Node(node)) => {
-                let row = row(&node.status, survey, widths);
-                let warning = warning(node);
-                let peers: String = node.unreachable.iter().map(cannot_reach).collect();
-                let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
-                let has_no_other_reason = warning.is_empty() && snapshot.is_empty();
-                let unready = if !node.is_ready && has_no_other_reason { "  (not ready)" } else { "" };
-                print_line(format_args!("{row}{url}{warning}{snapshot}{unready}{}", readable(&peers)))?;
-            }
-            Ok(Answer::Memory) => {
-                let row = format!("{:<4}memory", "-");
-                print_line(format_args!("{row:<row_width$}  {url}"))?;
-            }
-            Err(error) => print_line(format_args!("{:<row_width$}  {url}: {}", "-", readable(&error.to_string())))?,
-        }
+    let header = [
+        ("id", Left),
+        ("role", Left),
+        ("term", Right),
+        ("leader", Right),
+        ("commit", Right),
+        ("applied", Right),
+        ("lag", Right),
+        ("url", Left),
+    ];
+    let rows = survey.answers.iter().map(|(url, answer)| match answer {
+        Ok(Answer::Node(node)) => cells(url, node, survey),
+        Ok(Answer::Memory) => cells_without_status("memory", url),
+        Err(error) => cells_without_status("", &format!("{url}: {}", readable(&error.to_string()))),
+    });
+    for line in columns::lines(&header, rows) {
+        print_line(line)?;
     }
     Ok(())
+}
+
+/// The row of a node. Its last cell has the URL, and the reasons why the node needs attention.
+fn cells(url: &str, node: &OverviewReply, survey: &Survey) -> [String; 8] {
+    let status = &node.status;
+    let role = format!("{:?}", status.role).to_lowercase();
+    let warning = warning(node);
+    let peers: String = node.unreachable.iter().map(cannot_reach).collect();
+    let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
+    let has_no_other_reason = warning.is_empty() && snapshot.is_empty();
+    let unready = if !node.is_ready && has_no_other_reason { "  (not ready)" } else { "" };
+    [
+        status.id.to_string(),
+        if survey.is_outsider(status) { "non-member".to_owned() } else { role },
+        status.term.to_string(),
+        status.leader.map_or("-".to_owned(), |leader| leader.to_string()),
+        status.commit_index.to_string(),
+        status.applied_index.to_string(),
+        lag_text(status, survey),
+        format!("{url}{warning}{snapshot}{unready}{}", readable(&peers)),
+    ]
+}
+
+/// The row of a server that is not a node, or does not answer.
+fn cells_without_status(role: &str, url: &str) -> [String; 8] {
+    ["-", role, "", "", "", "", "", url].map(str::to_owned)
 }
 
 fn print_json(survey: &Survey) -> Result<(), Failure> {
@@ -301,7 +321,8 @@ fn lag(status: &StatusReply, survey: &Survey) -> u64 {
     if survey.is_outsider(status) {
         return 0;
     }
-    newest_index(survey.nodes_beside(status)).saturating_sub(status.applied_index)
+    let newest_index = survey.nodes_beside(status).map(|node| node.status.last_log_index).max().unwrap_or(0);
+    newest_index.saturating_sub(status.applied_index)
 }
 
 /// The lag for people. It is `all` for a node that has applied nothing: the log of a restored cluster begins at a huge
@@ -309,10 +330,6 @@ fn lag(status: &StatusReply, survey: &Survey) -> u64 {
 fn lag_text(status: &StatusReply, survey: &Survey) -> String {
     let lag = lag(status, survey);
     if lag > 0 && status.applied_index == 0 { "all".to_owned() } else { lag.to_string() }
-}
-
-fn newest_index<'a>(nodes: impl Iterator<Item = &'a OverviewReply>) -> u64 {
-    nodes.map(|node| node.status.last_log_index).max().unwrap_or(0)
 }
 
 /// The reason why a node needs attention, or an empty text.
@@ -334,41 +351,4 @@ fn warning(node: &OverviewReply) -> String {
             None => String::new(),
         },
     }
-}
-
-/// The widths of the columns whose numbers can be long.
-#[derive(Clone, Copy)]
-struct Widths {
-    index: usize,
-    lag: usize,
-}
-
-impl Widths {
-    fn new(survey: &Survey) -> Self {
-        // Each column has room for its longest number and one space.
-        let index = newest_index(survey.nodes()).to_string().len() + 1;
-        let lag = survey.nodes().map(|node| lag_text(&node.status, survey).len() + 1).max().unwrap_or(0);
-        Self { index: index.max(10), lag: lag.max(6) }
-    }
-
-    /// The width of all columns before the URL.
-    fn row(self) -> usize {
-        // The id, the role, the term and the leader take 4 + 12 + 6 + 8 characters. Two indexes and the lag follow.
-        30 + 2 * self.index + self.lag
-    }
-}
-
-/// The columns of a node before its URL.
-fn row(status: &StatusReply, survey: &Survey, Widths { index: width, lag: lag_width }: Widths) -> String {
-    let role = format!("{:?}", status.role).to_lowercase();
-    let role = if survey.is_outsider(status) { "non-member" } else { &role };
-    let leader = status.leader.map_or("-".to_owned(), |leader| leader.to_string());
-    format!(
-        "{:<4}{role:<12}{:>6}{leader:>8}{:>width$}{:>width$}{:>lag_width$}  ",
-        status.id,
-        status.term,
-        status.commit_index,
-        status.applied_index,
-        lag_text(status, survey)
-    )
 }

@@ -14,6 +14,7 @@ use crate::archive::lines::CallLine;
 use crate::archive::moment::Point;
 use crate::archive::rerun::{Departures, NewHistory};
 use crate::archive::restore::Past;
+use crate::cli::columns::{self, Left, Right};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
 use crate::cli::progress::Bars;
@@ -91,20 +92,16 @@ fn table(tally: &Tally) -> Vec<String> {
     if tally.by_method.is_empty() {
         return vec!["no call goes differently".to_owned()];
     }
-    let columns: BTreeSet<Change> = tally.by_method.values().flat_map(|counts| counts.keys().copied()).collect();
-    let mut rows = vec![("method".to_owned(), Vec::from_iter(columns.iter().map(|change| change.name().to_owned())))];
+    let changes: BTreeSet<Change> = tally.by_method.values().flat_map(|counts| counts.keys().copied()).collect();
+    let mut header = vec![("method", Left)];
+    header.extend(changes.iter().map(|change| (change.name(), Right)));
+    let mut rows = Vec::new();
     for (method, counts) in &tally.by_method {
-        let cells = columns.iter().map(|change| counts.get(change).map_or("-".to_owned(), u64::to_string));
-        rows.push((Excerpt(method).to_string(), cells.collect()));
+        let mut row = vec![Excerpt(method).to_string()];
+        row.extend(changes.iter().map(|change| counts.get(change).map_or("-".to_owned(), u64::to_string)));
+        rows.push(row);
     }
-    let name_width = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-    let width_of = |column: usize| rows.iter().map(|(_, cells)| cells[column].len()).max().unwrap_or(0);
-    let mut lines = Vec::new();
-    for (name, cells) in &rows {
-        let cells = cells.iter().enumerate().map(|(column, cell)| format!("{cell:>0$}", width_of(column)));
-        lines.push(format!("{name:name_width$}  {}", Vec::from_iter(cells).join("  ")));
-    }
-    lines
+    columns::lines(&header, rows)
 }
 
 #[cfg(test)]

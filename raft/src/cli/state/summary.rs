@@ -3,6 +3,7 @@
 use indicatif::HumanBytes;
 use traitwire::log::Excerpt;
 
+use crate::cli::columns::{self, Left, Right};
 use crate::services::state::{StateField, StateFieldKind, StateTablesReply};
 
 /// A table of the fields, and then lines about the revision, the timers and the idempotency keys.
@@ -27,14 +28,8 @@ fn field_lines(fields: &[StateField]) -> Vec<String> {
     if fields.is_empty() {
         return vec!["the state has no fields that serde saves".to_owned()];
     }
-    let mut rows = vec![["NAME", "KIND", "ROWS", "SIZE", "VALUE"].map(str::to_owned)];
-    rows.extend(fields.iter().map(cells));
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let [name_width, rows_width, size_width] = [0, 2, 3].map(width);
-    let line = |[name, kind, rows, size, value]: &[String; 5]| {
-        format!("{name:name_width$}  {kind:5}  {rows:>rows_width$}  {size:>size_width$}  {value}").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
+    let header = [("NAME", Left), ("KIND", Left), ("ROWS", Right), ("SIZE", Right), ("VALUE", Left)];
+    columns::lines(&header, fields.iter().map(cells))
 }
 
 fn cells(field: &StateField) -> [String; 5] {
