@@ -291,7 +291,9 @@ impl Call {
         } else {
             self.json.as_str().into()
         };
-        let invalid = |error| not_sent(format!("the arguments are not JSON: {}", text::json_mistake(&json, &error)));
+        let hint = if self.json == STANDARD_INPUT { "" } else { "; for a file, write `- < FILE` in their place" };
+        let invalid =
+            |error| not_sent(format!("the arguments are not JSON: {}{hint}", text::json_mistake(&json, &error)));
         serde_json::from_str(&json).map_err(invalid)
     }
 

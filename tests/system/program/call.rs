@@ -90,6 +90,8 @@ async fn arguments_that_do_not_fit_are_not_sent() {
         ("gte", r#"{"key":"k"}"#, "has no method `gte`; did you mean `get`?"),
         ("unheard_of", "{}", "has no method `unheard_of`; its methods are "),
         ("put", "{", "the arguments are not JSON"),
+        ("put", "@args.json", "`- < FILE`"),
+        ("put", "args.json", "`- < FILE`"),
     ] {
         // A busy machine may take long to write the first document.
         let (code, out, error) = traitwire(server.url(), &["call", method, arguments, "--timeout", "60"]).await;
