@@ -121,7 +121,6 @@ pub mod cli;
 mod client;
 #[doc(hidden)]
 pub mod codegen;
-mod deprecated;
 mod dispatch;
 #[cfg(feature = "server")]
 mod envelope;
@@ -173,8 +172,6 @@ pub use check::{Check, CheckSummary, Invariants, check_server};
 pub use client::{KVError, KvClient, Version};
 #[doc(inline)]
 pub use codegen::mock::clone_mock;
-#[allow(deprecated)]
-pub use deprecated::InProcess;
 #[doc(hidden)]
 pub use error::foreign::Refusal;
 pub use error::{Code, Executed, OrInternal, RpcError, RpcResult, ServiceError};

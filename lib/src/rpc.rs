@@ -188,17 +188,6 @@ impl RpcClient {
         self.invoke_encoded(method, encode::untyped(args)).await
     }
 
-    /// Calls a method that has an error type of its own, with the deadline and the retries that it declares. An error
-    /// that the handler has returned is decoded as an `E`; any other is converted with `From`.
-    pub async fn invoke_typed<A, R, E>(&self, method: &'static MethodDescriptor, args: &A) -> Result<R, E>
-    where
-        A: Serialize + ?Sized,
-        R: DeserializeOwned,
-        E: From<RpcError> + DeserializeOwned,
-    {
-        self.invoke(method, args).await.map_err(|error| error.typed_as().unwrap_or_else(|| error.into()))
-    }
-
     /// [`RpcClient::invoke`] with arguments that are encoded already. They must be valid JSON, or the other calls in
     /// the same batch may fail too.
     #[doc(hidden)]

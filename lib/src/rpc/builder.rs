@@ -67,10 +67,6 @@ impl RpcClientBuilder {
         Self::new(Target::Transport(transport))
     }
 
-    pub(crate) fn replace_transport(self, transport: Arc<dyn Transport>) -> Self {
-        Self { target: Target::Transport(transport), ..self }
-    }
-
     fn new(target: Target) -> Self {
         Self {
             target,

@@ -35,15 +35,11 @@ async fn place_all(orders: &OrdersStub, calls: usize) {
 #[tokio::test]
 async fn a_url_with_a_slash_at_its_end_works_whatever_the_fallback() {
     let desk = Desk::new();
-    #[allow(deprecated, reason = "the released router has the same root")]
-    let routers = [service(&desk).router(), service(&desk).into_router()];
-    for router in routers {
-        let application = Router::new().nest("/rpc", router);
-        for application in [application.clone(), application.fallback(Html("<!doctype html>"))] {
-            let before = desk.begun();
-            place_all(&OrdersStub::connect(serve(application).await + "/"), 32).await;
-            assert_eq!(desk.begun(), before + 32);
-        }
+    let application = Router::new().nest("/rpc", service(&desk).router());
+    for application in [application.clone(), application.fallback(Html("<!doctype html>"))] {
+        let before = desk.begun();
+        place_all(&OrdersStub::connect(serve(application).await + "/"), 32).await;
+        assert_eq!(desk.begun(), before + 32);
     }
 }
 
